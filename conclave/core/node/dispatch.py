@@ -58,7 +58,7 @@ class Dispatcher:
         if node.store.clock_gate.holds():
             node.store.clock_gate.hold(partial(self.handle, request, done))
             return
-        if node.role.archive:
+        if node.role.archive or planner.is_stopped:
             take_token_field(request, planner.places)
         root = node.pipeline.committed(node.store.overlay, node.serving_keys().barrier, node.store.now_ns())
         if request.arrived_sealed:
@@ -76,7 +76,7 @@ class Dispatcher:
             done = with_headers(done, self._within_limits(plan, routed, view))
         if plan.is_local:
             self._local.serve(plan, request, view, done)
-        elif plan.writes or not node.store.gate.is_open:
+        elif plan.writes or not node.store.gate.is_serving:
             self._writes.pace(plan, request, done)
         elif node.is_stopping:
             raise Unavailable(STOPPING)

@@ -111,8 +111,9 @@ class Execution(Executor, Runtime):
         if node.store.clock_gate.holds():
             node.store.clock_gate.hold(partial(self.execute, request, request_id, done))
             return
-        if node.store.gate.holds_writes or not node.store.gate.admits(request, pipeline.planner.places):
-            node.store.gate.hold(partial(self.execute, request, request_id, done))
+        gate = node.store.gate
+        if gate.holds_writes or (gate.is_looking and gate.is_open) or not gate.admits(request, pipeline.planner.places):
+            gate.hold(partial(self.execute, request, request_id, done))
             return
         keys, transaction = node.serving_keys(), node.store.writing(may_share=True)
         plan, routed, view = pipeline.planner.route(request, node.view(keys, transaction))

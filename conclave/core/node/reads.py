@@ -48,7 +48,7 @@ class Reads(Reader):
     @override
     def _begin(self) -> Batch | None:
         node, store, broker = self._node, self._node.store, self._runner.broker
-        if node.is_stopping or store.clock_gate.holds() or not store.gate.is_open:
+        if node.is_stopping or store.clock_gate.holds() or not store.gate.is_serving:
             return None
         try:
             view = node.pipeline.committed(store.overlay, node.serving_keys().barrier, store.now_ns())

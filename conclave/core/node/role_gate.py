@@ -19,8 +19,9 @@ from conclave.core.local_node import Event, LocalNode
 from conclave.core.scope import ENDED, Scope
 from conclave.core.state.gate import LOOKING_FOR_CLAIM
 from conclave.core.state.local_records import REPLICATION_DIRECTORY, LocalKeys
+from conclave.core.state.loss import LOSS_KEY, Loss, read_loss
 from conclave.core.state.role import DEMOTED, ROLE_KEY, Role, read_role
-from conclave.core.state.standing import LONG_STALL_SECONDS, Standing, State, Waits
+from conclave.core.state.standing import LONG_STALL_SECONDS, Look, Standing, State, Waits
 from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import StorageError
 from conclave.storage.state.transaction import Transaction
@@ -61,6 +62,7 @@ class RoleGate:
     ) -> None:
         self.allows_jobs = False
         self.standing = Standing()
+        self.loss = Loss()
         self._node = node
         self._check_for_claim = check_for_claim
         self._on_changed = on_changed
@@ -82,15 +84,17 @@ class RoleGate:
     def forget_role(self) -> None:
         """Reset the role, at a seal."""
         self._use(Role())
+        self._use_loss(Loss())
 
     def _record_changed(self, _index: int, key: bytes) -> None:
-        if key == ROLE_KEY:
+        if key in (ROLE_KEY, LOSS_KEY):
             self._read_role()
 
     def _read_role(self) -> None:
         node = self._node
         try:
             self._use(read_role(view) if (view := node.reading_if_unsealed()) else Role())
+            self._use_loss(read_loss(view) if view else Loss())
         except StorageError as error:  # called by the feed, which must not be blocked; a corrupt state is not served
             node.failure(error)
 
@@ -106,11 +110,44 @@ class RoleGate:
             node.publish(Event.ROLE_CHANGED)
             self._consider_jobs()
 
+    def _use_loss(self, loss: Loss) -> None:
+        node, standing, before = self._node, self.standing, self.standing.loss
+        if loss.is_resumed != self.loss.is_resumed:
+            standing.is_resumed = loss.is_resumed
+        self.loss, standing.loss = loss, None if node.role.is_secondary else loss.state  # A secondary gets them again.
+        if standing.loss is not before:
+            self._restart_jobs()
+            self._enforce()
+            reason = standing.loss.reason if standing.loss else ""
+            asyncio.get_running_loop().call_soon(node.health.report, Check.LOST_WRITES, reason)
+            node.publish(Event.ROLE_CHANGED)
+
+    def expect_look(self) -> None:
+        """See `Standing.started`; on a sealed node."""
+        self.standing.started()
+        self._node.store.gate.restrict(is_looking=True, is_stopped=False)
+
+    def note_look(self, look: Look) -> None:
+        before = self.standing.look
+        self.standing.looked(asyncio.get_running_loop().time(), look)
+        if self.standing.look is not before:
+            self._enforce()
+
+    def _enforce(self) -> None:
+        node, holding = self._node, self.standing.holding
+        is_stopped = node.pipeline.planner.is_stopped = bool(holding(Waits.SERVICE))
+        node.store.gate.restrict(is_looking=bool(holding(Waits.REQUESTS)), is_stopped=is_stopped)
+        self._consider_jobs()
+
     # -- on the active node --
 
     def watch_claims(self, scope: Scope) -> None:
         """Let jobs start; on a primary, only after a check for another cluster's claim, which each stall repeats."""
         self.notice_stall()
+        if LOSS_KEY in self._node.store.overlay.proposed_keys(
+            REPLICATION_DIRECTORY
+        ):  # No job may precede a recovery's.
+            self._use_loss(read_loss(self._node.reading(self._node.store.writing(may_share=True))))
         self._active, self.standing.is_active = scope, True
         scope.defer(self._release)
         scope.defer(self._step_down)
@@ -205,17 +242,17 @@ class RoleGate:
     @property
     def waiting_reason(self) -> str:
         """What waits on a primary and why, for operators and clients."""
-        state = self.standing.state
+        state = self.standing.as_primary
         return "" if state is State.JUST_STARTED else state.message
 
     def reason_to_wait(self, is_requested: bool) -> str:
         """Return why a call to an external system must wait, if it must. `is_requested`: a client has caused it."""
-        state = self.standing.state
-        return state.message if (Waits.CALLS if is_requested else Waits.SCHEDULED) in state.waits else ""
+        state = self.standing.holding(Waits.CALLS if is_requested else Waits.SCHEDULED)
+        return state.message if state else ""
 
     def may_have_successor(self) -> bool:
         """Tell whether expiry and scheduled tasks must leave external systems alone."""
-        return self.standing.may_have_successor
+        return self.standing.may_have_successor or bool(self.standing.loss or self.standing.look)
 
     def notice_stall(self, seconds_min: float = STALL_SECONDS) -> None:
         """Start a check after a stall. Each write calls this, because the event loop may read sockets before timers run."""
@@ -266,7 +303,10 @@ class RoleGate:
         with self._event() as now:
             self.standing.consider_cut_off(now)
         self.allows_jobs = self._active.is_open and not (
-            self._node.role.is_secondary or self.standing.holds_jobs or self._is_demoted()
+            self._node.role.is_secondary
+            or self.standing.holds_jobs
+            or self.standing.holding(Waits.JOBS)
+            or self._is_demoted()
         )
         self._on_changed()
 

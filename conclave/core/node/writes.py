@@ -94,7 +94,7 @@ class Writes:
     def _prepare(self, plan: Plan, request: Request) -> Prepared | NeedsPrefetch | None:
         """Execute a write on this node's state; return None if the leader has to."""
         node, broker = self._node, self._runner.broker
-        if not (node.store.gate.is_open and self.preparer.wants(plan, request) and self.submissions.is_possible):
+        if not (node.store.gate.is_serving and self.preparer.wants(plan, request) and self.submissions.is_possible):
             return None
         styles = broker.styles if broker.has_devices else None
         self.preparer.clock_shift_ns = self.submissions.clock_shift_ns

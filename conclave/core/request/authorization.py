@@ -38,7 +38,7 @@ from conclave.core.routing.mounts import CUBBYHOLE_PATH
 from conclave.core.routing.namespaces import namespace_id_in
 from conclave.core.state.clock import ahead_then_ns
 from conclave.core.state.view import StateView
-from conclave.core.tokens.operation_tokens import OPERATION_TOKEN, is_operation_token
+from conclave.core.tokens.operation_tokens import FOR_REPAIRS, OPERATION_TOKEN, is_operation_token
 from conclave.core.tokens.store import TokenRecord, Tokens
 from conclave.sdk.engine import Declaration, Operation, Request
 from conclave.sdk.errors import (
@@ -172,6 +172,8 @@ class Authorizer:
 
     def _without_session(self, request: Request, view: StateView) -> Session:
         if self._planner.is_secondary and is_operation_token(view, request, self._planner.places):
+            return Session(OPERATION_TOKEN)
+        if self._planner.is_stopped and is_operation_token(view, request, self._planner.places, FOR_REPAIRS):
             return Session(OPERATION_TOKEN)
         if request.path in UNWRAPPING_PATHS and request.token:
             raise InvalidRequest(wrapping.NOT_VALID)

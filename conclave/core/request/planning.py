@@ -22,7 +22,9 @@ from conclave.core.routing.mounts import SYSTEM_PATH
 from conclave.core.routing.places import Places, places_of
 from conclave.core.routing.router import no_handler
 from conclave.core.state.role import DEMOTED, PATH_DISABLED
+from conclave.core.state.standing import STOPPED
 from conclave.core.state.view import StateView
+from conclave.core.tokens.operation_tokens import FOR_REPAIRS
 from conclave.sdk.engine import Declaration, Engine, Match, MountInfo, Operation, Request, Works
 from conclave.sdk.errors import (
     InvalidRequest,
@@ -49,6 +51,7 @@ class Planner:
         open_paths: the node's configuration serves these without a token.
         unaudited_paths: these have no audit records.
         is_secondary: whether the cluster is a secondary. Its workers plan nothing.
+        is_stopped: whether it is behind its archive; likewise.
         plan_for_snapshot: adds the handler to the plan of a request about a loaded snapshot. Workers have none.
     """
 
@@ -56,7 +59,7 @@ class Planner:
         self.places = places_of(Engine)
         self.open_paths: frozenset[str] = frozenset()
         self.unaudited_paths: frozenset[str] = frozenset()
-        self.is_secondary = False
+        self.is_secondary = self.is_stopped = False
         self.plan_for_snapshot: Callable[[Plan, Request], Plan] = lambda plan, _: plan
         self._opened = Works.IN_ROOT
         self._caches = caches
@@ -70,8 +73,8 @@ class Planner:
 
     def route(self, request: Request, root: StateView) -> tuple[Plan, Request, StateView]:
         """Return the plan of a request, the request with its path within its namespace, and that namespace's records."""
-        if self.is_secondary:
-            if disabled := _disabled_on_secondary(request, self.places):
+        if self.is_secondary or self.is_stopped:
+            if disabled := (_disabled_on_secondary if self.is_secondary else _disabled_by_stop)(request, self.places):
                 return disabled, request, root
             is_open = request.path in self.places.paths(Works.OPEN_ON_SECONDARY)
             if is_open and not (request.needs_token or request.namespace):
@@ -256,6 +259,13 @@ def _disabled_on_secondary(request: Request, places: Places) -> Plan | None:
         return None
     rejection = partial(InvalidRequest, "a DR secondary cannot wrap responses" if is_served else PATH_DISABLED)
     return Plan(None, None, {}, Location(request.path), rejection=rejection, is_authenticated=False)
+
+
+def _disabled_by_stop(request: Request, places: Places) -> Plan | None:
+    """Likewise, for a cluster that is behind its archive."""
+    if places.of(request.path, request.operation) & FOR_REPAIRS and not (request.snapshot or request.wrap_ttl_seconds):
+        return None
+    return Plan(None, None, {}, Location(request.path), rejection=partial(Unavailable, STOPPED), is_authenticated=False)
 
 
 def _for_path(plan: Plan, request: Request) -> Plan | None:

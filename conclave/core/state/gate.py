@@ -37,12 +37,14 @@ class StateGate:
         is_open: whether the node may serve from its state.
         fault: why the state must not be used, and what to do; empty if nothing is known against it.
         holds_writes: whether writes wait although it is open (`core/node/role_gate.py`).
+        is_looking, is_stopped: `Waits.REQUESTS` and `Waits.SERVICE` of `standing.py`.
+        is_serving: whether it is open without either. Otherwise, all requests go to the active node.
     """
 
     def __init__(self, health: Health, on_changed: Callable[[], None]) -> None:
-        self.is_open = True
+        self.is_open = self.is_serving = True
         self.fault = ""
-        self.holds_writes = False
+        self.holds_writes = self.is_looking = self.is_stopped = False
         self._on_changed = on_changed
         self._health = health
         self._is_checking = False
@@ -78,9 +80,15 @@ class StateGate:
         """Open or close according to the node's health."""
         before, self.fault = (self.is_open, self.fault), self._reported_fault()
         self.is_open = not (self.fault or self._is_checking)
+        self.is_serving = self.is_open and not (self.is_looking or self.is_stopped)
         if (self.is_open, self.fault) != before:
             self._on_changed()
             self._resume_held()
+
+    def restrict(self, *, is_looking: bool, is_stopped: bool) -> None:
+        self.is_looking, self.is_stopped = is_looking, is_stopped
+        self.is_serving = self.is_open and not (is_looking or is_stopped)
+        self._resume_held()
 
     def hold_writes(self, *, is_held: bool) -> None:
         """Begin or end the wait of writes."""

@@ -1,5 +1,8 @@
 """Whether this cluster is the newest one, and what waits while it may not be. Pure; `core/node/role_gate.py` drives it.
 
+Three things can put a cluster in a state of the table: its first look at its archives, a stored loss (`loss.py`), and its
+role as a primary. Whatever one of them holds, waits. See docs/internals/adr/0046-generations.md.
+
 A primary is *in doubt* from a start or a long stall until it has read its archive. An ordinary election raises no doubt, and
 hardly waits for the check. After any stall, new writes wait for another check. After a long one, jobs wait, too.
 A primary with secondaries is *cut off* if it then cannot read the archive for a while.
@@ -19,43 +22,67 @@ GRACE_SECONDS: Final = 20.0
 """For a forced promotion to store its claim once the bucket is back: a call that hangs, a pause, and another call."""
 LONG_STALL_SECONDS: Final = 10.0
 """Then jobs wait, too. That cancels running requests and resets lockouts, which an overload must not cause."""
+SILENT_SECONDS_MAX: Final = 3.0
+"""How long requests wait for an archive's first response, after a start of all nodes."""
+SLOW_SECONDS_MAX: Final = 15.0
+"""How long they wait for the rest of that look."""
+UNCHECKED_SECONDS_MAX: Final = 60.0
+"""How long scheduled work waits for it."""
 UNREAD: Final = (
     "this primary has not read its archive since it started or stood still, so another cluster may have been promoted; "
-    "if none was, write to sys/replication/dr/primary/resume"
+    "if none was, run `conclave operator take-over`"
 )
 CUT_OFF: Final = (
     "expiry and scheduled rotations in external systems wait: this primary cannot read its archive, so another "
-    "cluster may have been promoted; if none was, write to sys/replication/dr/primary/resume"
+    "cluster may have been promoted; if none was, run `conclave operator take-over`"
 )
 JUST_STARTED: Final = (
     f"scheduled changes in external systems wait for {GRACE_SECONDS:.0f} seconds after a primary's start"
 )
 EMPTIED: Final = (
     "the archive lost this primary's segments while it was away, so a secondary may have been promoted; "
-    "if none was, write to sys/replication/dr/primary/resume; otherwise to primary/demote, with force=true"
+    "if none was, run `conclave operator take-over`; otherwise write to primary/demote, with force=true"
 )
 BEHIND: Final = (
-    "the archive has writes that this cluster lacks. If its state has gone back, promote a secondary, or restore "
-    "the archive's newest time and then write take_over=true. If a copy of its disk wrote them, stop the copy; "
-    "take_over=true then gives them up, also on the secondaries"
+    "the archive has writes that this cluster lacks. If its state has gone back, promote a secondary, or run "
+    "`conclave backup restore`. If a copy of its disk wrote them, stop the copy. "
+    "`conclave operator take-over` gives them up, also on the secondaries"
 )
+STOPPED: Final = (
+    "this cluster has gone back in time, and serves no secrets or logins: its archive has writes that it lacks. "
+    "Run `conclave backup restore`, or give them up with `conclave operator take-over`. "
+    "Without a valid token, get one with `conclave operator generate-root -dr-token`"
+)
+RECOVERED: Final = (
+    "expiry and scheduled rotations in external systems wait: after its recovery, this cluster may lack writes. "
+    "Run `conclave backup restore`, or give them up with `conclave operator take-over`"
+)
+UNCHECKED: Final = "after a start, scheduled changes in external systems wait for a look at the archive"
 
 
 class Waits(Flag):
     NOTHING = 0
     SCHEDULED = auto()  # expiry and rotations in external systems
     CALLS = auto()  # the calls to external systems that clients cause
+    JOBS = auto()  # all that the active node does by itself
+    REQUESTS = auto()  # They go to the active node, which holds them.
+    SERVICE = auto()  # All requests are rejected, except those that show or repair the cluster.
 
 
 class State(Enum):
     """The table: what waits in each state, and why. Clients without a token can read the reason."""
 
     NEWEST = Waits.NOTHING, ""
+    LOOKING = Waits.SCHEDULED | Waits.JOBS | Waits.REQUESTS, UNCHECKED
+    UNCHECKED = Waits.SCHEDULED, UNCHECKED
+    RECOVERED = Waits.SCHEDULED, RECOVERED
+    STOPPED = Waits.SCHEDULED | Waits.CALLS | Waits.JOBS | Waits.SERVICE, STOPPED
+    # Only a primary has the following.
     JUST_STARTED = Waits.SCHEDULED, JUST_STARTED
     CUT_OFF = Waits.SCHEDULED, CUT_OFF
     UNREAD = Waits.SCHEDULED | Waits.CALLS, UNREAD
     EMPTIED = Waits.SCHEDULED | Waits.CALLS, EMPTIED
-    DISPUTED = Waits.SCHEDULED | Waits.CALLS, BEHIND
+    DISPUTED = Waits.SCHEDULED | Waits.CALLS, BEHIND  # also by a segment that is not authentic
 
     def __init__(self, waits: Waits, reason: str) -> None:
         self.waits = waits
@@ -63,10 +90,24 @@ class State(Enum):
         self.message = f"calls to external systems wait: {reason}" if Waits.CALLS in waits else reason
 
 
+class Look(Enum):
+    """How far the first look at the archives has come."""
+
+    NOT_BEGUN = auto()
+    SILENT = auto()
+    RESPONDING = auto()
+    FAILED = auto()
+    STORING = auto()  # a loss, or its end
+    DONE = auto()
+
+
 class Standing:
     """The state machine of one node. Each event has its time, in seconds of a steady clock.
 
     Attributes:
+        look: `LOOKING` or `UNCHECKED`.
+        loss: `RECOVERED` or `STOPPED`.
+        is_resumed: see `Loss`. A new doubt or a read of the archive ends it.
         doubt: `UNREAD`, `EMPTIED` or `DISPUTED`, on a primary's active node.
         has_secondaries: whether another cluster could be promoted; the archiver sets it.
         is_cut_off: whether it has secondaries, and has not read its archive for a while.
@@ -75,7 +116,11 @@ class Standing:
     """
 
     def __init__(self) -> None:
+        self.look: State | None = None
+        self.loss: State | None = None
         self.doubt: State | None = None
+        self.is_resumed = False
+        self._look_seconds = math.inf  # when it began
         self.is_primary = self.is_active = self.has_secondaries = self.is_cut_off = self.holds_jobs = False
         self.check_count = 0
         self._read_seconds = -math.inf  # the last read of the archive that counted; infinite after `resumed`
@@ -83,14 +128,18 @@ class Standing:
         self._confirmed_seconds = self._stalled_seconds = self._long_stalled_seconds = -math.inf
         self._grace_until_seconds = -math.inf  # after a start; only a read from then on ends the grace
 
+    def holding(self, what: Waits) -> State | None:
+        """Return a present state in which this waits."""
+        return next((it for it in (self.loss, self.as_primary, self.look) if it and what in it.waits), None)
+
     @property
-    def state(self) -> State:
+    def as_primary(self) -> State:
         if self.doubt:
             return self.doubt
         if self.is_cut_off:
             return State.CUT_OFF
         is_in_grace = self.has_secondaries and self._read_seconds < self._grace_until_seconds
-        return State.JUST_STARTED if is_in_grace else State.NEWEST
+        return State.JUST_STARTED if is_in_grace and not self.is_resumed else State.NEWEST
 
     @property
     def is_confirmed(self) -> bool:
@@ -99,7 +148,22 @@ class Standing:
 
     @property
     def may_have_successor(self) -> bool:
-        return self.is_cut_off or (self.has_secondaries and self.state is not State.NEWEST)
+        return self.is_cut_off or (self.has_secondaries and self.as_primary is not State.NEWEST)
+
+    def started(self) -> None:
+        """Note that the process has started with archives, and so perhaps on an old disk."""
+        self.look = State.LOOKING
+
+    def looked(self, now: float, look: Look) -> None:
+        if look is not Look.NOT_BEGUN:
+            self._look_seconds = min(self._look_seconds, now)
+        seconds, seconds_max = now - self._look_seconds, SILENT_SECONDS_MAX if look is Look.SILENT else SLOW_SECONDS_MAX
+        if look is Look.STORING:
+            self.look = State.LOOKING
+        elif look is Look.DONE or seconds >= UNCHECKED_SECONDS_MAX:
+            self.look = None
+        elif self.look and (look is Look.FAILED or seconds >= seconds_max):
+            self.look = State.UNCHECKED
 
     def role_changed(self, now: float, *, is_primary: bool) -> None:
         self.is_primary, self._read_seconds = is_primary, now
@@ -114,7 +178,7 @@ class Standing:
         self.holds_jobs, self.check_count = holds_jobs, self.check_count + 1
         recent_seconds = now - CONFIRMED_SECONDS_MAX
         if self._confirmed_seconds < recent_seconds:
-            self.doubt = self.doubt or State.UNREAD
+            self.doubt, self.is_resumed = self.doubt or State.UNREAD, False
         return not self.doubt and self._stalled_seconds < recent_seconds
 
     def ticked(self, now: float) -> None:
@@ -123,7 +187,8 @@ class Standing:
         self.consider_cut_off(now)
 
     def consider_cut_off(self, now: float) -> None:
-        self.is_cut_off = now - self._read_seconds > CUT_OFF_SECONDS and self.is_confirmed and self.has_secondaries
+        is_overdue = now - self._read_seconds > CUT_OFF_SECONDS and not self.is_resumed
+        self.is_cut_off = is_overdue and self.is_confirmed and self.has_secondaries
 
     def leader_heard(self, now: float, age_seconds: float, *, is_cut_off: bool) -> None:
         """Learn from a leader without doubt. Messages from before a long stall do not count."""
@@ -146,6 +211,9 @@ class Standing:
         if now - self._reached_seconds > CUT_OFF_SECONDS:
             self._reachable_since_seconds = now
         self._reached_seconds = now
+        if self.is_resumed and not self.doubt:
+            self.resumed(now, check_count)  # The operator may have told an earlier leader.
+        self.is_resumed = False
         had_outage = self.is_cut_off or (self.has_secondaries and self.doubt is State.UNREAD and not self.holds_jobs)
         if self.doubt and self.has_secondaries and not had_outage:
             self._grace_until_seconds = now + GRACE_SECONDS
@@ -165,7 +233,7 @@ class Standing:
     def resumed(self, now: float, check_count: int) -> None:
         """Like `archive_read`, on an operator's word. It is not cut off before it has read the archive again."""
         self._end_doubt(now, check_count)
-        self._read_seconds, self._grace_until_seconds = math.inf, -math.inf
+        self._read_seconds, self._grace_until_seconds, self.is_resumed = math.inf, -math.inf, True
         self.consider_cut_off(now)
 
     def _end_doubt(self, now: float, check_count: int) -> None:

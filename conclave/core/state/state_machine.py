@@ -136,6 +136,7 @@ class ReplicatedState(StateMachine):
         self.finding = ""
         self.observe_commit: Callable[..., None] | None = None  # `Observer.commit`
         self.has_role = False  # in replication
+        self.last_swap = 0, 0  # that this node has proposed: its index, and the time of the staged state
         self.advice_on_corruption = WHAT_TO_DO_ABOUT_CORRUPTION
         self._followers: tuple[tuple[Callable[[int, bytes], None], Callable[[], None]], ...] = ()
         self.barrier: Barrier | None = None  # while this node is unsealed
@@ -463,10 +464,10 @@ class ReplicatedState(StateMachine):
             NotLeader, Overloaded: as for `stage`.
         """
         self._check(freeze)
-        if not rewinds:
-            time_ns = max(freeze.time_ns or self.now_ns(), time_ns)
+        entry_ns = time_ns if rewinds else max(freeze.time_ns or self.now_ns(), time_ns)
         stage = Stage.REWIND if rewinds else Stage.SWAP
-        position = self._propose(WriteSet(time_ns, stage=stage, stage_count=count), done)
+        position = self._propose(WriteSet(entry_ns, stage=stage, stage_count=count), done)
+        self.last_swap = position.index, time_ns
         freeze.swap_index = position.index
         return position.index
 

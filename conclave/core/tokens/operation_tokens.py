@@ -26,6 +26,8 @@ OPERATION_TOKENS_MAX: Final = 16
 """A further one replaces the oldest."""
 OPERATION_TOKEN: Final = TokenRecord("", "", [ROOT], "", 0, display_name="dr-operation")
 """Stands for each of them."""
+FOR_REPAIRS: Final = Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE
+"""A cluster that is behind its archive serves only routes with one of these, also with an operation token."""
 
 
 def take_token_field(request: Request, places: Places) -> None:
@@ -44,9 +46,9 @@ def take_token_field(request: Request, places: Places) -> None:
         request.operation = Operation.READ
 
 
-def is_operation_token(view: StateView, request: Request, places: Places) -> bool:
+def is_operation_token(view: StateView, request: Request, places: Places, works: Works = Works.ON_SECONDARY) -> bool:
     """Tell whether a request has an operation token that is valid for its route."""
-    return Works.ON_SECONDARY in places.of(request.path, request.operation) and _hash(request.token) in _hashes(view)
+    return bool(works & places.of(request.path, request.operation)) and _hash(request.token) in _hashes(view)
 
 
 def add_operation_token(view: StateView, text: str) -> None:

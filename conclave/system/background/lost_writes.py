@@ -18,6 +18,7 @@ from conclave.core.local_node import LocalNode
 from conclave.core.scope import Scope
 from conclave.core.state.clock import note_restore
 from conclave.core.state.local_records import CONSENSUS_KEY, read_fixed, store_fixed
+from conclave.core.state.loss import Loss, read_loss, store_loss
 from conclave.core.state.role import read_role
 from conclave.core.state.view import StateView
 from conclave.sdk.errors import Unavailable
@@ -61,4 +62,6 @@ def _note(view: StateView, now: Consensus) -> bool:
     store_fixed(view, CONSENSUS_KEY, now)
     if is_lost and not read_role(view).is_secondary:  # A secondary replays the lost writes.
         note_restore(view)
+        if now.cluster_id == known.cluster_id and not read_loss(view).lacks:  # A recovery ends no stop.
+            store_loss(view, Loss(is_recovered=True))
     return True

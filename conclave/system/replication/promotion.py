@@ -27,7 +27,7 @@ CLAIMS_MAX: Final = 200
 CONTENDED: Final = "the primary has taken each segment first; demote or stop it, and try again"
 CLAIM_IGNORED: Final = (
     "promoted despite another cluster's claim, and without its writes; the archive is paused: "
-    "make sure that the other cluster has stopped, then write take_over=true to the archive's configuration"
+    "make sure that the other cluster has stopped, then run `conclave operator take-over`"
 )
 UNCLAIMED: Final = (
     "promoted without the archive ({}); later writes are lost, and the old primary may still be serving. "

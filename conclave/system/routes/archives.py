@@ -3,6 +3,7 @@
 Source: Vault's API page "sys/storage/raft/snapshot-auto". `sync_interval` and `take_over` are additions.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Annotated, Final
 
@@ -11,8 +12,9 @@ from msgspec import Meta, Struct, msgpack, structs
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import Vault
+from conclave.core.state.loss import read_loss, store_loss
 from conclave.core.state.role import read_role
-from conclave.core.state.standing import EMPTIED
+from conclave.core.state.standing import EMPTIED, STOPPED, State
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS, parse_duration_ns
 from conclave.formats.retention import format_days, kept_seconds
@@ -153,6 +155,16 @@ class ArchiveOperations:
     )
     async def write_archive(self, ctx: RequestContext, name: str, body: ArchiveWrite) -> Response:
         """Create or change an archive. Each member first tries its directory or bucket."""
+        vault, store = self.vault, await self.prepare(ctx, name, body)
+        response = await ctx.conclude(lambda step: store(core_context(step)))
+        if body.take_over and name == vault.role.archive and vault.role_gate.doubt == EMPTIED:
+            vault.role_gate.confirm(vault.role_gate.standing.check_count)
+        if self.archives.archiver is not None:
+            await self.archives.archiver.status(name)  # So a small state is archived when the client continues.
+        return response
+
+    async def prepare(self, ctx: RequestContext, name: str, body: ArchiveWrite) -> Callable[[RequestContext], Response]:
+        """Check a change, and return the step that stores it."""
         from conclave.system.backup.archiving.locations import checked, open_archive  # noqa: PLC0415  (on demand)
         from conclave.system.backup.archiving.ownership import revoked_pairings  # noqa: PLC0415  (on demand)
         from conclave.system.backup.archiving.trial import Trial  # noqa: PLC0415  (on demand)
@@ -190,6 +202,10 @@ class ArchiveOperations:
 
         def store(step: RequestContext) -> Response:
             response = _store(step, name, before, settings, trial.warnings)
+            if body.take_over:
+                store_loss(step.view, read_loss(step.view).without(name))
+            elif not settings.is_behind:
+                _require_no_stop(step, name)
             if revoked:
                 revoke_all_but(
                     vault, step, {key: it for key, it in read_pairings(step.view).items() if key not in revoked}
@@ -197,12 +213,7 @@ class ArchiveOperations:
                 step.warn(f"the archive lacks these secondaries, so they are revoked: {', '.join(sorted(revoked))}")
             return response
 
-        response = await ctx.conclude(lambda step: store(core_context(step)))
-        if body.take_over and name == vault.role.archive and vault.role_gate.doubt == EMPTIED:
-            vault.role_gate.confirm(vault.role_gate.standing.check_count)
-        if self.archives.archiver is not None:
-            await self.archives.archiver.status(name)  # So a small state is archived when the client continues.
-        return response
+        return store
 
     @operation(
         "storage/raft/snapshot-auto/config/{name}",
@@ -214,6 +225,7 @@ class ArchiveOperations:
         """Stop writing to an archive. Its objects stay."""
         if name == read_role(ctx.view).archive:
             raise InvalidRequest(IN_USE)
+        _require_no_stop(ctx, name)
         archives = read_archives(ctx.view)
         if archives.pop(name, None):
             store_archives(ctx.view, archives)
@@ -238,6 +250,12 @@ class ArchiveOperations:
             raise Unavailable(NO_LEADER)
         status.is_requested = True
         return Response(status.document(self.vault.store.monotonic_seconds()))
+
+
+def _require_no_stop(ctx: RequestContext, name: str) -> None:
+    """Deleting or moving an archive must not make the decision in passing."""
+    if (loss := read_loss(ctx.view)).state is State.STOPPED and name in loss.lacks:
+        raise InvalidRequest(STOPPED)
 
 
 def _keeps_bases(body: ArchiveWrite, settings: ArchiveSettings) -> bool:

@@ -11,7 +11,7 @@ from typing import Annotated, Any, TypeAlias
 from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext, core_context
-from conclave.core.state.role import read_role
+from conclave.core.state.loss import has_operation_tokens
 from conclave.core.tokens.operation_tokens import OPERATION_TOKEN, add_operation_token, delete_operation_token
 from conclave.formats.text import clean_value, one_word
 from conclave.sdk.engine import MountContext, Response, Step, Works, operation
@@ -201,8 +201,8 @@ class CeremonyOperations(QuorumOperations):
         return Response()
 
     def _require_operation_tokens(self, ctx: RequestContext) -> None:
-        if not (self.lifecycle.vault.role.is_secondary and read_role(ctx.view).is_secondary):  # committed and proposed
-            raise InvalidRequest("only a DR secondary has DR operation tokens")
+        if not (has_operation_tokens(self.lifecycle.vault.reading()) and has_operation_tokens(ctx.view)):
+            raise InvalidRequest("only a DR secondary has DR operation tokens, or a cluster that is behind its archive")
 
     # -- common parts --
 

@@ -16,6 +16,7 @@ from conclave.core.seal import rotation
 from conclave.core.seal.authority import request_new_authority
 from conclave.core.seal.member_secrets import was_exposed
 from conclave.core.state.local_records import AUTHORITY_KEY
+from conclave.core.state.loss import read_loss, store_loss
 from conclave.core.state.role import Mode, Role, read_role, store_role
 from conclave.core.state.standing import BEHIND
 from conclave.core.state.view import StateView
@@ -215,6 +216,7 @@ class PrimaryOperations:
             raise InvalidRequest(BEHIND)
         if not gate.reason_to_wait(is_requested=False):
             ctx.warn("nothing was waiting; if the archive cannot be read now, this outage will hold no job")
+        store_loss(ctx.view, structs.replace(read_loss(ctx.view).without(), is_resumed=True))
         asyncio.get_running_loop().call_soon(
             gate.resume, gate.standing.check_count
         )  # Jobs must not start within this step.

@@ -65,7 +65,7 @@ class WorkerConfig(Struct, frozen=True):
 def rules_of(vault: Vault, known_revision: int | None = None) -> VaultRules:
     """Return a node's current keys and settings, for a worker that knows this revision of the rate limits."""
     devices, pipeline = vault.audit_broker.devices, vault.pipeline
-    may_serve = devices is not None and vault.store.gate.is_open and not vault.role.is_secondary
+    may_serve = devices is not None and vault.store.gate.is_serving and not vault.role.is_secondary
     return VaultRules(
         vault.keys.barrier.keyring if vault.keys and may_serve else None,
         dict(pipeline.namespace_keys),

@@ -252,6 +252,22 @@ def test_an_operation_token_works_only_on_a_secondary(vault, authorizer, monkeyp
         authorizer.authorize(*planned(vault, "wrong", path, view=view))
 
 
+def test_an_operation_token_works_only_for_repairs_on_a_stopped_cluster(vault, authorizer, monkeypatch):
+    view, path = vault.fake.view(), "sys/storage/raft/snapshot"
+    add_operation_token(view, "right")
+    repair, wrong = planned(vault, "right", path, view=view), planned(vault, "wrong", path, view=view)
+    secret = planned(vault, "right", view=view)
+    with pytest.raises(PermissionDenied):
+        authorizer.authorize(*repair)
+
+    monkeypatch.setattr(vault.fake.pipeline.planner, "is_stopped", True)
+
+    assert authorizer.authorize(*repair).record is OPERATION_TOKEN
+    for asked in (wrong, secret):
+        with pytest.raises(PermissionDenied):
+            authorizer.authorize(*asked)
+
+
 def test_an_operation_token_outlasts_its_promotion(vault, authorizer):
     assert authorizer.reauthorize(*planned(vault, "deleted"), OPERATION_TOKEN) is OPERATION_TOKEN
 

@@ -77,7 +77,7 @@ async def test_a_replaced_primary_that_returns_before_its_network_drops_no_accou
             await start(old)
             await asyncio.sleep(CLAIM_SECONDS_MAX + 1)
             assert (await old.status())["external_calls_wait"]
-            assert "primary/resume" in old.fake.vault.health.message(Check.OWNERSHIP)
+            assert "operator take-over" in old.fake.vault.health.message(Check.OWNERSHIP)
             with pytest.raises(Unavailable, match="has not read its archive"):
                 await old.write("accounts/creds")
 
@@ -437,7 +437,7 @@ async def test_a_drill_copy_cannot_take_the_archive_over(tmp_path):
         with copy.down():
             copy.fake.vault.jobs.is_paused = True
 
-        assert "take_over" not in (await copy.read(ARCHIVE_STATUS))["reason"]
+        assert "take-over" not in (await copy.read(ARCHIVE_STATUS))["reason"]
         with pytest.raises(InvalidRequest, match="pause_jobs"):
             await copy.write(CONFIG, {"take_over": True, "force": True})
 

@@ -18,8 +18,9 @@ from conclave.cluster.replica import ArchiveStatus, SnapshotStatus
 from conclave.core.levels import Level
 from conclave.core.node.vault import Vault
 from conclave.core.scope import ENDED
+from conclave.core.state.loss import Loss, read_loss, store_loss
 from conclave.core.state.role import Role, read_role
-from conclave.core.state.standing import BEHIND
+from conclave.core.state.standing import BEHIND, Look
 from conclave.core.state.view import StateView
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import Unavailable
@@ -50,7 +51,7 @@ WAIT_SECONDS_MAX: Final = 3.0
 """How long a rotation, a stop or a request for the status waits for an archive."""
 INHERITED: Final = (
     "these settings come from another cluster, by a restore or a migration; "
-    "if that cluster is gone for good, take_over=true claims the archive"
+    "if that cluster is gone for good, `conclave operator take-over` claims the archive"
 )
 PAUSED_JOBS: Final = "this node has pause_jobs, so it may be a copy, and leaves the archive alone"
 
@@ -78,6 +79,8 @@ class Archiver:
         self._known_checksums: dict[str, bytes] = {}
         self._last_uploads: set[asyncio.Task[str]] = set()
         self._follow_metrics()
+        if vault.is_sealed:
+            vault.role_gate.expect_look()
 
     def follow(self, *, has_archives: bool) -> None:
         """Adapt to the settings, and to this node's role."""
@@ -152,6 +155,10 @@ class Archiver:
             is_final=is_final,
         )
         self.writers[name].known_checksum = self._known_checksums.get(name, b"")
+        if settings.is_behind:  # Otherwise, an older release has stored the decision.
+            with contextlib.suppress(StorageError):  # The role gate reports a damaged record.
+                self.writers[name].lack = read_loss(self._vault.reading()).lacks.get(name)
+        self.writers[name].on_looked = self._wake.set
         self.writers[name].start()
         self._wake.set()
         self.writers[name].scope.spawn(self._wake_when_known(self.writers[name]))
@@ -190,6 +197,7 @@ class Archiver:
         """End the segments of a state that is being replaced."""
         for writer in self.writers.values():
             writer.state_dropped()
+        self._wake.set()
         self.buffer.clear()
 
     async def await_last_uploads(self) -> None:
@@ -223,11 +231,15 @@ class Archiver:
             self._report()
             if self._has_findings:
                 await failure_of(self._commit_findings(), "cannot update the settings of archives")
+                self._report()
 
     @property
     def _has_findings(self) -> bool:
-        return self._has_new_breaks or any(
-            self._updated(it.status) != it.status.settings for it in self.writers.values()
+        loss = self._vault.role_gate.loss
+        return (
+            self._has_new_breaks
+            or self._updated_loss(loss) != loss
+            or any(self._updated(it) != it.status.settings for it in self.writers.values())
         )
 
     @property
@@ -247,13 +259,50 @@ class Archiver:
     def _store_findings(self, view: StateView) -> None:
         """Store what the writers know and a later leader could not find out."""
         stored = read_archives(view)
-        statuses = {name: it.status for name, it in self.writers.items() if it.status.settings == stored.get(name)}
-        if (updated := stored | {name: self._updated(it) for name, it in statuses.items()}) != stored:
-            store_archives(view, updated)
+        loss = read_loss(view)
         store_breaks(self.buffer, view)
+        if loss != self._vault.role_gate.loss or any(
+            it.status.settings != stored.get(name) for name, it in self.writers.items()
+        ):
+            return  # An operator's change is in flight.
+        if (updated := stored | {name: self._updated(it) for name, it in self.writers.items()}) != stored:
+            store_archives(view, updated)
+        store_loss(view, self._updated_loss(loss))
 
-    def _updated(self, status: Status) -> ArchiveSettings:
-        settings = status.settings
+    def _updated_loss(self, loss: Loss) -> Loss:
+        if self._vault.level < Level.ACTIVE:
+            return loss
+        if self._vault.role.is_secondary:
+            return Loss()
+        lacks = {name: it.lack for name, it in self.writers.items() if it.lack}
+        loss = Loss(lacks, loss.is_recovered, loss.is_resumed and self._vault.role_gate.standing.is_resumed)
+        restored = [name for name in lacks if self._is_restored(self.writers[name])]
+        return loss.without(*restored) if restored else loss
+
+    def _is_restored(self, writer: Writer) -> bool:
+        """Tell whether a restore has brought all that an archive had. It brings back no revocation of a secondary."""
+        store, lack = self._vault.store, writer.lack
+        ends = [(store.overlay.swapped_at, it.lack.time_ns) for it in self.writers.values() if it.lack]
+        return lack is not None and not lack.revoked and store.last_swap in ends and lack.time_ns <= store.last_swap[1]
+
+    def _look(self, announced: Sequence[ArchiveStatus]) -> Look:
+        """Return how far the cluster has come with its first look; a standby judges by the leader's announcement."""
+        vault, loss = self._vault, self._vault.role_gate.loss
+        if vault.role.is_secondary or not self._buffering.is_open:
+            return Look.DONE
+        if vault.level < Level.ACTIVE:
+            if not announced:
+                return Look.NOT_BEGUN
+            return Look.DONE if all(it.known_checksum for it in announced) else Look.RESPONDING
+        if self._updated_loss(loss).state is not loss.state:
+            return Look.STORING
+        looks = {it.look for it in self.writers.values() if it.writes_segments}
+        return next((it for it in (Look.RESPONDING, Look.SILENT, Look.FAILED) if it in looks), Look.DONE)
+
+    def _updated(self, writer: Writer) -> ArchiveSettings:
+        status, settings = writer.status, writer.status.settings
+        if writer.lack and self._is_restored(writer):
+            return structs.replace(settings, is_behind=False, abandoned_ns=writer.lack.time_ns)
         if status.inherited_retention:
             settings = settings.keeping(*status.inherited_retention)
         if not self._vault.jobs.is_paused:  # It runs its jobs now, so a later node with `pause_jobs` may be its copy.
@@ -283,14 +332,15 @@ class Archiver:
         )
         state = min((each.state for each in archives if each.state != "running"), default="")
         self._vault.health.report(
-            Check.ARCHIVE, state and f"an archive is {state}; sys/storage/raft/snapshot-auto/status/NAME has the reason"
+            Check.ARCHIVE, state and f"an archive is {state}; `conclave backup status` has the reason"
         )
         if not leads:
             peers = self._vault.membership.peers()
             announced = next((peer.snapshots for peer in peers if peer.is_leader), SnapshotStatus())
-            index = announced.archived_index
+            index, archives = announced.archived_index, announced.archives
             self._known_checksums |= {it.name: it.known_checksum for it in announced.archives if it.known_checksum}
         self.buffer.trim(index)
+        gate.note_look(self._look(archives))
 
     def _follow_metrics(self) -> None:
         def by_name(read: Callable[[Status], float]) -> Callable[[], dict[str, float]]:

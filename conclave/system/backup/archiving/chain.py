@@ -19,7 +19,8 @@ from conclave.system.backup.archiving.claims import is_superseded
 WRITTEN_MAX: Final = 128
 """More than the segments between two inspections, at the usual `sync_interval`."""
 TAKEN_OVER: Final = (
-    "another cluster has taken the archive over; unless it is a promoted secondary, stop it, then write take_over=true"
+    "another cluster has taken the archive over; unless it is a promoted secondary, stop it, "
+    "then run `conclave operator take-over`"
 )
 
 
@@ -39,6 +40,7 @@ class Chain:
         unsent: the segments after it.
         unverified: a head that may be forged. Only a reset may follow it, because another tag would vouch for it.
         is_broken: whether objects are lost or damaged, so that only a new base helps.
+        on_reached: see `Archive.head`.
         written_sizes: the numbers and sizes of the last consecutive segments that it has stored.
     """
 
@@ -54,6 +56,7 @@ class Chain:
         self.unsent: deque[Segment] = deque()
         self.unverified: Segment | None = None
         self.is_broken = False
+        self.on_reached: Callable[[], None] = lambda: None
         self.written_sizes: deque[tuple[int, int]] = deque(maxlen=WRITTEN_MAX)
         self._settings = settings
         self._is_current = self._has_written = self._is_forgotten = False
@@ -85,7 +88,7 @@ class Chain:
             return
         self._is_current = self._is_forgotten = False
         try:
-            found = await self.archive.head()
+            found = await self.archive.head(self.on_reached)
             if found and self.head is None:
                 self._require_ownership(await self.archive.newest(found.header))
             self._adopt(found)

@@ -28,7 +28,7 @@ RECENT_SEGMENTS: Final = 16
 
 WORKING_PRIMARY: Final = (
     "a DR primary seems to be writing to this archive. A take-over demotes it or ends its backups, and stops its "
-    "secondaries or replaces their data. If you want that, stop the primary first, or add force=true"
+    "secondaries or replaces their data. If you want that, stop the primary first, or add -force (force=true)"
 )
 
 

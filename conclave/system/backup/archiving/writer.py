@@ -23,7 +23,8 @@ from msgspec import Struct, structs
 from conclave.core.background.comparison import Match
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
-from conclave.core.state.standing import EMPTIED
+from conclave.core.state.loss import Lack
+from conclave.core.state.standing import BEHIND, EMPTIED, Look
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.epochs import epoch_of, is_authentic_since
@@ -33,9 +34,11 @@ from conclave.storage.barrier.keyring import unwrap_keyring
 from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.storage.errors import Corrupt, ObjectStoreError, SnapshotMismatch, WrongKey
 from conclave.storage.state.writeset import WriteSet
+from conclave.system.backup.archive_settings import read_pairings
 from conclave.system.backup.archiving.bases import Bases
 from conclave.system.backup.archiving.buffer import Buffer, position_of
 from conclave.system.backup.archiving.chain import Chain, TakenOver
+from conclave.system.backup.archiving.evidence import proven_lack
 from conclave.system.backup.archiving.history import is_ahead, stored_breaks
 from conclave.system.backup.archiving.ownership import HEARTBEAT_SECONDS, PRIMARY_HEARTBEAT_SECONDS
 from conclave.system.backup.archiving.retention import announced_retention
@@ -82,6 +85,8 @@ class Writer:
         keyrings: for the secondaries. They go into its first segment, the next after a change, and each with a new base.
         is_replicated: whether this is the archive of replication.
         final_segment: the one with which it has ended.
+        look: how far it has come with the comparison of the archive and the log; `on_looked` follows a change.
+        lack: set with the pause, if this cluster has gone back in time.
     """
 
     def __init__(
@@ -101,6 +106,9 @@ class Writer:
         self.status = status
         self.is_final = is_final
         self.is_replicated = False
+        self.look = Look.SILENT
+        self.on_looked: Callable[[], None] = lambda: None
+        self.lack: Lack | None = None
         self.final_segment: Segment | None = None
         self.keyrings: dict[bytes, bytes] = {}
         self._appended = b"", self.keyrings  # the checksum of its last segment, and the keyrings that apply there
@@ -214,6 +222,7 @@ class Writer:
             if status.pause or self.final_segment:
                 self._end()
             if fault:
+                self._note_look(Look.FAILED)
                 self.is_known.set()
                 await asyncio.sleep(pause_seconds)
             elif work == "segments":
@@ -251,13 +260,32 @@ class Writer:
                 await self._chain.refresh(is_forced=True)
         except TakenOver as error:
             await self._confirmed_date_ns()
+            if str(error) == BEHIND:
+                pairings = read_pairings(self._vault.reading()) if self.is_replicated else {}
+                self.lack = await proven_lack(self._chain.archive, pairings, self.is_ahead, self._proves_loss)
+                await self._confirmed_date_ns()
             self.status.pause = str(error)
+            self.on_looked()
             self._on_paused()
             raise
         finally:
             slow.cancel()
             for waiter in waiters:
                 waiter.set()
+
+    def _proves_loss(self, segment: Segment) -> bool:
+        """Judge a segment that is ahead. If the cluster has matched the archive since its start, a copy of a disk wrote it.
+
+        But a copy begins a new term. So with the term of this writer, the machine has gone back with its memory.
+        """
+        head = self.status.head
+        is_own = not self.known_checksum or (head is not None and head.last.term == segment.header.last.term)
+        return is_own and self._is_authentic(segment)
+
+    def _note_look(self, look: Look) -> None:
+        if self.look not in (look, Look.DONE):
+            self.look = look
+            self.on_looked()
 
     def _note_slowness(self) -> None:
         if self.keeps_up:
@@ -268,6 +296,7 @@ class Writer:
         if not self._is_open:
             archive = await self._open_archive()
             self._chain = Chain(archive, self._settings, self.is_ahead, self._is_authentic)
+            self._chain.on_reached = partial(self._note_look, Look.RESPONDING)
             self._bases = Bases(self._vault, self._snapshots.spool_directory, archive, self.status)
             clock = self._vault.store.monotonic_seconds
             self._upkeep = Upkeep(self._chain, self._bases, self.status, clock, self.flush, self._has_readers)
@@ -278,6 +307,7 @@ class Writer:
             self._checked_seconds = now_seconds
             await self._chain.check()
         await self._chain.refresh(is_forced=self.is_replicated and bool(self._vault.role_gate.doubt))
+        self._note_look(Look.DONE)
         if self.must_await_operator(self._chain.head.header if self._chain.head else None):
             raise ObjectStoreError(EMPTIED)
         if self._chain.is_broken:

@@ -1,0 +1,65 @@
+"""What a cluster knows of writes that it has lost, and the operator's answer. Release 0.4.0 ignores this local record."""
+
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.core.state.local_records import read_fixed, replication_key, store_fixed
+from conclave.core.state.role import OPERATION_TOKENS_KEY, read_role
+from conclave.core.state.standing import State
+from conclave.core.state.view import StateView
+
+LOSS_KEY: Final = replication_key("lost writes")
+
+
+class Lack(Struct, array_like=True, frozen=True):
+    """The end of an archive that has authentic writes which this cluster lacks. New fields go last, with defaults.
+
+    Attributes:
+        time_ns, date_ns: the cluster's time there, and the wall clock.
+        revoked: the secondaries that those writes may have revoked.
+    """
+
+    time_ns: int
+    date_ns: int
+    revoked: tuple[str, ...] = ()
+
+
+class Loss(Struct, array_like=True, frozen=True):
+    """The record `LOSS_KEY`. New fields go last, with defaults.
+
+    Attributes:
+        lacks: by the archive's name.
+        is_recovered: from `raft recover` until the decision.
+        is_resumed: whether the operator has said that no secondary was promoted, during this outage of the archive.
+    """
+
+    lacks: dict[str, Lack] = {}
+    is_recovered: bool = False
+    is_resumed: bool = False
+
+    @property
+    def state(self) -> State | None:
+        return State.RECOVERED if self.is_recovered else State.STOPPED if self.lacks else None
+
+    def without(self, *names: str) -> "Loss":
+        """Return it after a decision about the recovery, and about these archives."""
+        lacks = {name: it for name, it in self.lacks.items() if name not in names}
+        return Loss(lacks, self.is_recovered and bool(lacks), self.is_resumed)
+
+
+def read_loss(view: StateView) -> Loss:
+    return read_fixed(view, LOSS_KEY, Loss) or Loss()
+
+
+def store_loss(view: StateView, loss: Loss) -> None:
+    """Replace the record. Operation tokens end with the stop."""
+    if loss != read_loss(view):
+        store_fixed(view, LOSS_KEY, None if loss == Loss() else loss)
+        if not has_operation_tokens(view):
+            store_fixed(view, OPERATION_TOKENS_KEY, None)
+
+
+def has_operation_tokens(view: StateView) -> bool:
+    """Tell whether key shares give an operation token, because nobody can log in."""
+    return read_role(view).is_secondary or read_loss(view).state is State.STOPPED

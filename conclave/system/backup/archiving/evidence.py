@@ -1,0 +1,39 @@
+"""Tells a cluster that has gone back in time from one whose archive somebody else has written to. Only the first stops."""
+
+import contextlib
+from collections.abc import Callable
+
+from conclave.core.state.loss import Lack
+from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.segment import Header, Segment
+from conclave.storage.errors import Corrupt, InColdStorage, ReadDenied
+from conclave.system.backup.archive_settings import Pairing
+from conclave.system.backup.archiving.ownership import revoked_pairings
+
+
+async def proven_lack(
+    archive: Archive,
+    pairings: dict[str, Pairing],
+    is_ahead: Callable[[Header], bool],
+    is_proof: Callable[[Segment], bool],
+) -> Lack | None:
+    """Judge the last segment that is ahead, and then the first: the lost writes may have brought new keys."""
+    if (newest := await newest_header(archive)) is None or not is_ahead(newest):
+        return None
+    segment, low = await archive.require(newest.number), 1
+    while not is_proof(segment):
+        if low >= segment.header.number:
+            return None
+        middle, found = (low + segment.header.number) // 2, None
+        with contextlib.suppress(Corrupt, InColdStorage, ReadDenied):
+            found = await archive.segment(middle)
+        if found and is_ahead(found.header):
+            segment = found
+        else:
+            low = middle + 1
+    revoked = await revoked_pairings(archive, pairings) if pairings else ()
+    return Lack(newest.last.time_ns, newest.until_ns, tuple(sorted(revoked)))
+
+
+async def newest_header(archive: Archive) -> Header | None:
+    return await archive.newest(head.header) if (head := await archive.head()) else None

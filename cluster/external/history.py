@@ -46,7 +46,7 @@ def objection(head: Head | None, applied: Position) -> str:
     if lost_index := head.lost_index:
         return (
             f"the store has gone back in time and lacks acknowledged writes, up to entry {lost_index}; bring back its "
-            f"newer data, or set accept_data_loss = {lost_index} in the storage block and restart all nodes"
+            "newer data, or run `conclave operator take-over` with a node's -config, and restart all nodes"
         )
     return BEHIND if _lost_index(head, applied) else ""
 

@@ -33,7 +33,11 @@ _LETTERS: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz012345678
     Flag("otp", "The one-time password to start with, or to decode with."),
     Flag("pgp-key", "File with a PGP public key that encrypts the token instead."),
     Flag("nonce", "Nonce of the ceremony."),
-    Flag("dr-token", "Create a DR operation token on a secondary, with its own key shares.", Kind.BOOLEAN),
+    Flag(
+        "dr-token",
+        "Create a DR operation token on a secondary, or on a cluster that is behind its archive.",
+        Kind.BOOLEAN,
+    ),
     Flag("recovery-token", "Rejected: there is no recovery mode.", Kind.BOOLEAN),
     arguments=(0, 1),
 )

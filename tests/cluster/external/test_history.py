@@ -29,7 +29,7 @@ async def with_backup():
 
 async def rewound():
     cluster, cluster.memory.values = await with_backup()
-    await until(lambda: all("accept_data_loss = 3" in member.node.health.fault for member in cluster.members))
+    await until(lambda: all("up to entry 3;" in member.node.health.fault for member in cluster.members))
     return cluster
 
 
@@ -56,7 +56,7 @@ async def test_a_mark_stops_new_nodes_unless_they_accept_exactly_this_loss(accep
     new.unseal(cluster.authority_key)
     await asyncio.sleep(30)
 
-    assert "accept_data_loss = 3" in new.node.health.fault
+    assert "up to entry 3;" in new.node.health.fault
     assert (new.leads, new.machine.entries) == (False, [])
     with pytest.raises(JoinRejected):
         await new.node.bootstrap("another")
@@ -142,7 +142,7 @@ async def test_a_new_node_leaves_a_former_primary_that_shows_an_uncommitted_mark
             raise StoreError("no standby")
 
     new.connection.before_swap = change_host
-    assert "accept_data_loss" in new.node.health.fault
+    assert "operator take-over" in new.node.health.fault
 
     assert await read(new) == 3
 

@@ -1,0 +1,70 @@
+"""`operator take-over`: the decision that a cluster goes on with the state that it has."""
+
+from pathlib import Path
+from typing import Final
+
+from conclave.cli.command import DR_TOKEN, Call, command, doing
+from conclave.cli.flags import Flag, Kind
+from conclave.client.errors import EXIT_OK, ServerError
+
+_PATH: Final = "sys/take-over"
+_NOTHING: Final = "There is nothing to decide."
+
+
+@command(
+    "operator take-over [options]",
+    Flag(
+        "config", "A node's configuration, if its external store has gone back in time. Can be repeated.", Kind.STRINGS
+    ),
+    DR_TOKEN,
+    Flag("force", "Also take over from a working DR primary, which is demoted.", Kind.BOOLEAN),
+    Flag("yes", "Do not ask for a confirmation.", Kind.BOOLEAN),
+)
+def take_over(call: Call) -> int:
+    """Go on with this cluster's state, and give up any newer one.
+
+    It shows what is given up, and asks. Then the cluster serves, writes its backups and changes external systems again.
+    Use it after a restore on new nodes, after `operator raft recover`, or when `conclave status` names it. To keep newer
+    writes, run `conclave backup restore` instead.
+
+        $ conclave operator take-over
+    """
+    if paths := call.flags.strings("config"):
+        return _on_store(call, [Path(each) for each in paths])
+    client = call.client.needing_results().replaced(wrap_ttl="")
+    with doing("Error reading what would be given up"):
+        shown = client.fetch("GET", _PATH)["data"]
+    if shown["effects"]:
+        _ask(call, shown["effects"])
+        with doing("Error taking over"):
+            written = client.write(_PATH, {"id": shown["id"], "force": call.flags.boolean("force")})
+        for warning in (written.warnings or ()) if written else ():
+            call.warn(f"WARNING! {warning}")
+        call.out("Success! This cluster has taken over.")
+    elif not shown["obstacles"]:
+        call.out(_NOTHING)
+    if shown["obstacles"]:
+        raise ServerError("\n".join(shown["obstacles"]))
+    return EXIT_OK
+
+
+def _on_store(call: Call, paths: list[Path]) -> int:
+    from conclave.server.external_storage.lost_writes import lost_index
+
+    if not (index := lost_index(paths, call.environment)):
+        call.out(_NOTHING)
+        return EXIT_OK
+    _ask(
+        call, [f"The store of {paths[0]} gives up its lost writes, up to entry {index}. Revoked tokens may work again."]
+    )
+    if lost_index(paths, call.environment, accepted_index=index):
+        raise ServerError("The store has changed meanwhile, or a newer version wrote it. Nothing is given up.")
+    call.out("Success! Restart and unseal all nodes. If they have backups, then run this command without -config.")
+    return EXIT_OK
+
+
+def _ask(call: Call, effects: list[str]) -> None:
+    if call.flags.boolean("yes"):
+        call.out("\n".join(effects))
+    else:
+        call.confirm(effects, "-yes")

@@ -1,0 +1,286 @@
+"""A cluster that may have lost writes, and the operator's decision."""
+
+import asyncio
+import contextlib
+
+import pytest
+from msgspec import structs
+
+from conclave.cluster.health import Check
+from conclave.cluster.membership.recovery import TERM_STEP
+from conclave.core.levels import Level
+from conclave.core.state.standing import CUT_OFF_SECONDS, RECOVERED, SILENT_SECONDS_MAX, STOPPED, UNCHECKED_SECONDS_MAX
+from conclave.core.tokens.operation_tokens import add_operation_token
+from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
+from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.directory import DirectoryStore
+from conclave.storage.archive.segment import Position, encode_segment, next_segment
+from conclave.system.backup.archive_settings import read_archives, store_archives
+from tests.simulator.accounts import Accounts
+from tests.support.fakes import on_loop, until
+from tests.support.replication import ARCHIVE, ARCHIVE_STATUS, CONFIG, paired, sites
+from tests.system.snapshot_files import PATH, restore, saved
+
+TAKE_OVER = "sys/take-over"
+
+
+@pytest.fixture(autouse=True)
+def _usual_pauses(monkeypatch):
+    monkeypatch.setattr("tests.support.replication.PAUSES", [])
+
+
+class Database(set):
+    async def order(self, kind, name):
+        (self.add if kind == "create" else self.discard)(name)
+
+
+@contextlib.asynccontextmanager
+async def plain(tmp_path):
+    """Yield a cluster with an archive, a secret, and an account whose lease lasts a minute."""
+    database = Database()
+    async with sites(tmp_path, 1, {"accounts": Accounts(database)}) as (site,):
+        await site.fake.mount("accounts/", "accounts")
+        await site.write("accounts/creds")
+        await site.put("a")
+        await site.configure_archive(sync_interval="1s")
+        site.database, site.keyring = database, site.fake.vault.committed_keyring
+        yield site
+
+
+@contextlib.asynccontextmanager
+async def restarting(site):
+    """Forget what only the process knows of the archive."""
+    await site.fake.lifecycle.seal()
+    await site.fake.node.archives.stop()
+    yield
+    site.fake.node.archives.archiver._known_checksums.clear()
+    site.fake.vault.role_gate.expect_look()
+    site.fake.clock.advance(90)
+    site.fake.replica.lead()
+    await site.fake.unseal()
+
+
+async def append(site, *, is_authentic=True, later_terms=0):
+    """Add a segment with an entry that the log lacks."""
+    archive = Archive(DirectoryStore(site.path), "vault-snapshot")
+    head = await archive.head()
+    old, keyring = head.header, site.keyring.rotate(0)
+    last = Position(old.last.index + 100, old.last.term + later_terms, (site.fake.overlay.now_ns + 1000).to_bytes(8))
+    segment = next_segment(head, [], keyring, owner=old.owner, version=7, until_ns=old.until_ns + 10**9, last=last)
+    if not is_authentic:
+        segment = encode_segment(structs.replace(segment.header, key_term=keyring.active), [], keyring)
+    assert await archive.append(segment)
+
+
+@contextlib.asynccontextmanager
+async def stopped(tmp_path):
+    async with plain(tmp_path) as site:
+        async with restarting(site):
+            await append(site)
+        await check_stopped(site)
+        yield site
+
+
+async def check_stopped(site):
+    with pytest.raises(Unavailable, match="gone back in time"):
+        await site.get("a")
+    await asyncio.sleep(2)
+    assert (site.fake.vault.health.message(Check.LOST_WRITES), len(site.database)) == (STOPPED, 1)
+
+
+async def take_over(site, **more):
+    await site.write(TAKE_OVER, {"id": (await site.read(TAKE_OVER, **more))["id"]}, **more)
+
+
+async def commit(site, step):
+    assert await site.fake.vault.commit(site.fake.vault.scope(Level.ACTIVE), step)
+
+
+def unmount(site):
+    return site.path.rename(site.path.with_name("away"))
+
+
+@on_loop
+async def test_a_take_over_ends_the_stop_and_resumes_backups_and_expiry(tmp_path):
+    async with stopped(tmp_path) as site:
+        await take_over(site)
+
+        assert await site.get("a")
+        await site.archived()
+        await until(lambda: not site.database)
+        assert (await site.read(TAKE_OVER))["effects"] == []
+
+
+@on_loop
+async def test_the_stop_and_the_decision_need_no_bucket(tmp_path):
+    async with stopped(tmp_path) as site:
+        async with restarting(site):
+            away = unmount(site)
+        await check_stopped(site)
+
+        await take_over(site)
+
+        assert await site.get("a")
+        away.rename(site.path)
+        await site.archived()
+
+
+@on_loop
+async def test_a_take_over_gives_up_no_more_than_it_has_shown(tmp_path):
+    async with stopped(tmp_path) as site:
+        shown = await site.read(TAKE_OVER)
+        await append(site)
+
+        with pytest.raises(InvalidRequest, match="not the id"):
+            await site.write(TAKE_OVER, {"id": shown["id"]})
+
+
+@on_loop
+async def test_the_released_take_over_ends_the_stop(tmp_path):
+    async with stopped(tmp_path) as site:
+        await site.write(CONFIG, {"take_over": True})
+
+        assert await site.get("a")
+
+
+@on_loop
+async def test_neither_another_place_nor_a_snapshot_of_the_old_state_ends_the_stop(tmp_path):
+    async with stopped(tmp_path) as site:
+        with pytest.raises(InvalidRequest, match="gone back"):
+            await site.write(CONFIG, {"file_prefix": "other"})
+        await restore(site.fake, await saved(site.fake))
+
+        await check_stopped(site)
+
+
+@on_loop
+async def test_an_operation_token_ends_with_the_stop(tmp_path):
+    async with stopped(tmp_path) as site:
+        await commit(site, lambda view: add_operation_token(view, "of shares"))
+
+        await take_over(site, token="of shares")
+
+        await site.archived()
+        async with restarting(site):
+            await append(site)
+        with pytest.raises(PermissionDenied):
+            await site.read(TAKE_OVER, token="of shares")
+
+
+@on_loop
+async def test_new_keys_among_the_lost_writes_do_not_hide_the_loss(tmp_path):
+    async with plain(tmp_path) as site:
+        async with restarting(site):
+            for is_authentic in (True, False, False, False):
+                await append(site, is_authentic=is_authentic)
+
+        await check_stopped(site)
+
+
+@on_loop
+async def test_a_forged_segment_only_pauses_the_archive(tmp_path):
+    async with plain(tmp_path) as site:
+        async with restarting(site):
+            await append(site, is_authentic=False)
+
+        assert await site.get("a")
+        assert (await site.read(ARCHIVE_STATUS))["state"] == "paused"
+        await until(lambda: not site.database)
+
+
+@pytest.mark.parametrize("is_of_a_copy", [False, True])
+@on_loop
+async def test_a_running_cluster_stops_for_its_own_lost_writes_but_not_for_those_of_a_copy(tmp_path, is_of_a_copy):
+    async with plain(tmp_path) as site:
+        await asyncio.sleep(3)
+        await site.get("a")
+        await append(site, later_terms=is_of_a_copy)
+
+        await site.fake.node.archives.flush()
+
+        await asyncio.sleep(2)
+        assert (await site.read(ARCHIVE_STATUS))["state"] == "paused"
+        await (site.get("a") if is_of_a_copy else check_stopped(site))
+
+
+@on_loop
+async def test_an_archive_that_an_older_release_has_paused_stops_nothing(tmp_path):
+    async with plain(tmp_path) as site:
+        paused = structs.replace(read_archives(site.fake.vault.reading())[ARCHIVE], is_behind=True)
+        await commit(site, lambda view: store_archives(view, {ARCHIVE: paused}))
+
+        async with restarting(site):
+            await append(site)
+
+        assert await site.get("a")
+        await until(lambda: not site.database)
+
+
+@on_loop
+async def test_a_silent_bucket_delays_requests_briefly_and_expiry_for_a_minute(tmp_path, monkeypatch):
+    async with plain(tmp_path) as site:
+        async with restarting(site):
+            monkeypatch.setattr(Archive, "head", lambda *_: asyncio.Event().wait())
+
+        await asyncio.wait_for(site.put("b"), SILENT_SECONDS_MAX + 1.5)
+        await asyncio.sleep(UNCHECKED_SECONDS_MAX - 10)
+        assert site.database
+        await asyncio.sleep(15)
+        assert not site.database
+
+
+@on_loop
+async def test_a_recovered_cluster_serves_but_drops_no_account_until_the_decision(tmp_path):
+    async with plain(tmp_path) as site:
+        async with restarting(site):
+            await append(site)
+            site.fake.replica.term += TERM_STEP
+
+        await asyncio.sleep(UNCHECKED_SECONDS_MAX + 5)
+        assert await site.get("a")
+        assert (site.fake.vault.health.message(Check.LOST_WRITES), len(site.database)) == (RECOVERED, 1)
+
+        await take_over(site)
+
+        await until(lambda: not site.database)
+        await site.archived()
+
+
+@on_loop
+async def test_a_restored_cluster_takes_its_archive_over(tmp_path):
+    async with sites(tmp_path) as (lost, new):
+        await lost.configure_archive(sync_interval="1s")
+        await restore(new.fake, await saved(lost.fake), PATH + "-force")
+        new.fake.made, new.fake.root = lost.fake.made, lost.fake.root
+        await new.fake.unseal()
+
+        await take_over(new)
+
+        await new.archived()
+
+
+@pytest.mark.slow
+@on_loop
+async def test_the_answer_of_a_primary_without_its_bucket_outlasts_an_election_but_not_the_outage(tmp_path):
+    async with paired(tmp_path, sync_interval="1s") as (site, _), site.standby() as standby:
+
+        async def is_waiting_later(leader):
+            for _ in range(2 * round(CUT_OFF_SECONDS + 3)):
+                for clock in {site.fake.clock, standby.fake.clock}:
+                    clock.advance(0.5)
+                await asyncio.sleep(0.5)
+            return leader.fake.vault.role_gate.may_have_successor()
+
+        away = unmount(site)
+        assert await is_waiting_later(site)
+        await take_over(site)
+
+        site.fake.replica.follow()
+        standby.fake.replica.term = site.fake.replica.term
+        standby.fake.replica.lead()
+
+        assert not await is_waiting_later(standby)
+        away.rename(site.path)
+        await asyncio.sleep(12)
+        unmount(site)
+        assert await is_waiting_later(standby)

@@ -65,6 +65,7 @@ NOT_HERE = {
     "server": "starts one: tests/e2e/processes/test_server.py",
     "ssh": "looks up a host and runs ssh: tests/cli/test_ssh.py",
     "operator raft recover": "works on a node's data: tests/server/test_recover.py",
+    "operator take-over": "needs something to decide: tests/cli/test_take_over.py",
 }
 
 

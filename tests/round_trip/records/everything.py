@@ -31,6 +31,7 @@ ACTIONS = {
         "sys: internal/specs/openapi",
         "sys: replication/dr/readiness",
         "sys: replication/dr/secondary/generate-operation-token/attempt",
+        "sys: take-over",
         "sys: wrapping/lookup",
         "sys: plugins/pins/{kind}/{name}",
         "totp: code/{name}",

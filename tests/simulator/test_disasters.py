@@ -21,7 +21,9 @@ def test_a_seed_of_disasters_can_be_replayed():
     assert play(2) == play(2)
 
 
-@pytest.mark.parametrize(("name", "seed"), [("newer_claim_replaced", 2), ("gaps_not_shown", 5)])
+@pytest.mark.parametrize(
+    ("name", "seed"), [("newer_claim_replaced", 2), ("gaps_not_shown", 5), ("old_disks_served", 3)]
+)
 def test_a_planted_fault_in_the_claim_or_the_status_is_detected(name, seed):
     """A change of the node's timing gives each seed another history. Then one of the next seeds detects the fault."""
     count, _ = seeds_until_noticed(MUTATIONS[name], seed, SEEDS_MAX, play)

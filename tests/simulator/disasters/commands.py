@@ -16,6 +16,7 @@ from tests.simulator.disasters.world import DisasterWorld
 from tests.support.fakes import data_of
 
 SNAPSHOT: Final = "sys/storage/raft/snapshot"
+TAKE_OVER: Final = "sys/take-over"
 CATCH_UP_SECONDS_MAX: Final = 5
 
 
@@ -108,21 +109,32 @@ async def switch_over(world: DisasterWorld, old: Site, new: Site) -> None:
         await pair(world, new, old)
 
 
-async def take_over(world: DisasterWorld, site: Site, **flags: bool) -> None:
+async def take_over(world: DisasterWorld, site: Site, shown_id: str = "", **flags: bool) -> None:
     """Claim the archive. Unless that is rejected, it begins a generation, which gives up the writes that it lacks."""
     world.note("override", f"{site.name} takes over {flags}")
     old, before = site.generation, (site.forgotten, site.may_call, site.may_step_down)
     world.ownership.begin(site, Generation(site.name, old.lineage, old.secrets))
-    if isinstance(await send(world, site, CONFIG, {"take_over": True, **flags}), InvalidRequest):
+    path, fields = (TAKE_OVER, {"id": shown_id}) if shown_id else (CONFIG, {"take_over": True})
+    if isinstance(await send(world, site, path, fields | flags), InvalidRequest):
         world.ownership.revert(site, old)
         site.forgotten, site.may_call, site.may_step_down = before
         world.ownership.review()
 
 
+async def decide(world: DisasterWorld, site: Site) -> None:
+    """Run `operator take-over -force`."""
+    shown = await world.read(site, TAKE_OVER)
+    if any("the archive" in each for each in shown.get("effects", ())):
+        await take_over(world, site, shown["id"], force=True)
+    elif shown.get("id"):
+        site.may_call, site.is_recovered = True, False
+        await send(world, site, TAKE_OVER, {"id": shown["id"]})
+
+
 async def resume(world: DisasterWorld, site: Site) -> None:
     """Let a primary act without having read its archive."""
     world.note("override", f"{site.name} resumes")
-    before, site.may_call = site.may_call, True
+    before, site.may_call, site.is_recovered = site.may_call, True, False
     if isinstance(await send(world, site, DR + "primary/resume"), InvalidRequest):
         site.may_call = before
         world.ownership.review()
@@ -132,11 +144,15 @@ async def restore(world: DisasterWorld, site: Site) -> None:
     """Set a primary to one of the times that it offers, or to the archive's end. It must report the writes that it loses."""
     dates = offers.offered_dates(world, await world.read(site, offers.STATUS))
     try:
-        file, _ = await offers.fetch(world.bucket.copy(), world.random.choice([*dates, None]))
+        file, last = await offers.fetch(world.bucket.copy(), world.random.choice([*dates, None]))
     except StorageError:
         return
+    forgotten = site.forgotten
+    if all(each.header.last.time_ns <= last.last.time_ns for each in world.ownership.segments()):
+        site.forgotten, site.is_recovered = None, False  # The newest state brings the lost writes back.
     outcome = await send(world, site, SNAPSHOT, file)
     if isinstance(outcome, InvalidRequest):
+        site.forgotten = forgotten
         if "forged" in str(outcome):
             world.checkers.fail(f"{site.name} rejects a real backup: {outcome}")
         return

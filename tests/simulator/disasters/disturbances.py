@@ -89,6 +89,7 @@ async def set_back(world: DisasterWorld, site: Site) -> None:
         state.refresh()
         recover_stores(log, state, is_dry=False)
         site.machines, site.size = [survivor], 1
+        site.is_recovered = site.is_primary
     # `raft recover` says that later writes are lost. Those in the archive must survive until the operator gives them up.
     if lost := secrets.keys() - before:
         first_seconds = min(secrets.pop(name) for name in lost)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import Final
 
+from conclave.core.node.role_gate import RoleGate
 from conclave.core.state.standing import State, Waits
 from conclave.storage.archive.segment import Header
 from conclave.storage.archive.survey import Survey
@@ -57,6 +58,16 @@ def older_state_archived() -> AbstractContextManager[None]:
     return replaced(Writer, "is_ahead", lambda *_: False)
 
 
+def old_disks_served() -> AbstractContextManager[None]:
+    """A cluster that is behind its archive serves secrets."""
+    return replaced(State.STOPPED, "waits", Waits.SCHEDULED | Waits.CALLS)
+
+
+def first_look_skipped() -> AbstractContextManager[None]:
+    """A cluster on old disks serves and drops accounts until it has read its archive."""
+    return replaced(RoleGate, "expect_look", lambda _: None)
+
+
 def lost_segment_offered() -> AbstractContextManager[None]:
     """The status takes a period for whole if its base and its last segment exist."""
 
@@ -94,6 +105,8 @@ MUTATIONS: Final[dict[str, Mutation]] = {
         failed_read_counts,
         emptied_archive_counts,
         older_state_archived,
+        old_disks_served,
+        first_look_skipped,
         lost_segment_offered,
         lost_base_offered,
         gaps_not_shown,

@@ -55,7 +55,7 @@ class Ownership:
         generation.name = f"{site.name}/{len(self.generations)}"
         site.generation, site.candidate, site.forgotten = generation, None, None
         site.is_primary, site.may_call, site.may_step_down = True, True, False
-        site.followed, site.has_own_writes = generation, True
+        site.followed, site.has_own_writes, site.is_recovered = generation, True, False
         self._world.note("claim", generation.name)
 
     def revert(self, site: Site, old: Generation) -> None:

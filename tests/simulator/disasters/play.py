@@ -13,7 +13,7 @@ from tests.simulator.clusters.checkers import ErrorWatch
 from tests.simulator.clusters.commands import ARCHIVE, CONFIG, make_primary, mount_engines, try_to_pair
 from tests.simulator.disasters import commands, disturbances, offers, writes
 from tests.simulator.disasters.sites import Site
-from tests.simulator.disasters.steps import STEPS
+from tests.simulator.disasters.steps import OLD_DISKS, STEPS, Step
 from tests.simulator.disasters.world import DisasterWorld
 from tests.simulator.mutations import replaced
 from tests.simulator.nodes.loop import Stuck
@@ -31,21 +31,21 @@ def play(seed: int, *, trace: Callable[[str], None] | None = None) -> Outcome:
     world.watch = ErrorWatch(world, lambda *_: True)  # On such days, only an exception is a surprise.
     try:
         with replaced(housekeeping, "ROUND_SECONDS", 1.0):  # as coarse as the ticks
-            world.run(_story(world))
+            world.run(_story(world, (*STEPS, OLD_DISKS) if seed % 4 == 3 else STEPS))
     except (Broken, Stuck) as error:
         failure = str(error)
     counts = world.checkers.writes, world.checkers.reads, len(world.ownership.generations)
     return Outcome(seed, failure, world.hash, 1000 * world.now, *counts, dict(world.happened), world.option)
 
 
-async def _story(world: DisasterWorld) -> None:
+async def _story(world: DisasterWorld, steps: tuple[Step, ...]) -> None:
     await _set_up(world)
     world.interruptions = world.random.choice([0.0, 0.1, 0.3])
-    weights = {step: step.weight * world.random.choice([1, 1, 1, 6]) for step in STEPS}  # Each seed has its themes.
+    weights = {step: step.weight * world.random.choice([1, 1, 1, 6]) for step in steps}  # Each seed has its themes.
     await _use_and_check(world)
     for _ in range(world.random.choice(STEP_COUNTS)):
-        sites = {step: [site for site in world.clusters if step.applies(world, site)] for step in STEPS}
-        step = world.draw({step: weights[step] for step in STEPS if sites[step]})
+        sites = {step: [site for site in world.clusters if step.applies(world, site)] for step in steps}
+        step = world.draw({step: weights[step] for step in steps if sites[step]})
         site = world.random.choice(sites[step])
         world.note("step", f"{step.run.__name__} {site.name}")
         await step.run(world, site)
@@ -118,11 +118,8 @@ async def _repair_primary(world: DisasterWorld) -> str:
     primary, *others = world.primaries
     status = await world.read(primary, offers.STATUS)
     advice = f"{primary.status['reason']} {status.get('reason')}"
-    if primary.may_wait or world.loss_seconds:
-        if "take_over" in advice:
-            await commands.take_over(world, primary, force=True)
-        elif "resume" in advice:
-            await commands.resume(world, primary)
+    if (primary.may_wait or world.loss_seconds) and ("take-over" in advice or primary.is_recovered):
+        await commands.decide(world, primary)
     for site in others:
         # A promotion with `ignore_claim`, or after a revocation, has left the archive, and has said so.
         has_left = site.may_wait and (await world.read(site, offers.STATUS)).get("reason") == INHERITED

@@ -53,6 +53,7 @@ class Site(Cluster):
         has_secondaries: also revoked ones. Without any, it does not expect a claim in an archive that was emptied.
         may_step_down: whether the operator has asked for its demotion.
         may_call: whether it has had a reason to take itself for the primary, since its start or a long freeze.
+        is_recovered: from `raft recover` until something that may be the operator's decision.
         may_wait: whether something has happened after which it needs an override.
         connected_seconds: since when it runs, and reaches the bucket.
         forgotten: if its state went back, the time of the first write that it lost, and the time of the loss.
@@ -67,7 +68,7 @@ class Site(Cluster):
         self.followed: Generation | None = None
         self.candidate: Generation | None = None
         self.is_primary = self.has_own_writes = self.may_step_down = self.may_call = self.may_wait = False
-        self.has_secondaries = False
+        self.has_secondaries = self.is_recovered = False
         self.connected_seconds = 0.0
         self.forgotten: tuple[float, float] | None = None
 

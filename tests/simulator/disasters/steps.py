@@ -8,6 +8,7 @@ from tests.simulator.clusters.commands import CONFIG, DR
 from tests.simulator.clusters.regions import INSIST_SECONDS_MAX
 from tests.simulator.disasters import commands, disturbances, offers, writes
 from tests.simulator.disasters.disturbances import crash, cut_off, freeze, reconnect, revive
+from tests.simulator.disasters.old_disks import start_on_old_disks
 from tests.simulator.disasters.sites import NEVER, Site
 from tests.simulator.disasters.world import DisasterWorld
 
@@ -210,3 +211,5 @@ STEPS: Final = (
     Step(drill, 2, _undisputed),
     Step(rebuild, 1, lambda world, site: _primary(world, site) and len(world.clusters) < CLUSTERS_MAX),
 )
+OLD_DISKS: Final = Step(start_on_old_disks, 40, _undisputed)
+"""It takes long, so only every fourth seed has it."""

@@ -84,6 +84,7 @@ _SUDO: Final = (
     "sys/storage/raft/snapshot-auto/",
     "sys/storage/raft/snapshot-load",
     "sys/storage/raft/snapshot-load/",
+    "sys/take-over",
 )
 """Paths (with a trailing slash: everything below) that also need "sudo"; Vault's page "Root protected API endpoints"."""
 

@@ -36,6 +36,7 @@ Nothing has been changed. If a majority of these members is gone for good:
 """
 DONE: Final = """
 This node is the only member now. Start and unseal it. Wipe the data directories of all others, and let them join again.
+Expiry in external systems waits until you restore a newer backup, or run `conclave operator take-over`.
 """
 
 

@@ -55,7 +55,8 @@ STOPPED: Final = (
 )
 RECOVERED: Final = (
     "expiry and scheduled rotations in external systems wait: after its recovery, this cluster may lack writes. "
-    "Run `conclave backup restore`, or give them up with `conclave operator take-over`"
+    "If `conclave backup status` says that an archive has them, run `conclave backup restore`; "
+    "otherwise, give them up with `conclave operator take-over`"
 )
 UNCHECKED: Final = "after a start, scheduled changes in external systems wait for a look at the archive"
 

@@ -137,4 +137,4 @@ def test_the_bucket_got_no_key_name_or_value(lost):
 
 
 def test_no_leader_takes_its_successor_for_another_cluster(lost):
-    assert [line for line in lost.run.cluster.logs().splitlines() if "take_over" in line] == []
+    assert [line for line in lost.run.cluster.logs().splitlines() if "take-over" in line] == []

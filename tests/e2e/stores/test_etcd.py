@@ -159,11 +159,11 @@ def test_a_restored_snapshot_stops_all_nodes_until_the_loss_is_accepted(tmp_path
             etcd.members[0].restore(tmp_path / "snapshot")
             etcd.resume()
 
-            report = wait_for_fault(cluster, "accept_data_loss")
+            report = wait_for_fault(cluster, "operator take-over")
             assert cluster.nodes[0].request("GET", "secret/data/key", token=cluster.token)[0] == 503
             assert cluster.write(cluster.nodes[1], "key", value="rejected")[0] == 503
 
-            cluster.configure(storage=etcd.block(**LOGIN, accept_data_loss=re.search(r"loss = (\d+)", report)[1]))
+            cluster.configure(storage=etcd.block(**LOGIN, accept_data_loss=re.search(r"up to entry (\d+)", report)[1]))
             cluster.restart_nodes()
             cluster.unseal(*cluster.nodes)
 

@@ -37,12 +37,12 @@ def statuses(cluster, name):
     return {wait_until(lambda node=node: status_of(node), f"{node.name} reads") for node in cluster.nodes}
 
 
-def check_the_way_on(cluster, url):
+def check_the_way_on(cluster, url, *, by_command=False):
     """Check that all nodes have stopped, also a new one, and that they serve the older data after the guide's steps."""
 
     def lost_index(node):
         status, health = node.request("GET", "sys/health")
-        found = re.search(r"gone back in time.*accept_data_loss = (\d+)", str(health))
+        found = re.search(r"gone back in time.*up to entry (\d+)", str(health))
         return status == 503 and found and found[1]
 
     (index,) = {wait_until(lambda node=node: lost_index(node), f"{node.name} stops") for node in cluster.nodes}
@@ -54,7 +54,14 @@ def check_the_way_on(cluster, url):
     assert wait_until(lambda: lost_index(cluster.nodes[0]), "a new node stops") == index
     cluster.stop()
 
-    cluster.configure(storage=storage_block(url, f"accept_data_loss = {index}"))
+    if by_command:
+        node = cluster.nodes[0]
+        take_over = ("operator", "take-over")
+        assert f"up to entry {index}" in node.run(*take_over).stderr
+        assert "Success" in node.run(*take_over, "-yes").stdout
+        assert "nothing to decide" in node.run(*take_over).stdout
+    else:
+        cluster.configure(storage=storage_block(url, f"accept_data_loss = {index}"))
     cluster.start_nodes()
     cluster.unseal(*cluster.nodes)
 
@@ -103,7 +110,7 @@ def test_nodes_behind_a_pooler_stop_on_a_restored_backup(server, tmp_path):
 
             server.run(program("pg_restore"), "--clean", "--single-transaction", database, "dump")
 
-            check_the_way_on(cluster, url)
+            check_the_way_on(cluster, url, by_command=True)
 
 
 @pytest.mark.parametrize(

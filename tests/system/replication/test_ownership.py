@@ -495,3 +495,17 @@ async def test_a_claim_that_only_the_writer_has_seen_demotes_a_primary(tmp_path,
             await old.put("late")
 
         assert (await old.status(mode="secondary"))["superseded"]
+
+
+@on_loop
+async def test_the_decision_needs_force_beside_a_working_primary(tmp_path):
+    async with paired(tmp_path, 0, **SLOW) as (site,), copy_of(site) as copy:
+        await asyncio.sleep(1)
+        asyncio.get_running_loop().call_later(2, site.fake.clock.advance, PRIMARY_HEARTBEAT_SECONDS + 1)
+        answer = {"id": (await copy.read("sys/take-over"))["id"]}
+
+        with pytest.raises(InvalidRequest, match="demotes it"):
+            await copy.write("sys/take-over", answer)
+        await copy.write("sys/take-over", answer | {"force": True})
+
+        await site.status(mode="secondary")

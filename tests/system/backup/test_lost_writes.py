@@ -271,6 +271,7 @@ async def test_the_answer_of_a_primary_without_its_bucket_outlasts_an_election_b
                 await asyncio.sleep(0.5)
             return leader.fake.vault.role_gate.may_have_successor()
 
+        standby.fake.node.archives.archiver._allowed_paths = [tmp_path]
         away = unmount(site)
         assert await is_waiting_later(site)
         await take_over(site)

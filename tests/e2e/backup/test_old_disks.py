@@ -1,0 +1,88 @@
+"""Three real nodes start on yesterday's disks, beside their archive and accounts in PostgreSQL."""
+
+import json
+import shutil
+import signal
+import time
+
+import pytest
+
+from tests.e2e.backup.archives import CONFIG, run, wait_archived, write
+from tests.support.harness import started, wait_until
+from tests.support.servers import postgres_server
+
+pytestmark = [pytest.mark.servers, pytest.mark.slow]
+LEASE_SECONDS = 15
+CREATE = """CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}';"""
+
+
+def lease_account(cluster, database):
+    write(cluster, "sys/mounts/db", type="database")
+    connection = {"plugin_name": "postgresql-database-plugin", "connection_url": database.url(), "allowed_roles": "*"}
+    write(cluster, "db/config/pg", username=database.ADMIN[0], password=database.ADMIN[1], **connection)
+    write(cluster, "db/roles/r", db_name="pg", creation_statements=CREATE, default_ttl=LEASE_SECONDS, max_ttl="3h")
+    return cluster.insist(cluster.leader(), "GET", "db/creds/r")
+
+
+def copy_disks(cluster, directory):
+    for node in cluster.nodes:
+        node.send(signal.SIGSTOP)
+    for node in cluster.nodes:
+        shutil.copytree(node.data, directory / node.name)
+    for node in cluster.nodes:
+        node.send(signal.SIGCONT)
+
+
+def start_on(cluster, directory):
+    for node in cluster.nodes:
+        shutil.rmtree(node.data)
+        shutil.copytree(directory / node.name, node.data)
+    cluster.start_nodes()
+    for node in cluster.nodes:
+        cluster.enter_key(node)
+
+
+def test_old_disks_accept_no_revoked_token_and_drop_no_account_until_key_shares_restore_the_backup(tmp_path, bucket):
+    with postgres_server() as database, started(tmp_path, workers=2, is_forked=True) as cluster:
+
+        def command(*arguments, token="", code=0):
+            done = run(tmp_path, *arguments, VAULT_ADDR=cluster.nodes[1].address, VAULT_TOKEN=token, **bucket.variables)
+            assert done.returncode == code, done
+            return done.stdout + done.stderr * code
+
+        def generate(*arguments):
+            return json.loads(command("operator", "generate-root", "-dr-token", "-format=json", *arguments))
+
+        def codes(path):
+            return {node.request("GET", path, token=revoked)[0] for node in cluster.nodes for _ in range(4)}
+
+        write(cluster, CONFIG, **bucket.config(retain=10))
+        write(cluster, "secret/data/app", data={"a": "b"})
+        revoked = write(cluster, "auth/token/create")["auth"]["client_token"]
+        wait_archived(cluster)
+        lease, expiry = lease_account(cluster, database), time.time() + LEASE_SECONDS
+        copy_disks(cluster, tmp_path / "copies")
+        write(cluster, "sys/leases/renew", lease_id=lease["lease_id"], increment="2h")
+        write(cluster, "auth/token/revoke", token=revoked)
+        wait_archived(cluster)
+        cluster.stop()
+        wait_until(lambda: time.time() > expiry, "the first expiry has passed")
+
+        start_on(cluster, tmp_path / "copies")
+
+        wait_until(lambda: all("lost_writes" in node.conditions() for node in cluster.nodes), "all nodes stop")
+        assert (codes("secret/data/app"), codes("sys/health?standbyok=true")) == ({503}, {474})
+        assert codes("sys/health?standbyok=true&sealedcode=204&uninitcode=204") == {200}
+        attempt = generate("-init")
+        encoded = generate(f"-nonce={attempt['nonce']}", cluster.key)["encoded_token"]
+        token = generate(f"-decode={encoded}", f"-otp={attempt['otp']}")["token"]
+        assert "are given up" in command("operator", "take-over", token=token, code=1)
+        assert "paused" in command("backup", "status", token=token, code=2)
+        command("operator", "raft", "snapshot", "save", tmp_path / "old.snap", token=token)
+
+        command("backup", "restore", "-yes", token=token)
+
+        wait_archived(cluster)
+        assert codes("secret/data/app") == {403}
+        assert database.ask("SELECT rolname FROM pg_roles WHERE rolname LIKE 'v-%'") == lease["data"]["username"]
+        assert "nothing to decide" in command("operator", "take-over", token=cluster.token)

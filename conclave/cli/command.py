@@ -210,13 +210,13 @@ class Call:
     def can_prompt(self) -> bool:
         return self.stdin.isatty() and not self.flags.boolean("non-interactive")
 
-    def confirm(self, effects: Sequence[str], flag: str = "-yes") -> None:
+    def confirm(self, effects: Sequence[str]) -> None:
         """Print effects, if there are any, and raise `CommandError` unless the user agrees, or has given `YES`."""
         if not effects:
             return
         self.warn("\n".join(map(printable, [f"Server: {self.client.settings.destination}", *effects])))
         if not self.agrees("Continue?"):
-            advice = "" if self.can_prompt else f" Confirm this with {flag}, or at a terminal."
+            advice = "" if self.can_prompt else " Confirm this with -yes, or at a terminal."
             raise CommandError(f"Nothing is changed.{advice}")
 
     def agrees(self, question: str, *, by_default: bool = False) -> bool:

@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import Final
 
-from conclave.cli.command import DR_TOKEN, Call, command, doing
+from conclave.cli.command import DR_TOKEN, YES, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import EXIT_OK, ServerError
 
@@ -18,7 +18,7 @@ _NOTHING: Final = "There is nothing to decide."
     ),
     DR_TOKEN,
     Flag("force", "Also take over from a working DR primary, which is demoted.", Kind.BOOLEAN),
-    Flag("yes", "Do not ask for a confirmation.", Kind.BOOLEAN),
+    YES,
 )
 def take_over(call: Call) -> int:
     """Go on with this cluster's state, and give up any newer one.
@@ -67,4 +67,4 @@ def _ask(call: Call, effects: list[str]) -> None:
     if call.flags.boolean("yes"):
         call.out("\n".join(effects))
     else:
-        call.confirm(effects, "-yes")
+        call.confirm(effects)

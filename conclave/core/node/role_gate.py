@@ -144,9 +144,8 @@ class RoleGate:
     def watch_claims(self, scope: Scope) -> None:
         """Let jobs start; on a primary, only after a check for another cluster's claim, which each stall repeats."""
         self.notice_stall()
-        if LOSS_KEY in self._node.store.overlay.proposed_keys(
-            REPLICATION_DIRECTORY
-        ):  # No job may precede a recovery's.
+        # The record of a recovery may only be proposed, and no job may run before it counts.
+        if LOSS_KEY in self._node.store.overlay.proposed_keys(REPLICATION_DIRECTORY):
             self._use_loss(read_loss(self._node.reading(self._node.store.writing(may_share=True))))
         self._active, self.standing.is_active = scope, True
         scope.defer(self._release)

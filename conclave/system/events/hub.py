@@ -30,6 +30,7 @@ from conclave.core.node.runner import STOPPING
 from conclave.core.scope import ENDED
 from conclave.core.state.gate import CORRUPT
 from conclave.core.state.role import DEMOTED
+from conclave.core.state.standing import STOPPED
 from conclave.core.state.view import AREA_UNSEALED, StateView
 from conclave.core.tokens.store import NEVER_NS
 from conclave.sdk.errors import Gone, RequestError, Sealed, TooManyRequests, Unavailable, forget_frames, kind_of
@@ -218,6 +219,8 @@ class Hub(Owner):
     def _role_changed(self) -> None:
         if self._node.role.is_secondary:
             self._end(self._subscribers, Unavailable(DEMOTED))
+        elif self._node.store.gate.is_stopped:
+            self._end(self._subscribers, Unavailable(STOPPED))
 
     def _state_replaced(self) -> None:
         self._stale.update(self._subscribers)

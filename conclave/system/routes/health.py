@@ -129,6 +129,8 @@ class HealthOperations:
         vault = self.lifecycle.vault
         if condition == "unhealthy" and _is_liveness_probe(query) and not any(map(vault.health.message, _OWN_FAULTS)):
             condition = "active" if vault.leads else "standby"
+        if condition in ("active", "standby") and vault.store.gate.is_stopped and not _is_liveness_probe(query):
+            return "unhealthy"
         return "secondary" if condition in ("active", "standby") and vault.role.is_secondary else condition
 
     def _contact_with_leader(self) -> dict[str, Any]:

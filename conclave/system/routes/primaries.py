@@ -217,9 +217,8 @@ class PrimaryOperations:
         if not gate.reason_to_wait(is_requested=False):
             ctx.warn("nothing was waiting; if the archive cannot be read now, this outage will hold no job")
         store_loss(ctx.view, structs.replace(read_loss(ctx.view).without(), is_resumed=True))
-        asyncio.get_running_loop().call_soon(
-            gate.resume, gate.standing.check_count
-        )  # Jobs must not start within this step.
+        # Jobs must not start within this step.
+        asyncio.get_running_loop().call_soon(gate.resume, gate.standing.check_count)
         return Response()
 
     @operation(

@@ -16,7 +16,7 @@ from conclave.cluster.health import ALTERNATIVES, NODE_CHECKS, Check, Kind, page
 ROOT = Path(__file__).parents[2]
 INDEX = ROOT / "docs/guides/operate/troubleshooting.md"
 REFERENCE = ROOT / "docs/reference/health.md"
-HEAD = "| go to | fault | alert |\n"
+HEAD = "| fault | alert | go to |\n"
 FAULTS = [check for check in Check if check.kind is not Kind.NOTICE]
 
 
@@ -24,7 +24,7 @@ def index_row(page):
     title, checks = (ROOT / page).read_text().splitlines()[0][2:], [each for each in FAULTS if each.page == page]
     names = ", ".join(f"`{each.label}`" for each in checks)
     alerts = ", ".join(f'<a id="{name.lower()}"></a>`{name}`' for each in checks for name in each.alerts)
-    return f"| [{title}](../emergencies/{Path(page).name}) | {names} | {alerts} |\n"
+    return f"| {names} | {alerts} | [{title}](../emergencies/{Path(page).name}) |\n"
 
 
 def with_index(text):

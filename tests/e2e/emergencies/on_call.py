@@ -14,7 +14,6 @@ from tests.support.terminal import converse
 
 PAGES = DOCS / "guides/emergencies"
 STATUS = "conclave status -cluster"
-SECONDS_MAX = 180
 _SHIMS = 'sudo() { shift 2; "$@"; }; journalctl() { cat "$JOURNAL"; }; df() { command df "$@" .; }\n'
 
 
@@ -36,7 +35,7 @@ class OnCall:
 
     def __init__(self, page, cluster):
         self.page, self.cluster, self.node = page, cluster, cluster.leader()
-        self.variables = {}
+        self.variables, self.seconds_max = {}, 90
         self.log_in()
 
     def log_in(self):
@@ -57,7 +56,7 @@ class OnCall:
 
     def wait(self, holds, what):
         try:
-            return wait_until(lambda: holds(self.status()), what, SECONDS_MAX, poll_seconds=1)
+            return wait_until(lambda: holds(self.status()), what, self.seconds_max, poll_seconds=1)
         except AssertionError as error:
             error.add_note(json.dumps(self.last))
             raise

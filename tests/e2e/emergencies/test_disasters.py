@@ -5,6 +5,7 @@ import signal
 
 import pytest
 
+from conclave.status.judging import LAG_SECONDS_MAX
 from tests.e2e.backup.archives import wait_archived, write
 from tests.e2e.replication.regions import become_primary, catch_up, start_secondary, token_with
 from tests.support.harness import STATIC_SEAL
@@ -111,6 +112,7 @@ def test_the_secondary_of_a_lost_primary_is_promoted(deploy, machines, bucket, t
     (tmp_path / "promote.token").write_text(token_with(east, "promote", rules))
     west = pair(operator, machines, bucket.config())
     east.stop()
+    operator.seconds_max += LAG_SECONDS_MAX
 
     operator.at(east.nodes[0]).sees("no_response", "connection refused")
     operator.at(west.leader()).sees("behind", "The primary may be down", code=2)
@@ -133,15 +135,18 @@ def test_a_revoked_secondary_is_paired_again(deploy, machines, bucket):
     operator.sees_health()
 
 
-def test_replication_moves_away_from_a_lost_bucket(deploy, machines, s3, bucket):
+def test_replication_moves_away_from_a_lost_bucket(deploy, machines, s3, bucket, stack):
     east, operator = deploy("replication-fails")
-    with s3.bucket() as lost:
-        west = pair(operator, machines, lost.config())
+    west, new = pair(operator, machines, bucket.config()), stack.enter_context(s3.bucket())
+    with s3.turn:
+        for name in bucket.names():
+            bucket.delete(name)
+        s3.client.delete_bucket(Bucket=bucket.name)
 
     operator.sees("replication", "cannot read the archive", code=2)
     operator.at(east.leader()).sees("ownership", "cannot read its archive", beside=["archive"], code=2)
     assert "Success" in operator.run("take-over")
-    operator.run("primary/disable", "aws_s3_bucket", "-archive", NEW=bucket.name)
+    operator.run("primary/disable", "aws_s3_bucket", "-archive", NEW=new.name)
 
     operator.sees_health()
     operator.at(west.leader()).sees_health()

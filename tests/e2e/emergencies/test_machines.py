@@ -9,6 +9,7 @@ import pytest
 
 from tests.e2e.backup.archives import write
 from tests.e2e.processes.faults import BALLAST, WallClock
+from tests.e2e.processes.worker_watch import workers_of
 from tests.support.certificates import LOOPBACK, Holder, issue
 from tests.support.harness import wait_until
 from tests.support.state_damage import plant_record, records_of
@@ -113,7 +114,7 @@ def test_workers_that_keep_ending_are_an_overload(deploy):
     node = operator.node
 
     def end_workers():
-        for pid in node.pids()[1:]:
+        for pid in workers_of(node):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         return "overload" in node.conditions()
@@ -129,8 +130,10 @@ def test_a_corrupt_state_is_salvaged_and_rebuilt(deploy, tmp_path):
     cluster, operator = deploy("state-corrupt")
     node = operator.node
     write(cluster, "secret/data/large", data={"value": "x" * 100_000})
+    [(key, value)] = wait_until(
+        lambda: [each for each in records_of(node.state).items() if len(each[1]) > 100_000], "the secret is flushed"
+    )
     node.end(signal.SIGTERM)
-    key, value = max(records_of(node.state).items(), key=lambda record: len(record[1]))
     plant_record(node.state, key, value[:-16] + bytes(16))
     node.start()
     cluster.enter_key(node)
@@ -148,11 +151,12 @@ def test_a_corrupt_state_is_salvaged_and_rebuilt(deploy, tmp_path):
 
 def test_the_nodes_resume_when_their_store_returns(deploy, store):
     server, block = store
+    cause = "etcd is unreachable" if "etcd" in block else "connection refused"
     _, operator = deploy("store-unavailable", 2, storage=block)
     getattr(server, "crash", server.stop)()
 
-    operator.sees("store", "connection refused")
-    assert "connection refused" in operator.run("diagnose", code=1)
+    operator.sees("store", cause)
+    assert cause in operator.run("diagnose", code=2)
     server.resume()
 
     operator.sees_health()

@@ -36,8 +36,7 @@ def test_a_lost_node_is_replaced(deploy):
 
     operator.at(lost).sees("no_response", "connection refused")
     operator.at(first).sees("unreachable", "node-3", code=1)
-    operator.at(lost).run("journalctl")
-    operator.run("diagnose", code=2)  # A test machine has warnings.
+    operator.at(lost).run("journalctl", "diagnose")
     operator.at(first).run("remove-peer")
     operator.at(lost).run("systemctl stop", "mv ", "systemctl start")
     wait_until(lambda: lost.status()["initialized"], "it has found the cluster")
@@ -148,9 +147,9 @@ def test_load_and_a_rolling_restart_ask_for_no_repair(deploy, store, stack):
     for position, node in enumerate(cluster.nodes):  # The leader is first, which causes the most elections.
         operator.at(cluster.nodes[position - 1])
         node.end(signal.SIGTERM)
-        faults += operator.status()["faults"]
+        faults.extend(operator.status()["faults"])
         node.start()
-        faults += operator.status()["faults"]
+        faults.extend(operator.status()["faults"])
         cluster.enter_key(node)
         operator.wait(lambda status: faults.extend(status["faults"]) or status["state"] == "healthy", "it is back")
 

@@ -8,7 +8,7 @@ import pytest
 from tests.e2e.backup.archives import write
 from tests.support.harness import wait_until
 from tests.support.manual import USER
-from tests.support.outside import outside_server
+from tests.support.providers.github import github_server
 from tests.support.receivers import receiving, response
 
 pytestmark = pytest.mark.suite("emergencies")
@@ -91,16 +91,16 @@ def test_leases_and_rotations_fail_while_their_database_is_down(deploy, postgres
 
 def test_logins_fail_while_their_provider_does(deploy, stack):
     cluster, operator = deploy("external-system-fails")
-    replies = [(503, {})]
-    provider = stack.enter_context(outside_server(lambda _: replies[-1]))
+    provider = stack.enter_context(github_server())
     write(cluster, "sys/auth/github", type="github")
-    write(cluster, "auth/github/config", organization="example", organization_id=1, base_url=provider.address)
+    write(cluster, "auth/github/config", organization="acme", base_url=provider.address)
+    provider.failures = [(503, {})] * 100
     for _ in range(3):
-        operator.node.request("POST", "auth/github/login", {"token": "any"})
+        operator.node.request("POST", "auth/github/login", {"token": provider.token})
 
     assert provider.address in operator.sees("provider", "auth/github/")
     operator.run("/config", MOUNT="github")
-    replies.append((401, {"message": "Bad credentials"}))
-    operator.node.request("POST", "auth/github/login", {"token": "any"})
+    provider.failures.clear()
+    operator.node.request("POST", "auth/github/login", {"token": provider.token})
 
     operator.sees_health()

@@ -6,7 +6,6 @@ simulator must detect every mutation within a limited number of seeds. Each docs
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
-from types import ModuleType
 from typing import Any, Final
 
 from conclave.cluster.raft import (
@@ -47,7 +46,7 @@ Mutation = Callable[[], AbstractContextManager[None]]
 
 
 @contextmanager
-def replaced(owner: type | ModuleType, name: str, value: Any) -> Iterator[None]:
+def replaced(owner: object, name: str, value: Any) -> Iterator[None]:
     """Let an attribute be something else within the block."""
     before = owner.__dict__[name]
     setattr(owner, name, value)

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.membership.roster import RUNNING_CONTACT_SECONDS_MAX
-from conclave.core.context.request_context import RequestContext
+from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.local_node import LocalNode
 from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, Unavailable
@@ -44,7 +44,7 @@ class UpgradeOperations:
         if membership.cluster_version() >= PROTOCOL:
             if upgrade_status(node)["state"] == "mixed":
                 raise InvalidRequest(f"the upgrade cannot finish: {node.node_id} runs an older version")
-            await ctx.atomically(lambda step: set_hold(node, step.view, is_held=False))
+            await ctx.atomically(lambda step: set_hold(node, core_context(step).view, is_held=False))
             return Response()
         if found := obstacles(node):
             raise InvalidRequest("the upgrade cannot finish: " + "; ".join(map(" ".join, found.items())))

@@ -11,7 +11,7 @@ from tests.e2e.replication import regions
 from tests.e2e.upgrade.released import ask, older_packs, program_of, unpacked
 from tests.support.harness import Cluster, wait_until
 
-NEW = {}
+NEW: dict[str, str] = {}
 PAUSE_SECONDS = 0.05
 
 

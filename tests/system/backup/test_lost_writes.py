@@ -29,7 +29,7 @@ def _usual_pauses(monkeypatch):
     monkeypatch.setattr("tests.support.replication.PAUSES", [])
 
 
-class Database(set):
+class Database(set[str]):
     async def order(self, kind, name):
         (self.add if kind == "create" else self.discard)(name)
 

@@ -42,8 +42,9 @@ WRONG_NAME: Final = (
     "the certificate of {address} is not valid for this name or address: add it to the certificate (subjectAltName), "
     "or set leader_tls_servername to a name that is in it"
 )
-_WRONG_NAME_CODES: Final = frozenset({62, 64})
-"""OpenSSL's codes for a host name and an address that are not in the certificate."""
+WRONG_TIME: Final = "the certificate of {address} is not valid now ({reason}); renew it, or correct this node's clock"
+_VERIFY_MESSAGES: Final = {9: WRONG_TIME, 10: WRONG_TIME, 62: WRONG_NAME, 64: WRONG_NAME}
+"""By OpenSSL's code: not yet valid, expired, and a host name or an address that is not in the certificate."""
 CHALLENGE_PATH: Final = "/v1/sys/storage/raft/bootstrap/challenge"
 INIT_PATH: Final = "/v1/sys/init"
 PROOF_PATH: Final = "/v1/sys/storage/raft/bootstrap/answer"
@@ -181,7 +182,7 @@ async def _post(
 
 def _unreachable(address: str, cause: BaseException) -> str:
     if isinstance(cause, ssl.SSLCertVerificationError):
-        message = WRONG_NAME if cause.verify_code in _WRONG_NAME_CODES else NOT_TRUSTED
+        message = _VERIFY_MESSAGES.get(cause.verify_code, NOT_TRUSTED)
         return message.format(address=address, reason=cause.verify_message or cause.reason)
     return f"cannot reach {address or 'the leader'}: {cause}"
 

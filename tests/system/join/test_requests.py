@@ -22,6 +22,7 @@ from conclave.cluster.replica import JoinRequest
 from conclave.storage.barrier.seal import SealConfig
 from conclave.system.join import requests
 from conclave.system.join.requests import Challenge, JoinFailed, JoinTarget
+from tests.support.certificates import CA, LOOPBACK, issue
 
 REQUEST = JoinRequest("n2", "127.0.0.1:8211", b"request", b"private key", b"i" * 16)
 
@@ -210,6 +211,17 @@ def test_an_authority_that_is_not_known_is_named_as_the_cause(leader: Leader, tm
 
     assert f"the certificate of {leader.target.leader_api_address} is not trusted" in text
     assert "-leader-ca-cert" in text
+
+
+@pytest.mark.parametrize("days", [-2, 1])
+def test_a_certificate_outside_its_lifetime_does_not_blame_the_authority(leader, tmp_path, days):
+    authority, start = issue("CN=Root", None, CA), dt.datetime.now(dt.UTC) + dt.timedelta(days)
+    leader.serve_tls(tmp_path)
+    issue("CN=a", authority, LOOPBACK, valid=(start, start + dt.timedelta(1))).save(tmp_path / "other.pem")
+    leader.server.socket.context.load_cert_chain(tmp_path / "other.pem")
+    target = msgspec.structs.replace(leader.target, authority_pem=authority.pem)
+
+    assert "renew it, or correct this node's clock" in str(rejection(lambda: ask(target)))
 
 
 def test_a_name_that_is_not_in_the_certificate_is_named_as_the_cause(leader: Leader, tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ from conclave.cluster.replica import Peer
 from conclave.core.local_node import LocalNode
 from conclave.core.scope import Scope
 from conclave.core.state.local_records import read_fixed, replication_key, store_fixed
-from conclave.core.state.view import StateView
+from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.errors import Unavailable
@@ -29,6 +29,8 @@ from conclave.storage.errors import StorageError
 log = logging.getLogger(__name__)
 
 TRIAL_KEY: Final = replication_key("upgrade")
+SHARED_HOLD: Final = "upgrade-hold"
+"""A replicated copy of the primary's hold, which binds a secondary once it is promoted."""
 TRIAL_SECONDS: Final = 3 * 86_400
 CHECK_SECONDS: Final = 0.5
 RENEWAL_SECONDS: Final = 60
@@ -37,7 +39,7 @@ UNRENEWED_SECONDS_MAX: Final = 90
 
 
 class Trial(Struct, array_like=True, frozen=True):
-    """The record `TRIAL_KEY`. New fields go last, with defaults."""
+    """The records `TRIAL_KEY` and `SHARED_HOLD`. New fields go last, with defaults."""
 
     cluster_version: int  # the record is void at any other
     is_held: bool = False
@@ -84,7 +86,10 @@ def obstacles(node: LocalNode) -> dict[str, str]:
 
 def set_hold(node: LocalNode, view: StateView, *, is_held: bool) -> None:
     """Store whether the present cluster version stays until an operator finishes the upgrade."""
-    store_fixed(view, TRIAL_KEY, Trial(node.membership.cluster_version(), is_held))
+    trial = Trial(node.membership.cluster_version(), is_held)
+    store_fixed(view, TRIAL_KEY, trial)
+    if not node.role.is_secondary:
+        view.area(AREA_CLUSTER).put(SHARED_HOLD, trial)
 
 
 async def finish_unless_held(node: LocalNode) -> None:
@@ -125,6 +130,9 @@ class _Timer:
         node = self._node
         view = node.writing(self._scope)
         before = _read(node, view)
+        if before.is_held and not (node.role.is_secondary or _is_hold_shared(node, view)):  # as after a restore
+            await node.commit(self._scope, lambda step: set_hold(node, step, is_held=True))
+            return 0.0
         if (trial := self._next(before, view.now_ns)) != before:
             self._counted_at = node.store.monotonic_seconds()
             if not await node.commit(self._scope, lambda step: store_fixed(step, TRIAL_KEY, trial)):
@@ -147,7 +155,13 @@ class _Timer:
 
 def _read(node: LocalNode, view: StateView) -> Trial:
     version, stored = node.membership.cluster_version(), read_fixed(view, TRIAL_KEY, Trial)
+    if not node.role.is_secondary and _is_hold_shared(node, view):
+        return Trial(version, is_held=True)
     return stored if stored and stored.cluster_version == version else Trial(version)
+
+
+def _is_hold_shared(node: LocalNode, view: StateView) -> bool:
+    return view.area(AREA_CLUSTER).recall(SHARED_HOLD, Trial) == Trial(node.membership.cluster_version(), is_held=True)
 
 
 def _is_mixed(node: LocalNode, trial: Trial) -> bool:

@@ -11,6 +11,8 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.system import upgrade
 from tests.support.fakes import data_of, started_standby, started_vault
 from tests.support.loops import on_loop
+from tests.support.replication import sites, switch_over
+from tests.system.snapshot_files import restore, saved
 
 OLD = PROTOCOL - 1
 MINUTES = 10
@@ -119,6 +121,29 @@ async def test_a_hold_from_before_the_last_node_lasts_until_finish():
 
         found = data_of(await leader.read("sys/upgrade"))
         assert (found["state"], found["held"]) == ("finished", False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_restored", [False, True])
+@on_loop
+async def test_the_hold_of_a_primary_binds_its_secondary_only_while_that_is_promoted(tmp_path, is_restored):
+    async with sites(tmp_path) as (east, west):
+        for site in (east, west):
+            site.fake.replica.recorded_version = OLD
+            site.fake.restart_work("upgrade")
+        snapshot = await saved(east.fake)
+        await east.write("sys/upgrade/hold")
+        if is_restored:
+            await restore(east.fake, snapshot)
+            await asyncio.sleep(1)
+        await east.become_primary()
+        await west.follow(east)
+
+        await switch_over(east, west)
+        assert await state_after(west.fake, 1) == "held"
+
+        await switch_over(west, east)
+        assert await state_after(west.fake, 0) == "trial"
 
 
 @on_loop

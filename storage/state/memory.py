@@ -66,7 +66,7 @@ class MemoryState(StateStore):
         self._seen = (self._tables, self._applied)
 
     @override
-    def open_reader(self) -> StateReader:
+    def open_reader(self, *, is_salvage: bool = False) -> StateReader:
         return _MemoryReader(self._tables[self._applied.is_swapped], self._applied)
 
     @property
@@ -141,6 +141,9 @@ class _MemoryReader:
     def pairs(self, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         for key in islice(self._keys, bisect.bisect_right(self._keys, after), None):
             yield key, self._data[key]
+
+    def remains(self) -> Iterator[tuple[bytes, bytes]]:
+        return self.pairs()
 
     def keys(self) -> Iterator[bytes]:
         return iter(self._keys)

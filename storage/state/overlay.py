@@ -550,9 +550,9 @@ class Overlay:
 
     # -- flushing --
 
-    def open_reader(self) -> StateReader:
+    def open_reader(self, *, is_salvage: bool = False) -> StateReader:
         """Begin a consistent read of the flushed state."""
-        return self._state.open_reader()
+        return self._state.open_reader(is_salvage=is_salvage)
 
     @property
     def pending_bytes(self) -> int:

@@ -46,7 +46,7 @@ from conclave.storage.environment import (
     make_private_directory,
 )
 from conclave.storage.errors import Corrupt, InUse, StorageError, UnsupportedFormat
-from conclave.storage.state.verification import verify_file
+from conclave.storage.state.verification import readable_pairs, verify_file
 
 log = logging.getLogger(__name__)
 
@@ -122,6 +122,9 @@ class StateReader(Protocol):
 
     def pairs(self, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Iterate over the records whose keys come after `after`, in order."""
+
+    def remains(self) -> Iterator[tuple[bytes, bytes]]:
+        """Iterate over unchecked records, and skip damaged pages, at which LMDB would abort the process."""
 
     def keys(self) -> Iterator[bytes]:
         """Iterate over all keys, in order. Reads no values."""
@@ -202,8 +205,8 @@ class StateStore(Protocol):
     def refresh(self) -> None:
         """Show flushed changes to `get`, `keys` and `applied`. Call it on the reading thread."""
 
-    def open_reader(self) -> StateReader:
-        """Begin a consistent read of the flushed state."""
+    def open_reader(self, *, is_salvage: bool = False) -> StateReader:
+        """Begin a consistent read of the flushed state. A salvage takes the applied record from memory."""
 
     @property
     def has_readers(self) -> bool:
@@ -347,11 +350,13 @@ class LmdbState(StateStore):
         self._applied = load_applied(self._view, self._meta)
 
     @override
-    def open_reader(self) -> StateReader:
+    def open_reader(self, *, is_salvage: bool = False) -> StateReader:
         with self._guard:
             self._reader_count += 1
         try:
-            return _LmdbReader(self, self._env.read(), self._tables, self._meta)
+            transaction = self._env.read()
+            applied = self._applied if is_salvage else load_applied(transaction, self._meta)
+            return _LmdbReader(self, transaction, self._tables, applied)
         except BaseException:
             self._reader_closed()
             raise
@@ -424,12 +429,12 @@ class LmdbState(StateStore):
 class _LmdbReader:
     """One read transaction over a whole state."""
 
-    def __init__(self, owner: LmdbState, transaction: Transaction, tables: Sequence[Table], meta: Table) -> None:
+    def __init__(self, owner: LmdbState, transaction: Transaction, tables: Sequence[Table], applied: Applied) -> None:
         self._owner = owner
         self._transaction = transaction
         self._is_open = True
-        applied = load_applied(transaction, meta)
         self._data = tables[applied.is_swapped]
+        self._name = DATA_TABLES[applied.is_swapped].encode()
         self.applied = applied.alone()
         self.is_staging = applied.staging_since > 0
         self.count = transaction.stat(self._data)["entries"]
@@ -445,6 +450,10 @@ class _LmdbReader:
                     found = cursor.next()
         except lmdb.Error as error:
             raise self._owner._env.meaning(error) from error  # noqa: SLF001  # as in close()
+
+    def remains(self) -> Iterator[tuple[bytes, bytes]]:
+        table, page_bytes = self._transaction.get(self._name) or b"", self._transaction.stat(self._data)["psize"]
+        return readable_pairs(self._owner.directory, table, page_bytes, self.pairs())
 
     def keys(self) -> Iterator[bytes]:
         try:

@@ -13,6 +13,7 @@ that are in use. So this module reads the file without LMDB, and checks that:
 `MDB_page` and `MDB_node` in mdb.c of LMDB 0.9, on a 64-bit little-endian machine. Files of another layout are not checked.
 """
 
+import contextlib
 import errno
 import os
 import struct
@@ -79,6 +80,34 @@ def verify_file(directory: Path, tables: Collection[str]) -> None:
             raise
         finding = "a page is malformed" if isinstance(error, struct.error) else error
         raise Corrupt(f"{directory.name}/{LMDB_FILE} is damaged: {finding}") from error
+
+
+def readable_pairs(
+    directory: Path, table: bytes, page_bytes: int, fallback: Iterator[tuple[bytes, bytes]]
+) -> Iterator[tuple[bytes, bytes]]:
+    """Yield what remains of a table, given by its catalog record in an open read; `fallback` for another layout."""
+
+    def below(number: int, height: int) -> Iterator[tuple[bytes, bytes]]:
+        with contextlib.suppress(Corrupt, struct.error, OSError):
+            page = os.pread(file.fileno(), page_bytes, number * page_bytes)
+            stored_number, _, lower, _ = _PAGE.unpack_from(page)
+            _require(stored_number == number, "a wrong header")
+            for (start,) in struct.iter_unpack("<H", page[_PAGE.size : lower]):
+                with contextlib.suppress(struct.error, OSError, OverflowError):
+                    size, flags, key_bytes = _NODE.unpack_from(page, start)
+                    end = start + _NODE.size + key_bytes
+                    if height > 1:
+                        yield from below(size, height - 1)
+                    elif flags != _F_BIGDATA:
+                        yield page[end - key_bytes : end], page[end : end + size]
+                    else:
+                        offset = struct.unpack_from("<Q", page, end)[0] * page_bytes
+                        if size < _OVERFLOW_PAGE.unpack(os.pread(file.fileno(), _PAGE.size, offset))[2] * page_bytes:
+                            yield page[end - key_bytes : end], os.pread(file.fileno(), size, offset + _PAGE.size)
+
+    with (directory / LMDB_FILE).open("rb", buffering=0) as file:
+        tree = _tree(table) if _has_known_layout(file.read(_META.size)) else None
+        yield from below(tree.root, tree.depth) if tree and tree.depth else fallback
 
 
 def _has_known_layout(start: bytes) -> bool:

@@ -64,7 +64,7 @@ class SalvageReader:
 
     def _stored(self) -> Iterator[tuple[bytes, bytes]]:
         last, self._stored_count = b"", 0
-        for pair in self._reader.pairs():
+        for pair in self._reader.remains():
             try:
                 authenticate(self._barrier, [pair])
             except Corrupt:

@@ -190,7 +190,7 @@ class Snapshots:
         except StorageError as error:
             raise Unavailable(f"this node cannot write its state: {error}") from error
         keys = vault.serving_keys()  # again: a state with other keys may have replaced the old one in the meantime
-        reader = vault.store.overlay.open_reader()
+        reader = vault.store.overlay.open_reader(is_salvage=is_salvage)
         try:
             barrier = _barrier_of(reader, keys, vault.store.overlay.unflushed() if is_salvage else {})
         except StorageError as error:

@@ -140,6 +140,7 @@ def test_a_cluster_that_went_back_takes_the_newer_passwords_also_for_its_revocat
     past = mount(vault, database)
     rotate(vault)
     present = save(vault)
+    vault.fake.clock.advance(0.01)
     vault.run(revert_to(vault.fake, past))
     write(vault, "db/config/pg", rotation_period="24h", verify_connection=False)
     assert isinstance(vault.read("db/creds/r"), Exception)
@@ -204,6 +205,33 @@ def test_a_restore_undoes_the_overwriting_of_a_rotated_password(vault, database)
 
     assert go_back(vault, content) == {"root_credentials": BOTH[:1]}
     assert works(vault, database)
+
+
+@pytest.mark.parametrize(("path", "names"), [(BOTH[0], BOTH[:1]), (BOTH[1], BOTH[1:]), ("sys/mounts/db", BOTH)])
+def test_a_deleted_account_is_named_and_a_later_snapshot_has_its_password(vault, database, path, names):
+    past = mount(vault, database)
+    rotate(vault)
+    later = save(vault)
+    data_of(vault.delete(path))
+    pass_time(vault, 5)
+
+    assert go_back(vault, past)["deleted_credentials"] == names
+
+    go_back(vault, later)
+    assert go_back(vault, past) == {KEPT: BOTH}
+    assert works(vault, database)
+
+
+def test_the_password_of_a_recreated_connection_is_reported_as_lost(vault, database):
+    mount(vault, database)
+    rotate(vault)
+    content = save(vault)
+    database.ask("ALTER ROLE keeper PASSWORD 'reset'")
+    data_of(vault.delete("db/config/pg"))
+    connection = {"plugin_name": "postgresql-database-plugin", "connection_url": database.url()}
+    write(vault, "db/config/pg", username="keeper", password="reset", **connection)
+
+    assert go_back(vault, content) == {"root_credentials": BOTH[:1]}
 
 
 @pytest.fixture

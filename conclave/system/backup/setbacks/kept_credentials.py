@@ -4,6 +4,7 @@ Engines declare them (`Compared.rotated`). They go into the copy of the snapshot
 
 * The later rotation wins, in whichever state. After the same rotation, an unfinished one of the live state is kept.
 * A write by a client is no rotation: the client knows that secret, and the write may be the mistake to undo.
+* An account that was deleted and written again has forgotten its rotations. That does not make the snapshot newer.
 * The snapshot must have no user or address for the credential that the live state lacks.
 """
 
@@ -50,7 +51,7 @@ def _keep_in_mount(live: StateView, then: StateView, mount: Mount, setbacks: Set
                 for task in tasks:
                     _resume(now, then, Job(JobKind.TASK, task, mount.uuid, then.now_ns))
                 setbacks.add(Kind.KEPT_CREDENTIALS, name)
-            elif pair.lead_ns() < 0:
+            elif pair.lead_ns() < 0 and (setbacks.may_be_newer or pair.rotated_ns(source, pair.offered)):
                 setbacks.superseded.add(name)
                 setbacks.add(Kind.RETURNING_CREDENTIALS, name)
         yield None
@@ -108,11 +109,12 @@ class _Pair:
 
     def lead_ns(self) -> int:
         """Return how much later the source's last rotation was."""
+        return self.rotated_ns(self.source, self.offered) - self.rotated_ns(self.target, self.held)
+
+    def rotated_ns(self, storage: Records, record: object) -> int:
         if rotated_ns := self.rotated.rotated_ns:
-            return rotated_ns(self.offered) - rotated_ns(self.held)
-        return (
-            schedule_in(self.source, self.name).last_rotation_ns - schedule_in(self.target, self.name).last_rotation_ns
-        )
+            return rotated_ns(record)
+        return schedule_in(storage, self.name).last_rotation_ns
 
     def is_source_newer(self) -> bool:
         offered, held = self.compared.values_of(self.offered, 0), self.compared.values_of(self.held, 0)

@@ -190,6 +190,10 @@ class _Namer:
 
     def compare(self, declared: Sequence[Compared], path: str) -> Iterator[None]:
         for compared in declared:
+            if compared.rotated and self._then and not (self._now and self._now.exists(path)):
+                deleted = self._then.get(path, compared.record_type)
+                if compared.values_of(deleted, self._now_ns):
+                    self._setbacks.add(Kind.DELETED_CREDENTIALS, self._prefix + compared.name_of(path, deleted))
             having, lacking = (self._then, self._now) if compared.loss.works_again else (self._now, self._then)
             if having is None or not compared.covers(path):
                 continue

@@ -29,6 +29,7 @@ class Kind(StrEnum):
     RETURNING_SECRETS = "returning_secrets"
     KEPT_CREDENTIALS = "kept_credentials"
     RETURNING_CREDENTIALS = "returning_credentials"
+    DELETED_CREDENTIALS = "deleted_credentials"
     POLICIES = "policies"
     REVOKED_TOKENS = "revoked_tokens"
     BATCH_TOKENS = "batch_tokens"
@@ -78,6 +79,10 @@ CERTAIN: Final[Mapping[Kind | Loss, str]] = {
     Loss.STATIC_CREDENTIALS: "Static credentials that were rotated after the snapshot are lost; rotate them again",
     Kind.KEPT_CREDENTIALS: "These accounts keep their present passwords or keys, which are newer than the snapshot's",
     Kind.RETURNING_CREDENTIALS: "These accounts get the snapshot's passwords or keys, which were rotated later",
+    Kind.DELETED_CREDENTIALS: (
+        "These accounts come back with the snapshot's passwords or keys, which fail if they were rotated later; "
+        "test them, or restore a time just before their deletion"
+    ),
     Loss.KEY_VERSIONS: "Newer key versions are lost; what they encrypted or signed cannot be decrypted or verified",
     Kind.MOUNTS: "Newer mounts are removed with their data",
     Kind.DISABLED_MOUNTS: "Disabled mounts come back with their data and credentials",

@@ -78,12 +78,12 @@ async def find_setbacks(
     if _fully_rotated_ns(live) > (_fully_rotated_ns(restored) if restored else 0) and (is_failback or not restored):
         setbacks.add(Kind.KEYS, "operator rotate -all")
     if copy is not None and not is_failback:
-        with no_space():
-            keeping = keep_credentials(live, copy.view(), setbacks)
-            await walk(node, tolerating(setbacks, "rotated credentials", keeping), copy.scratch.settle)
         is_behind = copy.index > node.store.overlay.applied_index or bool(node.health.message(Check.LOST_WRITES))
         with contextlib.suppress(Corrupt):
             setbacks.may_be_newer = is_behind or copy.time_ns < last_restore(live).time_ns
+        with no_space():
+            keeping = keep_credentials(live, copy.view(), setbacks)
+            await walk(node, tolerating(setbacks, "rotated credentials", keeping), copy.scratch.settle)
     if node.store.gate.fault:
         setbacks.add(Kind.NOT_COMPARED, "the whole state (corrupt)")
         return setbacks

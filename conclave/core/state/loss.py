@@ -6,8 +6,9 @@ from msgspec import Struct
 
 from conclave.core.state.local_records import read_fixed, replication_key, store_fixed
 from conclave.core.state.role import OPERATION_TOKENS_KEY, read_role
-from conclave.core.state.standing import State
+from conclave.core.state.standing import STOPPED, State
 from conclave.core.state.view import StateView
+from conclave.sdk.errors import InvalidRequest
 
 LOSS_KEY: Final = replication_key("lost writes")
 
@@ -58,6 +59,12 @@ def store_loss(view: StateView, loss: Loss) -> None:
         store_fixed(view, LOSS_KEY, None if loss == Loss() else loss)
         if not has_operation_tokens(view):
             store_fixed(view, OPERATION_TOKENS_KEY, None)
+
+
+def require_no_stop(view: StateView) -> None:
+    """Reject a change that no repair needs. It would outlast the restore, and the lost writes may have revoked its token."""
+    if read_loss(view).state is State.STOPPED:
+        raise InvalidRequest(STOPPED)
 
 
 def has_operation_tokens(view: StateView) -> bool:

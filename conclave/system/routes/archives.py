@@ -12,9 +12,9 @@ from msgspec import Meta, Struct, msgpack, structs
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import Vault
-from conclave.core.state.loss import read_loss, store_loss
+from conclave.core.state.loss import read_loss, require_no_stop, store_loss
 from conclave.core.state.role import read_role
-from conclave.core.state.standing import EMPTIED, STOPPED, State
+from conclave.core.state.standing import EMPTIED
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS, parse_duration_ns
 from conclave.formats.retention import format_days, kept_seconds
@@ -180,6 +180,8 @@ class ArchiveOperations:
         if before and self.archives.archiver and self.archives.archiver.is_behind(name):
             before = structs.replace(before, is_behind=True)
         changed = _changed(before or ArchiveSettings(), body)
+        if not (before and (body.take_over or _only_renews_access(before, changed))):
+            require_no_stop(ctx.view)
         if before and _kept_seconds(changed) < _kept_seconds(before):
             changed = structs.replace(changed, inherits_retention=False)
         try:
@@ -204,8 +206,8 @@ class ArchiveOperations:
             response = _store(step, name, before, settings, trial.warnings)
             if body.take_over:
                 store_loss(step.view, read_loss(step.view).without(name))
-            elif not settings.is_behind:
-                _require_no_stop(step, name)
+            if not (before and _only_renews_access(before, changed) and settings.location == before.location):
+                require_no_stop(step.view)
             if revoked:
                 revoke_all_but(
                     vault, step, {key: it for key, it in read_pairings(step.view).items() if key not in revoked}
@@ -225,7 +227,7 @@ class ArchiveOperations:
         """Stop writing to an archive. Its objects stay."""
         if name == read_role(ctx.view).archive:
             raise InvalidRequest(IN_USE)
-        _require_no_stop(ctx, name)
+        require_no_stop(ctx.view)
         archives = read_archives(ctx.view)
         if archives.pop(name, None):
             store_archives(ctx.view, archives)
@@ -252,10 +254,9 @@ class ArchiveOperations:
         return Response(status.document(self.vault.store.monotonic_seconds()))
 
 
-def _require_no_stop(ctx: RequestContext, name: str) -> None:
-    """Deleting or moving an archive must not make the decision in passing."""
-    if (loss := read_loss(ctx.view)).state is State.STOPPED and name in loss.lacks:
-        raise InvalidRequest(STOPPED)
+def _only_renews_access(before: ArchiveSettings, changed: ArchiveSettings) -> bool:
+    """Old disks may have old credentials for the bucket."""
+    return structs.replace(changed, aws=before.aws, revision=before.revision) == before
 
 
 def _keeps_bases(body: ArchiveWrite, settings: ArchiveSettings) -> bool:

@@ -16,7 +16,7 @@ from conclave.core.seal import rotation
 from conclave.core.seal.authority import request_new_authority
 from conclave.core.seal.member_secrets import was_exposed
 from conclave.core.state.local_records import AUTHORITY_KEY
-from conclave.core.state.loss import read_loss, store_loss
+from conclave.core.state.loss import read_loss, require_no_stop, store_loss
 from conclave.core.state.role import Mode, Role, read_role, store_role
 from conclave.core.state.standing import BEHIND
 from conclave.core.state.view import StateView
@@ -110,6 +110,7 @@ class PrimaryOperations:
     @operation("replication/dr/primary/enable", update=PrimaryEnable, sudo=True, works=Works.ON_SECONDARY)
     def enable_primary(self, ctx: RequestContext, body: PrimaryEnable) -> Response:
         """Make this cluster a primary, whose secondaries follow one of its archives."""
+        require_no_stop(ctx.view)
         ctx.require(Feature.REPLICATION)
         role, settings = read_role(ctx.view), read_archives(ctx.view).get(body.archive)
         if role.is_secondary:
@@ -127,6 +128,7 @@ class PrimaryOperations:
     @operation("replication/dr/primary/disable", update=True, sudo=True, works=Works.ON_SECONDARY)
     def disable_primary(self, ctx: RequestContext) -> Response:
         """End replication, revoke all secondaries, and add a key term. The archive continues as a backup."""
+        require_no_stop(ctx.view)
         _primary_role(ctx)
         store_role(ctx.view, Role())
         revoke_all_but(self.vault, ctx, {})
@@ -169,6 +171,7 @@ class PrimaryOperations:
         return Response({"token": token.encrypt(public_key)})
 
     def _pair(self, ctx: RequestContext, name: str, public_key: bytes) -> Pairing:
+        require_no_stop(ctx.view)
         _primary_role(ctx)
         others = read_pairings(ctx.view)
         before, pairing = others.pop(name, None), Pairing(public_key, ctx.random(KEY_BYTES))
@@ -194,6 +197,7 @@ class PrimaryOperations:
         return response
 
     def _revoke(self, ctx: RequestContext, body: Revocation) -> Response:
+        require_no_stop(ctx.view)
         ends_pairing = bool(body.id) or not body.revoke_batch_tokens
         if ends_pairing or read_role(ctx.view).is_secondary:
             _primary_role(ctx)

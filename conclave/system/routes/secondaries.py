@@ -12,6 +12,7 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct, structs
 
 from conclave.core.context.request_context import RequestContext
+from conclave.core.state.loss import require_no_stop
 from conclave.core.state.role import Mode
 from conclave.sdk.engine import Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
@@ -59,6 +60,7 @@ class SecondaryOperations:
     )
     async def enable_secondary(self, ctx: RequestContext, body: Activation) -> Response:
         """Replace all data and tokens of this cluster of one node by the primary's, and follow it. The seal stays."""
+        require_no_stop(ctx.view)
         if names := sorted(read_archives(ctx.view)):
             ctx.warn(OWN_ARCHIVES.format(names=", ".join(names)))
         return Response(warnings=(await self._activate(ctx, body.token, Mode.DISABLED)).warnings)

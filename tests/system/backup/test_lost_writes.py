@@ -247,6 +247,31 @@ async def test_a_recovered_cluster_serves_but_drops_no_account_until_the_decisio
 
 
 @on_loop
+async def test_a_stopped_cluster_takes_no_archive_or_secondary_that_would_outlast_the_restore(tmp_path):
+    async with stopped(tmp_path) as site:
+        other = await site.read(CONFIG) | {"file_prefix": "other"}
+        for path, fields in (
+            (CONFIG + "2", other),
+            (CONFIG + "2", other | {"take_over": True}),
+            (CONFIG, {"sync_interval": "0"}),
+            ("sys/replication/dr/primary/enable", {"archive": ARCHIVE}),
+            ("sys/replication/dr/primary/disable", {}),
+            ("sys/replication/dr/primary/revoke-secondary", {"revoke_batch_tokens": True}),
+            ("sys/replication/dr/secondary/enable", {"token": "any"}),
+        ):
+            with pytest.raises(InvalidRequest, match="gone back"):
+                await site.write(path, fields)
+
+
+@on_loop
+async def test_a_stopped_cluster_accepts_the_settings_that_its_archive_has(tmp_path):
+    async with stopped(tmp_path) as site:
+        await site.write(CONFIG, await site.read(CONFIG))
+
+        await check_stopped(site)
+
+
+@on_loop
 async def test_a_restored_cluster_takes_its_archive_over(tmp_path):
     async with sites(tmp_path) as (lost, new):
         await lost.configure_archive(sync_interval="1s")

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from conclave.core.state.local_records import read_fixed, replication_key, store_fixed
 from conclave.core.state.role import OPERATION_TOKENS_KEY, read_role
@@ -33,20 +33,24 @@ class Loss(Struct, array_like=True, frozen=True):
         lacks: by the archive's name.
         is_recovered: from `raft recover` until the decision.
         is_resumed: whether the operator has said that no secondary was promoted, during this outage of the archive.
+        recovered_ns: the time of the last recovery. What that has lost stops nothing, even if found after the decision.
     """
 
     lacks: dict[str, Lack] = {}
     is_recovered: bool = False
     is_resumed: bool = False
+    recovered_ns: int = 0
 
     @property
     def state(self) -> State | None:
-        return State.RECOVERED if self.is_recovered else State.STOPPED if self.lacks else None
+        if not self.is_recovered and any(it.time_ns > self.recovered_ns for it in self.lacks.values()):
+            return State.STOPPED
+        return State.RECOVERED if self.is_recovered or self.lacks else None
 
     def without(self, *names: str) -> "Loss":
         """Return it after a decision about the recovery, and about these archives."""
         lacks = {name: it for name, it in self.lacks.items() if name not in names}
-        return Loss(lacks, self.is_recovered and bool(lacks), self.is_resumed)
+        return structs.replace(self, lacks=lacks, is_recovered=self.is_recovered and bool(lacks))
 
 
 def read_loss(view: StateView) -> Loss:

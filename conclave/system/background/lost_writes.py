@@ -63,5 +63,5 @@ def _note(view: StateView, now: Consensus) -> bool:
     if is_lost and not read_role(view).is_secondary:  # A secondary replays the lost writes.
         note_restore(view)
         if now.cluster_id == known.cluster_id and not read_loss(view).lacks:  # A recovery ends no stop.
-            store_loss(view, Loss(is_recovered=True))
+            store_loss(view, Loss(is_recovered=True, recovered_ns=view.now_ns))
     return True

@@ -272,6 +272,24 @@ async def test_a_stopped_cluster_accepts_the_settings_that_its_archive_has(tmp_p
 
 
 @on_loop
+async def test_a_bucket_that_returns_after_the_decision_does_not_stop_a_recovered_cluster(tmp_path):
+    async with plain(tmp_path) as site:
+        async with restarting(site):
+            await append(site)
+            away = unmount(site)
+            site.fake.replica.term += TERM_STEP
+        await take_over(site)
+
+        away.rename(site.path)
+        await asyncio.sleep(10)
+
+        assert await site.get("a")
+        assert site.fake.vault.health.message(Check.LOST_WRITES) == RECOVERED
+        await take_over(site)
+        await site.archived()
+
+
+@on_loop
 async def test_a_restored_cluster_takes_its_archive_over(tmp_path):
     async with sites(tmp_path) as (lost, new):
         await lost.configure_archive(sync_interval="1s")

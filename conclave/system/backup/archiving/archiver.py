@@ -275,7 +275,9 @@ class Archiver:
         if self._vault.role.is_secondary:
             return Loss()
         lacks = {name: it.lack for name, it in self.writers.items() if it.lack}
-        loss = Loss(lacks, loss.is_recovered, loss.is_resumed and self._vault.role_gate.standing.is_resumed)
+        loss = structs.replace(
+            loss, lacks=lacks, is_resumed=loss.is_resumed and self._vault.role_gate.standing.is_resumed
+        )
         restored = [name for name in lacks if self._is_restored(self.writers[name])]
         return loss.without(*restored) if restored else loss
 

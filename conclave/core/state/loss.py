@@ -47,6 +47,11 @@ class Loss(Struct, array_like=True, frozen=True):
             return State.STOPPED
         return State.RECOVERED if self.is_recovered or self.lacks else None
 
+    def restored_by(self, time_ns: int) -> list[str]:
+        """Return the archives whose writes a state of this time has. It brings back no revocation of a secondary."""
+        is_an_end = any(it.time_ns == time_ns for it in self.lacks.values())
+        return [name for name, it in self.lacks.items() if is_an_end and it.time_ns <= time_ns and not it.revoked]
+
     def without(self, *names: str) -> "Loss":
         """Return it after a decision about the recovery, and about these archives."""
         lacks = {name: it for name, it in self.lacks.items() if name not in names}

@@ -25,6 +25,7 @@ from msgspec import Meta, Struct
 
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import Vault
+from conclave.core.state.standing import State
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Context, Request, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
@@ -39,6 +40,11 @@ LOST_SINCE: Final = (
     "If the original cluster still runs, set pause_jobs before this node is unsealed."
 )
 SEAL_OF: Final = "Unsealing needs the key shares or the seal that {} had at that time."
+STILL_STOPPED: Final = (
+    "After this restore, the cluster still serves no secrets or logins, because an archive has writes that it lacks. "
+    "Restore that archive's newest state, or go on with this one: run `conclave operator take-over`."
+)
+STILL_WAITING: Final = "After this restore, expiry and scheduled rotations in external systems still wait: run `conclave operator take-over`."
 NOT_WRAPPED: Final = "the report of a restore cannot be wrapped; it contains no secrets"
 
 
@@ -129,8 +135,14 @@ class SnapshotOperations:
             raise InvalidRequest(NOT_WRAPPED)
 
         async def restore(upload: AsyncIterator[bytes]) -> Response:
+            vault = self.lifecycle.vault
+            loss = vault.role_gate.loss
             setbacks = await self.snapshots.restore(upload, is_forced=is_forced, is_dry=is_dry, token=ctx.request.token)
             warnings = setbacks.warnings(has_differences=has_differences)
+            if loss.state and not (is_dry or vault.is_sealed):
+                restored = loss.restored_by(vault.store.last_swap[1])
+                if left := (loss.without(*restored) if restored else loss).state:
+                    warnings = [*warnings, STILL_STOPPED if left is State.STOPPED else STILL_WAITING]
             return Response(setbacks.describe(), warnings=warnings) if is_reported else Response()
 
         return await upload_to_leader(self.lifecycle.vault, ctx.request, restore)

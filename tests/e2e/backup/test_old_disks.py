@@ -48,6 +48,7 @@ def test_old_disks_accept_no_revoked_token_and_drop_no_account_until_key_shares_
         def command(*arguments, token="", code=0):
             done = run(tmp_path, *arguments, VAULT_ADDR=cluster.nodes[1].address, VAULT_TOKEN=token, **bucket.variables)
             assert done.returncode == code, done
+            assert "After this restore" not in done.stderr
             return done.stdout + done.stderr * code
 
         def generate(*arguments):

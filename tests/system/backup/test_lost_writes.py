@@ -16,10 +16,12 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.directory import DirectoryStore
 from conclave.storage.archive.segment import Position, encode_segment, next_segment
 from conclave.system.backup.archive_settings import read_archives, store_archives
+from conclave.system.routes.snapshots import STILL_STOPPED, STILL_WAITING
 from tests.simulator.accounts import Accounts
 from tests.support.fakes import on_loop, until
 from tests.support.replication import ARCHIVE, ARCHIVE_STATUS, CONFIG, paired, sites
-from tests.system.snapshot_files import PATH, restore, saved
+from tests.support.subscriptions import subscribe
+from tests.system.snapshot_files import PATH, restore, restoring, saved
 
 TAKE_OVER = "sys/take-over"
 
@@ -287,6 +289,36 @@ async def test_a_bucket_that_returns_after_the_decision_does_not_stop_a_recovere
         assert site.fake.vault.health.message(Check.LOST_WRITES) == RECOVERED
         await take_over(site)
         await site.archived()
+
+
+@pytest.mark.parametrize(
+    ("later_terms", "warning"), [(0, STILL_STOPPED), (TERM_STEP, STILL_WAITING)], ids=["old disks", "recovery"]
+)
+@on_loop
+async def test_a_restore_of_an_earlier_state_says_that_the_decision_must_follow(tmp_path, later_terms, warning):
+    async with plain(tmp_path) as site:
+        async with restarting(site):
+            await append(site)
+            site.fake.replica.term += later_terms
+        await until(lambda: site.fake.vault.role_gate.loss.lacks)
+        request = restoring(await saved(site.fake), site.fake)
+        request.query = {"report": "true"}
+
+        assert warning in (await site.fake.start(request)).warnings
+
+
+@on_loop
+async def test_the_stop_ends_event_streams(tmp_path):
+    async with plain(tmp_path) as site:
+        async with restarting(site):
+            await append(site)
+            away = unmount(site)
+        listener = await subscribe(site.fake)
+
+        away.rename(site.path)
+        await asyncio.sleep(10)
+
+        assert await listener.end() == 503
 
 
 @on_loop

@@ -18,7 +18,7 @@ from conclave.cluster.replica import ArchiveStatus, SnapshotStatus
 from conclave.core.levels import Level
 from conclave.core.node.vault import Vault
 from conclave.core.scope import ENDED
-from conclave.core.state.loss import Loss, read_loss, store_loss
+from conclave.core.state.loss import Lack, Loss, read_loss, store_loss
 from conclave.core.state.role import Role, read_role
 from conclave.core.state.standing import BEHIND, Look
 from conclave.core.state.view import StateView
@@ -274,18 +274,17 @@ class Archiver:
             return loss
         if self._vault.role.is_secondary:
             return Loss()
-        lacks = {name: it.lack for name, it in self.writers.items() if it.lack}
-        loss = structs.replace(
-            loss, lacks=lacks, is_resumed=loss.is_resumed and self._vault.role_gate.standing.is_resumed
-        )
-        restored = [name for name in lacks if self._is_restored(self.writers[name])]
-        return loss.without(*restored) if restored else loss
+        is_resumed = loss.is_resumed and self._vault.role_gate.standing.is_resumed
+        loss = structs.replace(loss, lacks=self._lacks(), is_resumed=is_resumed)
+        return loss.without(*restored) if (restored := self._restored()) else loss
 
-    def _is_restored(self, writer: Writer) -> bool:
-        """Tell whether a restore has brought all that an archive had. It brings back no revocation of a secondary."""
-        store, lack = self._vault.store, writer.lack
-        ends = [(store.overlay.swapped_at, it.lack.time_ns) for it in self.writers.values() if it.lack]
-        return lack is not None and not lack.revoked and store.last_swap in ends and lack.time_ns <= store.last_swap[1]
+    def _lacks(self) -> dict[str, Lack]:
+        return {name: it.lack for name, it in self.writers.items() if it.lack}
+
+    def _restored(self) -> list[str]:
+        """Return the archives whose lost writes a restore has brought back."""
+        index, time_ns = self._vault.store.last_swap
+        return Loss(self._lacks()).restored_by(time_ns) if index == self._vault.store.overlay.swapped_at else []
 
     def _look(self, announced: Sequence[ArchiveStatus]) -> Look:
         """Return how far the cluster has come with its first look; a standby judges by the leader's announcement."""
@@ -303,7 +302,7 @@ class Archiver:
 
     def _updated(self, writer: Writer) -> ArchiveSettings:
         status, settings = writer.status, writer.status.settings
-        if writer.lack and self._is_restored(writer):
+        if writer.lack and writer in map(self.writers.get, self._restored()):
             return structs.replace(settings, is_behind=False, abandoned_ns=writer.lack.time_ns)
         if status.inherited_retention:
             settings = settings.keeping(*status.inherited_retention)

@@ -44,7 +44,7 @@ STILL_STOPPED: Final = (
     "After this restore, the cluster still serves no secrets or logins, because an archive has writes that it lacks. "
     "Restore that archive's newest state, or go on with this one: run `conclave operator take-over`."
 )
-STILL_WAITING: Final = "After this restore, expiry and scheduled rotations in external systems still wait: run `conclave operator take-over`."
+STILL_WAITING: Final = "After this restore, expiry in external systems still waits: run `conclave operator take-over`."
 NOT_WRAPPED: Final = "the report of a restore cannot be wrapped; it contains no secrets"
 
 

@@ -36,11 +36,11 @@ from conclave.core.state.clock import (
     undecided_ns,
     unrecorded_ns,
 )
-from conclave.core.state.dates import is_offset_new, note_offset
 from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import StorageError
+from conclave.system.dates import is_offset_new, note_offset
 from conclave.system.time_file import TimeFile
 
 log = logging.getLogger(__name__)

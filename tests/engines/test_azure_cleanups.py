@@ -2,7 +2,7 @@
 
 import pytest
 
-from conclave.core.state.standing import CUT_OFF
+from conclave.core.standing import CUT_OFF
 from tests.engines import test_azure
 from tests.engines.test_azure import lose_leadership_after
 from tests.support.providers.azure import CLIENT, SECRET, pass_time, pass_time_until

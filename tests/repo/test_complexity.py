@@ -6,7 +6,7 @@ from pathlib import Path
 
 FILES = [
     "conclave/core/node/role_gate.py",
-    "conclave/core/state/standing.py",
+    "conclave/core/standing.py",
     "conclave/system/backup/archiving/claims.py",
     "conclave/system/backup/archiving/ownership.py",
 ]

@@ -9,8 +9,8 @@ from unittest import mock
 import pytest
 
 from conclave.cluster.clock_steps import STEPS_MAX
-from conclave.core.state.dates import note_import
 from conclave.sdk.engine import Response
+from conclave.system.dates import note_import
 from conclave.system.timekeeper import Timekeeper
 from tests.support.clocks import HOUR, single
 from tests.support.fakes import data_of, on_loop

@@ -24,7 +24,7 @@ def status(call: Call) -> int:
         $ conclave status -cluster
     """
     if call.flags.boolean("cluster"):
-        from conclave.cli.cluster_status import show_cluster
+        from conclave.cli.commands.cluster_status import show_cluster
 
         return show_cluster(call)
     try:

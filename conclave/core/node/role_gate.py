@@ -4,7 +4,7 @@
     a secondary                 `Works.ON_SECONDARY`       none    only local records, from the proposal of a demotion on
     a primary, newly active     writes wait                wait    only local records, until it has checked for a claim
 
-`core/state/standing.py` decides what else waits. This module gives it the events, and acts on its state.
+`core/standing.py` decides what else waits. This module gives it the events, and acts on its state.
 Jobs are all that the active node writes or sends by itself: the work of `Level.JOBS`.
 """
 
@@ -17,11 +17,11 @@ from typing import Final
 from conclave.cluster.health import Check
 from conclave.core.local_node import Event, LocalNode
 from conclave.core.scope import ENDED, Scope
+from conclave.core.standing import LONG_STALL_SECONDS, Look, Standing, State, Waits
 from conclave.core.state.gate import LOOKING_FOR_CLAIM
 from conclave.core.state.local_records import REPLICATION_DIRECTORY, LocalKeys
 from conclave.core.state.loss import LOSS_KEY, Loss, read_loss
 from conclave.core.state.role import DEMOTED, ROLE_KEY, Role, read_role
-from conclave.core.state.standing import LONG_STALL_SECONDS, Look, Standing, State, Waits
 from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import StorageError
 from conclave.storage.state.transaction import Transaction

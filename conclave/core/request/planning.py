@@ -21,8 +21,8 @@ from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import SYSTEM_PATH
 from conclave.core.routing.places import Places, places_of
 from conclave.core.routing.router import no_handler
+from conclave.core.standing import STOPPED
 from conclave.core.state.role import DEMOTED, PATH_DISABLED
-from conclave.core.state.standing import STOPPED
 from conclave.core.state.view import StateView
 from conclave.core.tokens.operation_tokens import FOR_REPAIRS
 from conclave.sdk.engine import Declaration, Engine, Match, MountInfo, Operation, Request, Works

@@ -4,9 +4,9 @@ from typing import Final
 
 from msgspec import Struct, structs
 
+from conclave.core.standing import STOPPED, State
 from conclave.core.state.local_records import read_fixed, replication_key, store_fixed
 from conclave.core.state.role import OPERATION_TOKENS_KEY, read_role
-from conclave.core.state.standing import STOPPED, State
 from conclave.core.state.view import StateView
 from conclave.sdk.errors import InvalidRequest
 

@@ -22,7 +22,6 @@ from conclave.engines.database.fields import (
     has_password_in_address,
     is_allowed,
 )
-from conclave.engines.database.names import check_path
 from conclave.engines.database.plugins import check_name, open_plugin, plugin_class
 from conclave.engines.database.records import (
     CONNECTIONS,
@@ -32,6 +31,7 @@ from conclave.engines.database.records import (
     PreexistingAccount,
     Role,
     StaticRole,
+    check_path,
 )
 from conclave.engines.database.restores import COMPARED
 from conclave.engines.database.rotation import ROOT_TASK, STATIC_TASK, RootPassword, StaticPassword

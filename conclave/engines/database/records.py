@@ -1,10 +1,11 @@
 """What the database engine stores. New fields come last, with defaults."""
 
+import re
 from typing import Any, Final
 
 from msgspec import Struct
 
-from conclave.sdk import Collection
+from conclave.sdk import Collection, Context, unsupported_path
 from conclave.sdk.fields.timing import Timing
 from conclave.sdk.rotation import Doubt
 
@@ -131,3 +132,17 @@ class StaticRole(Struct, frozen=True, array_like=True):
 
 
 STATIC_ROLES: Final = Collection("static-roles/{name}", "static-role", StaticRole)
+
+
+_ROUTED_BY_VAULT: Final = re.compile(r"\w(?:[\w.-]*\w)?", re.ASCII)
+_WITHOUT_SPACE: Final = re.compile(r"\S+")
+
+
+def check_path(ctx: Context, records: Collection[Any], name: str, *, may_create: bool = False) -> None:
+    """Raise `NotFound` for an unusual name that no record has. A new record can have any name without white space.
+
+    Vault has no route for some names, and clients such as Ansible rely on its status 404.
+    """
+    usual = _WITHOUT_SPACE if may_create else _ROUTED_BY_VAULT
+    if not (usual.fullmatch(name) or ctx.storage.exists(records.path(name))):
+        raise unsupported_path()

@@ -28,9 +28,9 @@ from conclave.core.node.event_demand import EventDemand
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.runner import STOPPING
 from conclave.core.scope import ENDED
+from conclave.core.standing import STOPPED
 from conclave.core.state.gate import CORRUPT
 from conclave.core.state.role import DEMOTED
-from conclave.core.state.standing import STOPPED
 from conclave.core.state.view import AREA_UNSEALED, StateView
 from conclave.core.tokens.store import NEVER_NS
 from conclave.sdk.errors import Gone, RequestError, Sealed, TooManyRequests, Unavailable, forget_frames, kind_of

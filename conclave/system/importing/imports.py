@@ -30,7 +30,6 @@ from conclave.core.importing.context import AuditRules, Import
 from conclave.core.levels import Level
 from conclave.core.node.vault import Vault
 from conclave.core.state.clock import SLEWED_NS_MAX, shift_ns
-from conclave.core.state.dates import note_import
 from conclave.core.state.router_cache import new_router
 from conclave.core.state.view import StateView
 from conclave.formats import import_stream
@@ -42,6 +41,7 @@ from conclave.storage.snapshot.stream import Pairs
 from conclave.storage.state.scratch import Scratch, no_space
 from conclave.system.backup.opening import has_space
 from conclave.system.backup.staging import Staging, next_chunk, portions_of, replacing_state, without_events
+from conclave.system.dates import note_import
 from conclave.system.importing.marker import require_first_import, shortened, write_marker
 from conclave.system.importing.spool import Spool
 from conclave.system.importing.translation import translate

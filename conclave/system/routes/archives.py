@@ -12,9 +12,9 @@ from msgspec import Meta, Struct, msgpack, structs
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import Vault
+from conclave.core.standing import EMPTIED
 from conclave.core.state.loss import read_loss, require_no_stop, store_loss
 from conclave.core.state.role import read_role
-from conclave.core.state.standing import EMPTIED
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS, parse_duration_ns
 from conclave.formats.retention import format_days, kept_seconds

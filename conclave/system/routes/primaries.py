@@ -15,10 +15,10 @@ from conclave.core.node.vault import Vault
 from conclave.core.seal import rotation
 from conclave.core.seal.authority import request_new_authority
 from conclave.core.seal.member_secrets import was_exposed
+from conclave.core.standing import BEHIND
 from conclave.core.state.local_records import AUTHORITY_KEY
 from conclave.core.state.loss import read_loss, require_no_stop, store_loss
 from conclave.core.state.role import Mode, Role, read_role, store_role
-from conclave.core.state.standing import BEHIND
 from conclave.core.state.view import StateView
 from conclave.crypto.primitives import new_uuid
 from conclave.sdk.engine import Feature, Response, Works, operation

@@ -25,7 +25,7 @@ from msgspec import Meta, Struct
 
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import Vault
-from conclave.core.state.standing import State
+from conclave.core.standing import State
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Context, Request, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable

@@ -1,4 +1,4 @@
-"""sys/take-over: the operator's decision that this cluster is the newest one. See `core/state/standing.py`."""
+"""sys/take-over: the operator's decision that this cluster is the newest one. See `core/standing.py`."""
 
 import asyncio
 from dataclasses import dataclass
@@ -9,8 +9,8 @@ from msgspec import Meta, Struct, msgpack, structs
 
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.node.vault import Vault
+from conclave.core.standing import BEHIND, State
 from conclave.core.state.loss import Lack, read_loss, store_loss
-from conclave.core.state.standing import BEHIND, State
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest

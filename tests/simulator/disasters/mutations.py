@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, contextmanager
 from typing import Final
 
 from conclave.core.node.role_gate import RoleGate
-from conclave.core.state.standing import State, Waits
+from conclave.core.standing import State, Waits
 from conclave.storage.archive.segment import Header
 from conclave.storage.archive.survey import Survey
 from conclave.system.backup.archive_settings import ArchiveSettings

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from conclave.cluster.node import housekeeping
 from conclave.core.request.outcomes import Outcome as Reply
-from conclave.core.state.standing import EMPTIED
+from conclave.core.standing import EMPTIED
 from conclave.sdk.engine import Operation
 from conclave.system.backup.archiving.archiver import INHERITED
 from conclave.system.backup.archiving.upkeep import OLDER_LOST

@@ -8,7 +8,7 @@ import pytest
 
 from conclave.cluster.health import Check
 from conclave.core.node.role_gate import CLAIM_SECONDS_MAX
-from conclave.core.state.standing import BEHIND, CUT_OFF, EMPTIED, GRACE_SECONDS
+from conclave.core.standing import BEHIND, CUT_OFF, EMPTIED, GRACE_SECONDS
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.storage.archive.directory import DirectoryStore
 from conclave.storage.archive.segment import Position, next_segment
@@ -31,7 +31,7 @@ CUT_OFF_SECONDS = 10
 def _usual_pauses(monkeypatch):
     """These tests let many seconds pass, which short pauses would fill with polling."""
     monkeypatch.setattr("tests.support.replication.PAUSES", [])
-    monkeypatch.setattr("conclave.core.state.standing.CUT_OFF_SECONDS", CUT_OFF_SECONDS)
+    monkeypatch.setattr("conclave.core.standing.CUT_OFF_SECONDS", CUT_OFF_SECONDS)
 
 
 class Database(set[str]):

@@ -9,7 +9,7 @@ import pytest
 from conclave.api.protocol.envelope import respond
 from conclave.cluster.features import Feature
 from conclave.core.leases.revocation import EXPIRED_MAX
-from conclave.core.state.standing import CONFIRMED_SECONDS_MAX, GRACE_SECONDS, UNREAD
+from conclave.core.standing import CONFIRMED_SECONDS_MAX, GRACE_SECONDS, UNREAD
 from conclave.methods.cert import revocation_lists
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest, Unavailable
@@ -251,7 +251,7 @@ async def just_started(tmp_path):
 
 @on_loop
 async def test_a_bucket_that_fails_after_a_start_restarts_the_time_for_a_claim(tmp_path, monkeypatch):
-    monkeypatch.setattr("conclave.core.state.standing.CUT_OFF_SECONDS", GRACE_SECONDS + 10)
+    monkeypatch.setattr("conclave.core.standing.CUT_OFF_SECONDS", GRACE_SECONDS + 10)
     async with just_started(tmp_path) as (site, database):
         with outage(site):
             await run_for(site, GRACE_SECONDS)

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from conclave.core.state.standing import BEHIND
+from conclave.core.standing import BEHIND
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Header, Segment
 from conclave.storage.errors import Corrupt, ObjectStoreError

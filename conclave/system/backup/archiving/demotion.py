@@ -13,8 +13,8 @@ from typing import Final
 from msgspec import structs
 
 from conclave.core.node.vault import Vault
+from conclave.core.standing import State
 from conclave.core.state.role import Mode, read_role, store_role
-from conclave.core.state.standing import State
 from conclave.core.state.view import StateView
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Header

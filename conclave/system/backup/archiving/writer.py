@@ -23,8 +23,8 @@ from msgspec import Struct, structs
 from conclave.core.background.comparison import Match
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
+from conclave.core.standing import BEHIND, EMPTIED, Look
 from conclave.core.state.loss import Lack
-from conclave.core.state.standing import BEHIND, EMPTIED, Look
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.epochs import epoch_of, is_authentic_since

@@ -1,7 +1,7 @@
 """Whether this cluster is the newest one, and what waits while it may not be. Pure; `core/node/role_gate.py` drives it.
 
-Three things can put a cluster in a state of the table: its first look at its archives, a stored loss (`state/loss.py`), and its
-role as a primary. Whatever one of them holds, waits. See docs/internals/adr/0046-generations.md.
+Three things can put a cluster in a state of the table: its first look at its archives, a stored loss (`state/loss.py`),
+and its role as a primary. Whatever one of them holds, waits. See docs/internals/adr/0046-generations.md.
 
 A primary is *in doubt* from a start or a long stall until it has read its archive. An ordinary election raises no doubt, and
 hardly waits for the check. After any stall, new writes wait for another check. After a long one, jobs wait, too.

@@ -120,7 +120,8 @@ def status_rows(shown: dict[str, Any]) -> list[list[str]]:
     if "cluster_name" in shown:
         rows += [["Cluster Name", shown["cluster_name"]], ["Cluster ID", shown.get("cluster_id", "")]]
     if conditions := shown.get("conditions"):
-        rows.append(["Healthy", scalar(all(each["severity"] == "warning" for each in conditions), none="")])
+        if any(each["severity"] != "warning" for each in conditions):
+            rows.append(["Healthy", "false"])
         rows.append(["Conditions", ", ".join(each["name"] for each in conditions) + " (run: conclave status -cluster)"])
     rows.append(["HA Enabled", scalar(shown["ha_enabled"], none="")])
     return rows if is_sealed or not shown["ha_enabled"] else rows + _leader_rows(shown)

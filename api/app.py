@@ -69,7 +69,8 @@ class Endpoint:
         else:
             assert response.download is not None, "see `_respond`"
             head = envelope.download(response.content_type)
-            head = structs.replace(head, headers=(*head.headers, *envelope.encoded(response.headers)))
+            added = (*envelope.encoded(response.headers), *envelope.warning_headers(response.warnings))
+            head = structs.replace(head, headers=(*head.headers, *added))
             headers = envelope.headers_of(head, self._context.response_headers(head.status))
             await send_download(response.download, headers, http_request, send)
 

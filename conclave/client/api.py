@@ -181,15 +181,16 @@ class Client:
             self._pause(RETRY_WAIT_SECONDS * (1 + attempt / 2))
         return self._checked(sent, self._send(sent), raw=raw)
 
-    def download(self, path: str, target: IO[bytes], params: Mapping[str, Any] | None = None) -> None:
-        """Copy the body of a GET into a file, piece by piece."""
+    def download(self, path: str, target: IO[bytes], params: Mapping[str, Any] | None = None) -> list[str]:
+        """Copy the body of a GET into a file, piece by piece. Return its warnings."""
         self._reject_dry_run()
-        with self.feed(path, params) as response:
+        with (stream := self.feed(path, params)) as response:
             while piece := response.read(COPY_BYTES):
                 try:
                     target.write(piece)
                 except OSError as error:
                     raise CommandError(f"failed to write the snapshot: {error.strerror}") from error
+        return warnings_of(stream)
 
     def feed(self, path: str, params: Mapping[str, Any] | None) -> Exchange:
         """Send a GET whose response is read while it arrives."""
@@ -276,6 +277,12 @@ class Client:
         if reply.status >= 400:
             raise rejection(response, self.settings.namespace)
         return response
+
+
+def warnings_of(stream: Exchange) -> list[str]:
+    header = stream.response.getheader("X-Conclave-Warnings", "")
+    found = json_object(b'{"warnings":%b}' % header.encode()).get("warnings")
+    return [str(each) for each in found] if isinstance(found, list) else []
 
 
 def _check_header(name: str, value: str) -> None:

@@ -9,7 +9,7 @@ from contextlib import closing
 from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 
-from conclave.client.api import Client
+from conclave.client.api import Client, warnings_of
 from conclave.client.connection import Exchange
 from conclave.client.errors import NoResponse, Rejected, ServerError
 from conclave.client.responses import json_object
@@ -149,7 +149,7 @@ class Subscription:
             frame_count = self._reader.frame_count
             try:
                 stream = self._client.feed(self._path, query)
-                self.warnings = _warnings_of(stream)
+                self.warnings = warnings_of(stream)
                 yield from self._reader.read(stream, lambda: not self._closed.is_set())
             except ServerError as error:
                 if self._closed.is_set():
@@ -164,12 +164,6 @@ class Subscription:
         """End the iteration; any thread may call this."""
         self._closed.set()
         self._reader.interrupt()
-
-
-def _warnings_of(stream: Exchange) -> list[str]:
-    header = stream.response.getheader("X-Conclave-Warnings", "")
-    found = json_object(b'{"warnings":%b}' % header.encode()).get("warnings")
-    return [str(each) for each in found] if isinstance(found, list) else []
 
 
 def _is_temporary(error: ServerError) -> bool:

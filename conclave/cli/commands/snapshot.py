@@ -32,7 +32,7 @@ MANIFEST_BYTES_MAX: Final = 1 << 20
     FORMAT,
     Flag(
         "salvage",
-        "Save the intact records of a corrupt node. The others are lost; the node logs their number.",
+        "Save the intact records of a corrupt node. The others are lost; a warning gives their number.",
         Kind.BOOLEAN,
     ),
     arguments=(1, 1),
@@ -53,7 +53,7 @@ def save(call: Call) -> int:
 
 def _download(call: Call, file: IO[bytes], query: dict[str, str]) -> None:
     with doing("Error taking the snapshot"):
-        call.client.download("sys/storage/raft/snapshot", file, query)
+        show_warnings(call, call.client.download("sys/storage/raft/snapshot", file, query))
     file.flush()
     _check(Path(file.name))
 

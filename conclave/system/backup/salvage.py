@@ -17,7 +17,7 @@ log = logging.getLogger(__name__)
 
 
 class SalvageReader:
-    """Leaves out the records that do not decrypt, or are out of order. `count` is valid after `measure`.
+    """Leaves out the records that do not decrypt, or are out of order. The counts are valid after `measure`.
 
     A search in a damaged tree may end anywhere. So `pairs` either starts at the beginning, or continues its last walk.
     Such a tree may reject writes, so the changes that are not flushed come from memory.
@@ -29,7 +29,7 @@ class SalvageReader:
         )
         self._unflushed = overlay.unflushed()
         self._stored_count = 0  # of the intact records on disk
-        self.count = 0
+        self.count = self.left_out_count = 0
         self._reader = reader
         self._barrier = barrier
         self._walk = self._intact()
@@ -44,9 +44,8 @@ class SalvageReader:
             if size_bytes >= CHUNK_BYTES:
                 size_bytes = 0
                 yield b""
-        log.warning(
-            "salvaging a state", extra={"records": self.count, "left_out": self._reader.count - self._stored_count}
-        )
+        self.left_out_count = self._reader.count - self._stored_count
+        log.warning("salvaging a state", extra={"records": self.count, "left_out": self.left_out_count})
 
     def pairs(self, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Iterate over the intact records behind a key."""

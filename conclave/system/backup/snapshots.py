@@ -213,7 +213,7 @@ class Snapshots:
         file = SavedFile(
             vault.store, reader, chain(salvage.measure() if salvage else (), content), self._open_files.discard
         )
-        file.is_salvage, file.key_term = is_salvage, barrier.keyring.active
+        file.salvage, file.key_term = salvage, barrier.keyring.active
         if not is_salvage and len(servers) > 1:
             file.comparison = vault.scope(Level.CREATED).spawn(vault.comparison.await_match())
         self._open_files.add(file)
@@ -471,7 +471,8 @@ class SavedFile:
         self._first_piece = b""
         self.applied = reader.applied
         self.key_term = 0  # the active one of its keyring
-        self.is_salvage = self.is_matched = False
+        self.is_matched = False
+        self.salvage: SalvageReader | None = None
         self.comparison: asyncio.Task[Match] | None = None
         self.on_complete: Callable[[], None] = lambda: None
 
@@ -508,7 +509,7 @@ class SavedFile:
     async def _pieces(self) -> AsyncGenerator[bytes, None]:
         try:
             async for piece in paced(self._store, self._content):
-                if self._store.gate.fault and not self.is_salvage:
+                if self._store.gate.fault and not self.salvage:
                     raise Unavailable(CORRUPT_HERE)
                 yield piece
         except StorageError as error:

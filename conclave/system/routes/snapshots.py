@@ -45,6 +45,7 @@ STILL_STOPPED: Final = (
     "Restore that archive's newest state, or go on with this one: run `conclave operator take-over`."
 )
 STILL_WAITING: Final = "After this restore, expiry in external systems still waits: run `conclave operator take-over`."
+LEFT_OUT: Final = "Damaged records left out: {}. Each may be a secret, a token or a mount, so test the restored file."
 NOT_WRAPPED: Final = "the report of a restore cannot be wrapped; it contains no secrets"
 
 
@@ -81,7 +82,9 @@ class SnapshotOperations:
     async def save_snapshot(self, ctx: Context, body: SaveParameters) -> Response:
         """Save the whole state, encrypted, to a file."""
         del ctx
-        return Response(download=await self.snapshots.download(is_salvage=body.salvage))
+        file = await self.snapshots.download(is_salvage=body.salvage)
+        count = file.salvage.left_out_count if file.salvage else 0
+        return Response(download=file, warnings=[LEFT_OUT.format(count)] if count else [])
 
     @operation(
         "storage/raft/snapshot",

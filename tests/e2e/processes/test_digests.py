@@ -67,7 +67,9 @@ def test_a_damaged_single_node_saves_no_snapshot_but_can_be_salvaged(
     failed = snapshot_command(cluster, node, "save", file)
     assert (failed.returncode, list(tmp_path.glob("backup*"))) == (2, [])
     assert "-salvage" in failed.stderr
-    assert snapshot_command(cluster, node, "save", "-salvage", file).returncode == 0
+    salvaged = snapshot_command(cluster, node, "save", "-salvage", file)
+    assert salvaged.returncode == 0
+    assert "records left out: 1." in salvaged.stderr
     assert "left_out=1" in node.log.read_text()
 
     new.start()

@@ -15,6 +15,7 @@ from conclave.core.request.outcomes import Done, Outcome
 from conclave.core.request.request_audit import RequestAudit, SecondaryAudit
 from conclave.core.request.wrapping import is_wrappable
 from conclave.core.state.view import StateView
+from conclave.core.tokens.operation_tokens import FOR_REPAIRS
 from conclave.sdk.engine import Later, Match, Request, Response, Works
 from conclave.sdk.errors import PermissionDenied, RequestError, Unavailable
 
@@ -61,6 +62,9 @@ class LocalOperations:
             if plan.declaration is None or plan.declaration.needs_quorum:
                 reason = NO_LEADER if node.peers.redirect_address else CUT_OFF
                 raise Unavailable(node.membership.store_fault or reason) from None
+        while node.store.gate.is_looking and not (plan.declaration and plan.declaration.works & FOR_REPAIRS):
+            node.store.gate.hold((changed := asyncio.Event()).set)
+            await changed.wait()
         plan, routed, view = self._route(request)
         if not node.store.gate.admits(routed, node.pipeline.planner.places):
             node.store.gate.require_intact()

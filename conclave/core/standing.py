@@ -107,6 +107,7 @@ class Standing:
 
     Attributes:
         look: `LOOKING` or `UNCHECKED`.
+        has_served: whether requests have ever stopped waiting for the look.
         loss: `RECOVERED` or `STOPPED`.
         is_resumed: see `Loss`. A new doubt or a read of the archive ends it.
         doubt: `UNREAD`, `EMPTIED` or `DISPUTED`, on a primary's active node.
@@ -121,6 +122,7 @@ class Standing:
         self.loss: State | None = None
         self.doubt: State | None = None
         self.is_resumed = False
+        self.has_served = True
         self._look_seconds = math.inf  # when it began
         self.is_primary = self.is_active = self.has_secondaries = self.is_cut_off = self.holds_jobs = False
         self.check_count = 0
@@ -153,7 +155,7 @@ class Standing:
 
     def started(self) -> None:
         """Note that the process has started with archives, and so perhaps on an old disk."""
-        self.look = State.LOOKING
+        self.look, self.has_served = State.LOOKING, False
 
     def looked(self, now: float, look: Look) -> None:
         if look is not Look.NOT_BEGUN:
@@ -165,6 +167,7 @@ class Standing:
             self.look = None
         elif self.look and (look is Look.FAILED or seconds >= seconds_max):
             self.look = State.UNCHECKED
+        self.has_served |= self.look is not State.LOOKING
 
     def role_changed(self, now: float, *, is_primary: bool) -> None:
         self.is_primary, self._read_seconds = is_primary, now

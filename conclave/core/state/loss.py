@@ -34,12 +34,14 @@ class Loss(Struct, array_like=True, frozen=True):
         is_recovered: from `raft recover` until the decision.
         is_resumed: whether the operator has said that no secondary was promoted, during this outage of the archive.
         recovered_ns: the time of the last recovery. What that has lost stops nothing, even if found after the decision.
+        served_until_ns: a stopped cluster has accepted no write after this time; 0 if that is unknown.
     """
 
     lacks: dict[str, Lack] = {}
     is_recovered: bool = False
     is_resumed: bool = False
     recovered_ns: int = 0
+    served_until_ns: int = 0
 
     @property
     def state(self) -> State | None:
@@ -51,6 +53,12 @@ class Loss(Struct, array_like=True, frozen=True):
         """Return the archives whose writes a state of this time has. It brings back no revocation of a secondary."""
         is_an_end = any(it.time_ns == time_ns for it in self.lacks.values())
         return [name for name, it in self.lacks.items() if is_an_end and it.time_ns <= time_ns and not it.revoked]
+
+    def is_continued_by(self, time_ns: int, restored_ns: int) -> bool:
+        """Tell whether a backup of this time has every write of this cluster, whose last restore was at `restored_ns`."""
+        end_ns = max((it.time_ns for it in self.lacks.values()), default=0)
+        is_later = self.state is State.STOPPED and 0 < self.served_until_ns < time_ns
+        return is_later and (time_ns == end_ns or restored_ns < time_ns < end_ns)
 
     def without(self, *names: str) -> "Loss":
         """Return it after a decision about the recovery, and about these archives."""

@@ -87,3 +87,36 @@ def test_old_disks_accept_no_revoked_token_and_drop_no_account_until_key_shares_
         assert codes("secret/data/app") == {403}
         assert database.ask("SELECT rolname FROM pg_roles WHERE rolname LIKE 'v-%'") == lease["data"]["username"]
         assert "nothing to decide" in command("operator", "take-over", token=cluster.token)
+
+
+@pytest.mark.parametrize("own_write", ["none", "before the look", "before a restart"])
+def test_the_newer_backup_loses_nothing_unless_the_old_disk_has_accepted_a_write(tmp_path, bucket, own_write):
+    with started(tmp_path, "a", is_forked=True) as cluster:
+        (node,) = cluster.nodes
+        write(cluster, CONFIG, **bucket.config(retain=10))
+        write(cluster, "secret/data/deleted", data={"a": "b"})
+        wait_archived(cluster)
+        copy_disks(cluster, tmp_path / "copies")
+        cluster.insist(node, "DELETE", "secret/metadata/deleted")
+        write(cluster, "auth/token/create")
+        wait_archived(cluster)
+        cluster.stop()
+        if own_write != "none":
+            bucket.fail()
+        start_on(cluster, tmp_path / "copies")
+        if own_write != "none":
+            write(cluster, "secret/data/own", data={"a": "b"})
+        if own_write == "before a restart":
+            cluster.stop()
+            cluster.start_nodes()
+            bucket.mend()
+            cluster.enter_key(node)
+        bucket.mend()
+        wait_until(lambda: "lost_writes" in node.conditions(), "the node stops")
+
+        variables = {"VAULT_ADDR": node.address, "VAULT_TOKEN": cluster.token, **bucket.variables}
+        report = " ".join(run(tmp_path, "backup", "restore", "-yes", **variables).stderr.split())
+
+        assert "revoke them" not in report
+        assert ("Nothing is lost" in report) is (own_write == "none")
+        assert ("secret/own" in report) is ("secret/deleted" in report) is (own_write != "none")

@@ -9,8 +9,10 @@ from msgspec import structs
 from conclave.cluster.health import Check
 from conclave.cluster.membership.recovery import TERM_STEP
 from conclave.core.levels import Level
-from conclave.core.standing import CUT_OFF_SECONDS, RECOVERED, SILENT_SECONDS_MAX, STOPPED, UNCHECKED_SECONDS_MAX
+from conclave.core.state.loss import Lack, Loss
+from conclave.core.state.standing import CUT_OFF_SECONDS, RECOVERED, SILENT_SECONDS_MAX, STOPPED, UNCHECKED_SECONDS_MAX
 from conclave.core.tokens.operation_tokens import add_operation_token
+from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.directory import DirectoryStore
@@ -18,6 +20,7 @@ from conclave.storage.archive.segment import Position, encode_segment, next_segm
 from conclave.system.backup.archive_settings import read_archives, store_archives
 from conclave.system.routes.snapshots import STILL_STOPPED, STILL_WAITING
 from tests.simulator.accounts import Accounts
+from tests.support import subscriptions
 from tests.support.fakes import on_loop, until
 from tests.support.replication import ARCHIVE, ARCHIVE_STATUS, CONFIG, paired, sites
 from tests.support.subscriptions import subscribe
@@ -319,6 +322,49 @@ async def test_the_stop_ends_event_streams(tmp_path):
         await asyncio.sleep(10)
 
         assert await listener.end() == 503
+
+
+@pytest.mark.parametrize("is_behind", [False, True])
+@on_loop
+async def test_a_subscription_waits_for_the_first_look_but_a_repair_does_not(tmp_path, monkeypatch, is_behind):
+    responds, head = asyncio.Event(), Archive.head
+
+    async def slow_head(*arguments):
+        await responds.wait()
+        return await head(*arguments)
+
+    async with plain(tmp_path) as site:
+        async with restarting(site):
+            if is_behind:
+                await append(site)
+            monkeypatch.setattr(Archive, "head", slow_head)
+        subscribing = asyncio.create_task(subscriptions.request(site.fake))
+        await site.read("sys/loggers")
+        await asyncio.sleep(1)
+        assert not subscribing.done()
+
+        responds.set()
+
+        assert isinstance(await subscribing, Unavailable if is_behind else Response)
+
+
+@pytest.mark.parametrize(
+    ("served_until_ns", "restored_ns", "time_ns", "is_continued"),
+    [
+        (3, 0, 9, True),
+        (3, 0, 5, True),
+        (3, 20, 9, True),
+        (3, 20, 5, False),
+        (3, 0, 2, False),
+        (3, 0, 10, False),
+        (0, 0, 9, False),
+        (12, 0, 9, False),
+    ],
+)
+def test_only_a_backup_from_after_the_last_write_loses_nothing(served_until_ns, restored_ns, time_ns, is_continued):
+    loss = Loss({ARCHIVE: Lack(9, 9)}, served_until_ns=served_until_ns)
+
+    assert loss.is_continued_by(time_ns, restored_ns) is is_continued
 
 
 @on_loop

@@ -21,6 +21,7 @@ from conclave.core.scope import ENDED
 from conclave.core.standing import BEHIND, Look
 from conclave.core.state.loss import Lack, Loss, read_loss, store_loss
 from conclave.core.state.role import Role, read_role
+from conclave.core.state.standing import BEHIND, Look, State
 from conclave.core.state.view import StateView
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import Unavailable
@@ -274,8 +275,11 @@ class Archiver:
             return loss
         if self._vault.role.is_secondary:
             return Loss()
-        is_resumed = loss.is_resumed and self._vault.role_gate.standing.is_resumed
-        loss = structs.replace(loss, lacks=self._lacks(), is_resumed=is_resumed)
+        standing, lacks = self._vault.role_gate.standing, self._lacks()
+        if loss.state is not State.STOPPED:
+            until_ns = self.buffer.inherited_ns if lacks and not standing.has_served else 0
+            loss = structs.replace(loss, served_until_ns=until_ns)
+        loss = structs.replace(loss, lacks=lacks, is_resumed=loss.is_resumed and standing.is_resumed)
         return loss.without(*restored) if (restored := self._restored()) else loss
 
     def _lacks(self) -> dict[str, Lack]:

@@ -23,6 +23,7 @@ class Buffer:
     Attributes:
         changed_index: of the last entry that has records. The others have at most the time.
         breaks: for recent changes of the term, the time of the last entry before it, with the next time in the log.
+        inherited_ns: no entry of an earlier term is later.
     """
 
     def __init__(self, store: ReplicatedState, on_break: Callable[[], None]) -> None:
@@ -34,7 +35,7 @@ class Buffer:
         """Start again at the present state, whose time can be an earlier one."""
         overlay = self._store.overlay
         self.first_index = self.last_index = overlay.applied_index
-        self.changed_index = 0
+        self.changed_index, self.inherited_ns = 0, overlay.now_ns
         self.breaks = {at: min(end, overlay.now_ns) for at, end in self.breaks.items() if at < overlay.now_ns}
         self._timed_term = overlay.applied_term  # of the last entry that has moved the time
         self._entries = deque([(overlay.applied_term, overlay.now_ns, self._store.ahead_ns, b"")])
@@ -46,10 +47,12 @@ class Buffer:
             self.clear()
             return
         overlay = self._store.overlay
-        if overlay.applied_term != self._timed_term and overlay.now_ns > (since_ns := self._entries[-1][1]):
-            self._timed_term = overlay.applied_term
-            self.breaks = dict([*self.breaks.items(), (since_ns, overlay.now_ns)][-BREAKS_MAX:])
-            self._on_break()
+        if overlay.applied_term != self._timed_term:
+            self.inherited_ns = since_ns = self._entries[-1][1]
+            if overlay.now_ns > since_ns:
+                self._timed_term = overlay.applied_term
+                self.breaks = dict([*self.breaks.items(), (since_ns, overlay.now_ns)][-BREAKS_MAX:])
+                self._on_break()
         self._entries.append((overlay.applied_term, overlay.now_ns, self._store.ahead_ns, data))
         self.last_index = index
         if len(data) > KEY_BYTES_MIN:

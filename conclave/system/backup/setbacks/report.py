@@ -100,6 +100,17 @@ CERTAIN: Final[Mapping[Kind | Loss, str]] = {
         "nor their rotated credentials kept"
     ),
 }
+_SECRETS: Final = (Kind.SECRETS, Kind.UNDATED_SECRETS, Kind.RETURNING_SECRETS)
+_EITHER_WAY: Final = {*_SECRETS, Kind.KEPT_CREDENTIALS, Kind.RETURNING_CREDENTIALS, Kind.RETURNING_LEASES}
+DIVERGED: Final[Mapping[Kind | Loss, str]] = {
+    **{kind: f"Unless the snapshot is newer there: {it[0].lower()}{it[1:]}" for kind, it in CERTAIN.items()},
+    **{kind: CERTAIN[kind] for kind in (*_EITHER_WAY, Kind.OWN_TOKEN, Kind.NOT_COMPARED)},
+    Kind.SECRETS: "The snapshot has deleted these secrets, or lacks their last changes, which are then lost",
+    Kind.REVOKED_TOKENS: "Newer, renewed or revoked tokens become valid; repeat only known revocations of these accessors",
+}
+"""For a cluster that lacks writes, and may have accepted others since."""
+CONTINUED: Final[Mapping[Kind | Loss, str]] = {kind: CERTAIN[kind] for kind in (Kind.OWN_TOKEN, Kind.RETURNING_SECRETS)}
+"""For a snapshot that has every write of the live state."""
 POSSIBLE: Final[Mapping[Kind | Loss, str]] = {
     Loss.ROOT_CREDENTIALS: "Root credentials that were rotated since then no longer work; test these",
     Loss.STATIC_CREDENTIALS: "Static credentials that were rotated since then are outdated; rotate these",
@@ -110,21 +121,20 @@ POSSIBLE: Final[Mapping[Kind | Loss, str]] = {
     Kind.SEALED_NAMESPACES: "These namespaces are sealed; unseal them with their own key shares",
     Kind.NOT_COMPARED: "These parts could not be examined",
 }
-_SECRETS: Final = (Kind.SECRETS, Kind.UNDATED_SECRETS, Kind.RETURNING_SECRETS)
-_EITHER_WAY: Final = {*_SECRETS, Kind.KEPT_CREDENTIALS, Kind.RETURNING_CREDENTIALS, Kind.RETURNING_LEASES}
 MAY_BE_NEWER: Final = (
     "The snapshot may have writes that this cluster lacks. So a token, policy, role or mount that is listed as "
     "revoked, deleted or changed may just be newer in the snapshot; check before you repeat a change."
 )
 _ACCESS_PATH: Final = re.compile(r"(^|/)(auth/(?!token/$)|identity/$)")
 DIFFERING: Final = "Records that differ, and are set back"
+CATCHING_UP: Final = "Nothing is lost: this cluster has accepted no write since it went back. Records that catch up"
 
 
 class Setbacks:
     """The number of setbacks of each kind with the first names, and the number of differing records by path.
 
     Args:
-        sentences: for each kind, in the order of the warnings.
+        sentences: for each kind, in the order of the warnings. Other kinds are left out.
         advice: follows the warnings, if there are any.
 
     Attributes:
@@ -148,6 +158,8 @@ class Setbacks:
 
     def add(self, kind: Kind | Loss, name: str) -> None:
         """Count one; a path starts at the root namespace. Clients choose names, so control characters are escaped."""
+        if kind not in self._sentences:
+            return
         name = printable(name)[:NAME_CHARACTERS_MAX]
         self.counts[kind.value] += 1
         self._characters[kind] += len(name)
@@ -184,7 +196,8 @@ class Setbacks:
                 sentences.append(f"{self._sentences[kind]}: {', '.join(shown)}{more}")
         has_counts = has_differences or any(map(_ACCESS_PATH.search, self._records))
         if has_counts and (differences := self._differences(WARNED_NAMES_MAX)):
-            sentences.append(f"{DIFFERING}: {', '.join(f'{path} ({count})' for path, count in differences)}")
+            start = CATCHING_UP if self._sentences is CONTINUED else DIFFERING
+            sentences.append(f"{start}: {', '.join(f'{path} ({count})' for path, count in differences)}")
         if self.may_be_newer and self.counts.keys() - _EITHER_WAY:
             sentences.append(MAY_BE_NEWER)
         return sentences and [*sentences, *self._advice]

@@ -7,7 +7,7 @@ The walks yield after each short step. During a dry run, live records may come a
 """
 
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from itertools import chain
 from typing import Final
@@ -26,11 +26,13 @@ from conclave.core.seal.reencryption import REENCRYPTION_KEY
 from conclave.core.seal.rotation import ENCRYPTION_COUNT
 from conclave.core.state.clock import NOTIFIED, RESTORED, last_restore
 from conclave.core.state.local_records import AUTOPILOT_RULES, LocalKeys
+from conclave.core.state.loss import read_loss
 from conclave.core.state.mount_index import view_of_mount
 from conclave.core.state.role import ROLE_KEY
 from conclave.core.state.view import AREA_CLUSTER, AREA_LEASES, AREA_TOKENS, StateView
 from conclave.core.tokens.imported import BATCH_KEYS, BatchKeys
 from conclave.core.tokens.store import REVOKED_PREFIXES, TokenRecord, Tokens
+from conclave.sdk.engine.restores import Loss
 from conclave.storage.errors import Corrupt, StorageError
 from conclave.storage.state.event_rows import EVENT_TABLE
 from conclave.storage.state.scratch import no_space
@@ -41,7 +43,7 @@ from conclave.system.backup.setbacks.audit import compare_devices
 from conclave.system.backup.setbacks.differences import Differences
 from conclave.system.backup.setbacks.kept_credentials import keep_credentials, update_copies
 from conclave.system.backup.setbacks.records import RecordSurvey
-from conclave.system.backup.setbacks.report import CERTAIN, Kind, Setbacks
+from conclave.system.backup.setbacks.report import CERTAIN, CONTINUED, DIVERGED, Kind, Setbacks
 from conclave.system.backup.setbacks.walks import Steps, all_namespaces, tolerating, walk
 
 STEP_TOKENS: Final = 64
@@ -62,8 +64,9 @@ async def find_setbacks(
         Sealed: this node was sealed meanwhile.
         Full: the copy cannot be written.
     """
-    setbacks = Setbacks(CERTAIN, [] if copy is None else [ADVICE])
     live, restored = node.reading(), copy.view() if copy else None
+    sentences = _sentences(live, copy) if copy and not is_failback else CERTAIN
+    setbacks = Setbacks(sentences, [ADVICE] if copy and sentences is CERTAIN else [])
     try:
         for name in read_archives(live):
             if copy is None:
@@ -77,7 +80,7 @@ async def find_setbacks(
             setbacks.add(Kind.BATCH_TOKENS, "operator rotate -revoke-batch-tokens")
     if _fully_rotated_ns(live) > (_fully_rotated_ns(restored) if restored else 0) and (is_failback or not restored):
         setbacks.add(Kind.KEYS, "operator rotate -all")
-    if copy is not None and not is_failback:
+    if copy is not None and not is_failback and sentences is not CONTINUED:
         is_behind = copy.index > node.store.overlay.applied_index or bool(node.health.message(Check.LOST_WRITES))
         with contextlib.suppress(Corrupt):
             setbacks.may_be_newer = is_behind or copy.time_ns < last_restore(live).time_ns
@@ -90,10 +93,19 @@ async def find_setbacks(
     if token and restored is not None:
         await walk(node, tolerating(setbacks, "your token", _own_token(live, restored, token, setbacks)))
     await _compare_records(node, live, copy, setbacks)  # first, because revocations change the copy
+    if sentences is CONTINUED:  # The leases that it lacks were revoked already.
+        return setbacks
     steps = _Survey(live, restored, setbacks, is_failback=is_failback).steps()
     with no_space():
         await walk(node, tolerating(setbacks, "the list of namespaces", steps), copy.scratch.settle if copy else None)
     return setbacks
+
+
+def _sentences(live: StateView, copy: StateCopy) -> Mapping[Kind | Loss, str]:
+    with contextlib.suppress(Corrupt):
+        if (loss := read_loss(live)).lacks:
+            return CONTINUED if loss.is_continued_by(copy.time_ns, last_restore(live).time_ns) else DIVERGED
+    return CERTAIN
 
 
 def _fully_rotated_ns(view: StateView) -> int:

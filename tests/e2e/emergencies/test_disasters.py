@@ -115,7 +115,7 @@ def test_the_secondary_of_a_lost_primary_is_promoted(deploy, machines, bucket, t
     operator.seconds_max += LAG_SECONDS_MAX
 
     operator.at(east.nodes[0]).sees("no_response", "connection refused")
-    operator.at(west.leader()).sees("behind", "The primary may be down", code=2)
+    operator.at(west.leader()).sees("behind", "The primary may be down")
     operator.run("promote.token")
 
     operator.sees_health()

@@ -156,7 +156,7 @@ def test_the_nodes_resume_when_their_store_returns(deploy, store):
     getattr(server, "crash", server.stop)()
 
     operator.sees("store", cause)
-    assert cause in operator.run("diagnose", code=2)
+    assert cause in operator.run("diagnose", code=4)
     server.resume()
 
     operator.sees_health()

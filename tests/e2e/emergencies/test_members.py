@@ -32,11 +32,13 @@ def test_a_lost_node_is_replaced(deploy):
     cluster, operator = deploy("node-lost", 3)
     first, _, lost = cluster.nodes
     lost.end()
+    lost.key_file.chmod(0o644)
     lost.configure(retry_join=[first])
 
     operator.at(lost).sees("no_response", "connection refused")
     operator.at(first).sees("unreachable", "node-3", code=1)
-    operator.at(lost).run("journalctl", "diagnose")
+    operator.at(lost).run("journalctl")
+    assert "is readable" in operator.run("diagnose", code=2)  # It warns of the mode of the test's key file.
     operator.at(first).run("remove-peer")
     operator.at(lost).run("systemctl stop", "mv ", "systemctl start")
     wait_until(lambda: lost.status()["initialized"], "it has found the cluster")

@@ -167,7 +167,7 @@ def _of_setup(status: Status, now_seconds: float) -> Iterator[Problem]:
     elif status.members:
         yield from _of_tolerance(status)
         yield from _of_snapshots(status, now_seconds)
-    if status.has_audit_device is False:
+    if status.has_audit_device is False and not status.replication.is_secondary:  # A secondary opens none.
         remedy = "Nothing records who reads a secret. Add an `audit` block to the configuration of the nodes."
         yield Problem(Check.NO_AUDIT.label, "No audit device", remedy)
     if status.has_paused_jobs:

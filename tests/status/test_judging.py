@@ -4,7 +4,7 @@ import shlex
 
 import pytest
 
-from conclave.status.facts import Archive, Condition, Member, Status
+from conclave.status.facts import Archive, Condition, Member, Replication, Status
 from conclave.status.judging import GRACE_SECONDS, verdict_of
 from conclave.status.problems import Problem
 
@@ -21,6 +21,13 @@ def trio(**third):
 
 def faults(status, field="name"):
     return [each[field] for each in verdict_of(status, 0)["faults"]]
+
+
+@pytest.mark.parametrize(("mode", "names"), [("primary", ["no_audit"]), ("secondary", [])])
+def test_a_secondary_is_not_asked_for_an_audit_device(mode, names):
+    status = Status(has_audit_device=False, replication=Replication(mode))
+
+    assert [each["name"] for each in verdict_of(status, 0)["notices"]] == names
 
 
 @pytest.mark.parametrize("state", [*ABSENCES, {"conditions": conditions("leader_connection")}])

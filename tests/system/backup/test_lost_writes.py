@@ -9,8 +9,8 @@ from msgspec import structs
 from conclave.cluster.health import Check
 from conclave.cluster.membership.recovery import TERM_STEP
 from conclave.core.levels import Level
+from conclave.core.standing import CUT_OFF_SECONDS, RECOVERED, SILENT_SECONDS_MAX, STOPPED, UNCHECKED_SECONDS_MAX
 from conclave.core.state.loss import Lack, Loss
-from conclave.core.state.standing import CUT_OFF_SECONDS, RECOVERED, SILENT_SECONDS_MAX, STOPPED, UNCHECKED_SECONDS_MAX
 from conclave.core.tokens.operation_tokens import add_operation_token
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable

@@ -18,10 +18,9 @@ from conclave.cluster.replica import ArchiveStatus, SnapshotStatus
 from conclave.core.levels import Level
 from conclave.core.node.vault import Vault
 from conclave.core.scope import ENDED
-from conclave.core.standing import BEHIND, Look
+from conclave.core.standing import BEHIND, Look, State
 from conclave.core.state.loss import Lack, Loss, read_loss, store_loss
 from conclave.core.state.role import Role, read_role
-from conclave.core.state.standing import BEHIND, Look, State
 from conclave.core.state.view import StateView
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import Unavailable

@@ -41,6 +41,16 @@ def test_only_a_crashed_member_without_a_replacement_is_missed(silent, listed, n
 def test_only_three_recent_elections_are_a_fault(times, expected):
     turnover = Turnover()
 
-    turnover.elected.extend(times)
+    for now in times:
+        turnover.elected(now + 2, now)
 
     assert faults(turnover, 1000) == expected
+
+
+def test_a_leader_that_succeeds_itself_is_no_change():
+    turnover = Turnover()
+
+    for term in range(2, 9):
+        turnover.elected(term, 100)
+
+    assert faults(turnover, 100) == []

@@ -48,7 +48,9 @@ class Gauges:
         self._metrics = node.pipeline.metrics
         self._overload = OverloadWatch(node)
         self.turnover = Turnover()
-        self._metrics.raft_leader.watcher = lambda: self.turnover.elected.append(node.store.monotonic_seconds())
+        self._metrics.raft_leader.watcher = lambda: self.turnover.elected(
+            node.replica.term, node.store.monotonic_seconds()
+        )
         self._unhealthy_since: dict[str, float] = {}
         self._follow_consensus(scrubber, comparison)
         self._follow_health()

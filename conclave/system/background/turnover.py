@@ -20,10 +20,17 @@ class Turnover:
     """The memory of one node. Times are seconds of the monotone clock."""
 
     def __init__(self) -> None:
-        self.elected = deque[float](maxlen=ELECTIONS_MIN)
+        self._elected = deque[float](maxlen=ELECTIONS_MIN)
         self.seen: dict[str, tuple[Peer, float]] = {}  # with the time of the last contact
         self._listed: set[str] = set()
         self._arrival = 0.0
+        self._term = 0
+
+    def elected(self, term: int, now: float) -> None:
+        """Note that this node leads. Succeeding itself, as after an outage of the store, is no change of leaders."""
+        if term > self._term + 1:
+            self._elected.append(now)
+        self._term = term
 
     def observe(self, peers: Sequence[Peer], now: float) -> None:
         """Note a store's members. One that leaves while it responds has shut down; a new one replaces the silent ones."""
@@ -35,7 +42,7 @@ class Turnover:
         self.seen |= {peer.node_id: (peer, now - (peer.last_contact_seconds or 0)) for peer in peers}
 
     def problems(self, now: float) -> Iterator[Problem]:
-        if len(self.elected) == ELECTIONS_MIN and now - self.elected[0] < ELECTIONS_SECONDS:
+        if len(self._elected) == ELECTIONS_MIN and now - self._elected[0] < ELECTIONS_SECONDS:
             cause = f"The leader was elected {ELECTIONS_MIN} times within {ELECTIONS_SECONDS // 60} minutes."
             yield Problem(Check.ELECTIONS.label, "The cluster keeps changing leaders", cause)
         for name in sorted(self.seen.keys() - self._listed):

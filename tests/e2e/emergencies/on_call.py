@@ -91,8 +91,9 @@ class OnCall:
             return self._systemctl(command.split()[1])
         variables = self._environment()
         typed = {"Key": [self.cluster.key], "Token": [self.variables.get("LOGIN", self.token)], "Continue": ["y"]}
-        result, shown = converse(shell_for(_SHIMS + command, variables), typed, env=variables, cwd=variables["HOME"])
-        assert result == code, f"{command}\n{shown}"
+        script = f"{_SHIMS}{command}\nexit"  # Without a waiting shell, a program that closes its terminal gets SIGHUP.
+        result, shown = converse(shell_for(script, variables), typed, env=variables, cwd=variables["HOME"])
+        assert result == code, f"{command} exits with {result}:\n{shown}"
         for name, value in re.findall(r"(?m)^(Nonce|OTP|Encoded)(?: Token)? +(\S+)\s*$", shown):
             self.variables[name.upper()] = value
         return shown

@@ -67,9 +67,8 @@ class ClusterStatusOperations:
                 async with asyncio.timeout(LEADER_SECONDS_MAX):
                     outcome = await node.forwarder.forward(request, retry_here=lambda: node.leads)
                 if isinstance(outcome, Response) and outcome.data:
-                    facts = json.decode(json.encode(outcome.data)) | {
-                        "node_id": node.node_id
-                    }  # It arrives as raw JSON.
+                    facts = json.decode(json.encode(outcome.data))  # It arrives as raw JSON.
+                    facts["node_id"] = node.node_id
         facts, seal = facts or await self._facts(), self.lifecycle.seal_status()
         if failing := node.audit_broker.failing:  # A condition is public, so it names none.
             facts["failed_devices"] = {node.node_id: [each.path for each in failing]}

@@ -21,6 +21,8 @@ NEED_THE_PACKAGE = {
     "cli.backup.fetching",
     "cli.commands.login",  # the clouds' methods
     "cli.commands.snapshot",  # inspect and verify
+    "cli.commands.status",  # -cluster
+    "cli.commands.take_over",  # -config
     "client.connection",  # the requests of the Kubernetes plugins
     "migration.kv.inputs",  # very large files
     "cli.commands.server",

@@ -127,7 +127,7 @@ async def test_bug_b65_a_leader_that_cannot_open_its_state_for_a_follower_makes_
             await until(lambda m=member: m.machine.applied[0] >= index)  # type: ignore[misc]
             member.machine.flush()
 
-    def reject(**_) -> StateReader:
+    def reject(**_):
         raise Corrupt("a page is corrupt")
 
     sick.state.open_reader = reject  # type: ignore[method-assign]  # the planted fault

@@ -158,7 +158,7 @@ class Jobs:
         """Return repeatedly failing jobs of leases, at most this many; the root namespace sees those of all."""
         names, _ = self._storage.directory.list_piece(qualified(FAILING, self._view.namespace.id), limit=limit)
         paths = [self._storage.get(f"{FAILING}/{name}") for name in names]
-        found = [self.at(path.decode()) for path in paths if path is not None]
+        found = [self.at(path.decode()) for path in paths if path]
         return [job for job in found if job is not None]
 
     def _queue_of(self, job: Job) -> bytes:

@@ -19,11 +19,13 @@ class Lack(Struct, array_like=True, frozen=True):
     Attributes:
         time_ns, date_ns: the cluster's time there, and the wall clock.
         revoked: the secondaries that those writes may have revoked.
+        first_segment: the first readable one with such writes.
     """
 
     time_ns: int
     date_ns: int
     revoked: tuple[str, ...] = ()
+    first_segment: int = 1
 
 
 class Loss(Struct, array_like=True, frozen=True):

@@ -184,6 +184,8 @@ class ArchiveOperations:
             require_no_stop(ctx.view)
         if before and _kept_seconds(changed) < _kept_seconds(before):
             changed = structs.replace(changed, inherits_retention=False)
+        if body.take_over:
+            await self.archives.require_lasting_rights(ctx, name)
         try:
             settings = await checked(
                 changed,

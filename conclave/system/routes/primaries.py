@@ -233,6 +233,7 @@ class PrimaryOperations:
         if ctx.request.wrap_ttl_seconds:
             raise InvalidRequest("the response of a demotion cannot be wrapped, because a secondary stores no tokens")
         if body.force:
+            await self.archives.require_lasting_rights(ctx, self.vault.role.archive)
             await ctx.atomically(lambda step: self._demote_at_once(core_context(step)))
             return Response({"last_dr_wal": self.vault.role.last_segment})
         await ctx.atomically(lambda step: self._begin_demotion(core_context(step)))

@@ -77,6 +77,8 @@ class TakeOverOperations:
             raise InvalidRequest(CHANGED)
         if self.vault.role.archive in decision.unread and not body.force:
             raise InvalidRequest(UNGUARDED)
+        for name in decision.unread:
+            await self.archives.require_lasting_rights(ctx, name)
         settings, claim = ArchiveOperations(self.vault, self.archives), ArchiveWrite(take_over=True, force=body.force)
         claims = [await settings.prepare(ctx, name, claim) for name in decision.claimed]
 

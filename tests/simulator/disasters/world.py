@@ -5,6 +5,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, Final
 
+from conclave.cli.commands.generate_root import decode_token
 from conclave.cluster.replica import NodeState
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Operation, Response
@@ -94,10 +95,10 @@ class DisasterWorld(Regions):
         outcome = await self.request(site, Operation.READ, path) if site.is_running else None
         return data_of(outcome) if isinstance(outcome, Response) else {}
 
-    async def write(self, site: Site, path: str, body: Any = None) -> Outcome | None:
+    async def write(self, site: Site, path: str, body: Any = None, token: str = "") -> Outcome | None:
         """Send fields, or upload a file and ask for a report."""
         is_file = isinstance(body, bytes)
-        request = request_for(Operation.UPDATE, path, None if is_file else body, token=self.token)
+        request = request_for(Operation.UPDATE, path, None if is_file else body, token=token or self.token)
         if is_file:
             request.upload, request.query = one_piece(body), {"report": "true"}
         outcome = await self.deliver(self.random.choice(site.machines), request)
@@ -105,7 +106,20 @@ class DisasterWorld(Regions):
             "write",
             f"{site.name} {path}: {outcome.warnings or 'done' if isinstance(outcome, Response) else repr(outcome)}",
         )
+        if not token and "cannot be checked" in str(outcome) and (token := await self._operation_token(site)):
+            return await self.write(site, path, body, token)
         return outcome
+
+    async def _operation_token(self, site: Site) -> str:
+        """Return one from the key share; empty if a request fails."""
+        path = "sys/replication/dr/secondary/generate-operation-token/"
+        await self.request(site, Operation.DELETE, path + "attempt")
+        if not isinstance(attempt := await self.request(site, Operation.UPDATE, path + "attempt"), Response):
+            return ""
+        share = {"key": site.share, "nonce": data_of(attempt)["nonce"]}
+        if not isinstance(result := await self.request(site, Operation.UPDATE, path + "update", share), Response):
+            return ""
+        return decode_token(data_of(result)["encoded_token"], data_of(attempt)["otp"])
 
     async def observe(self, site: Site) -> dict[str, Any]:
         """Read and judge a cluster's status of replication; empty if it gives none."""

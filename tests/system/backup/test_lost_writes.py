@@ -16,7 +16,7 @@ from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.directory import DirectoryStore
-from conclave.storage.archive.segment import Position, encode_segment, next_segment
+from conclave.storage.archive.segment import Entry, Position, encode_segment, next_segment
 from conclave.system.backup.archive_settings import read_archives, store_archives
 from conclave.system.routes.snapshots import STILL_STOPPED, STILL_WAITING
 from tests.simulator.accounts import Accounts
@@ -65,13 +65,14 @@ async def restarting(site):
     await site.fake.unseal()
 
 
-async def append(site, *, is_authentic=True, later_terms=0):
+async def append(site, *, is_authentic=True, later_terms=0, data=b""):
     """Add a segment with an entry that the log lacks."""
     archive = Archive(DirectoryStore(site.path), "vault-snapshot")
     head = await archive.head()
     old, keyring = head.header, site.keyring.rotate(0)
     last = Position(old.last.index + 100, old.last.term + later_terms, (site.fake.overlay.now_ns + 1000).to_bytes(8))
-    segment = next_segment(head, [], keyring, owner=old.owner, version=7, until_ns=old.until_ns + 10**9, last=last)
+    entries = [Entry(last.index, last.term, 0, data)]
+    segment = next_segment(head, entries, keyring, owner=old.owner, version=7, until_ns=old.until_ns + 10**9, last=last)
     if not is_authentic:
         segment = encode_segment(structs.replace(segment.header, key_term=keyring.active), [], keyring)
     assert await archive.append(segment)
@@ -123,11 +124,78 @@ async def test_the_stop_and_the_decision_need_no_bucket(tmp_path):
             away = unmount(site)
         await check_stopped(site)
 
-        await take_over(site)
+        await commit(site, lambda view: add_operation_token(view, "of shares"))
+
+        with pytest.raises(InvalidRequest, match="cannot be checked against the lost writes"):
+            await take_over(site)
+        await take_over(site, token="of shares")
 
         assert await site.get("a")
         away.rename(site.path)
         await site.archived()
+
+
+ALL_RIGHTS = 'path "*" { capabilities = ["read", "create", "update", "sudo"] }'
+
+
+@contextlib.asynccontextmanager
+async def having_lost(tmp_path, path, fields):
+    """Yield a stopped cluster that lacks one write of an administrator, and their token. A group gives them their rights."""
+    async with plain(tmp_path) as site:
+        written = []
+        site.fake.overlay.subscribe(None, lambda _, write_set: written.append(write_set))
+        await site.write("sys/policies/acl/admin", {"policy": ALL_RIGHTS})
+        await site.write("sys/policies/acl/none", {"policy": 'path "sys/*" { capabilities = ["deny"] }'})
+        await site.write("auth/token/roles/person", {"allowed_entity_aliases": "*"})
+        auth = (await site.fake.write("auth/token/create/person", {"entity_alias": "a", "policies": "default"})).auth
+        await site.write("identity/group/name/admins", {"policies": "admin", "member_entity_ids": auth.entity_id})
+        before = dict(pair for each in written for pair in each.puts)
+        written.clear()
+        await site.write(
+            path.format(auth.entity_id), fields, token=auth.client_token if "self" in path else site.fake.root
+        )
+        lost = written[0]
+        await asyncio.sleep(1)
+        keys = {key for each in written for key in (*each.deletes, *dict(each.puts))}
+        await commit(site, lambda view: view.transaction.adopt([(it, before[it]) for it in keys & {*before}], (), ()))
+        await site.archived()
+        async with restarting(site):
+            await append(site, data=lost.encode())
+            await append(site)
+        await check_stopped(site)
+        yield site, auth.client_token
+
+
+@pytest.mark.parametrize(
+    ("path", "fields"),
+    [
+        ("auth/token/revoke-self", {}),
+        ("identity/entity/id/{}", {"disabled": True}),
+        ("identity/entity/id/{}", {"policies": "none"}),
+        ("identity/group/name/admins", {"member_entity_ids": []}),
+        ("sys/policies/acl/admin", {"policy": ALL_RIGHTS.replace("*", "secret/*")}),
+    ],
+)
+@on_loop
+async def test_nobody_gives_up_the_writes_that_took_their_rights(tmp_path, path, fields):
+    async with having_lost(tmp_path, path, fields) as (site, token):
+        with pytest.raises(PermissionDenied, match="lost writes have revoked"):
+            await take_over(site, token=token)
+        with pytest.raises(PermissionDenied, match="lost writes have revoked"):
+            await site.write(CONFIG, {"take_over": True}, token=token)
+
+        await check_stopped(site)
+
+
+@pytest.mark.parametrize(
+    ("path", "fields"), [("auth/token/renew-self", {}), ("sys/policies/acl/admin", {"policy": ALL_RIGHTS + " "})]
+)
+@on_loop
+async def test_a_harmless_change_of_an_administrator_does_not_stop_their_take_over(tmp_path, path, fields):
+    async with having_lost(tmp_path, path, fields) as (site, token):
+        await take_over(site, token=token)
+
+        assert await site.get("a")
 
 
 @on_loop

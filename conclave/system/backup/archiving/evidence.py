@@ -17,22 +17,23 @@ async def proven_lack(
     is_ahead: Callable[[Header], bool],
     is_proof: Callable[[Segment], bool],
 ) -> Lack | None:
-    """Judge the last segment that is ahead, and then the first: the lost writes may have brought new keys."""
+    """Find the first segment that is ahead, and judge those on the way: the lost writes may have brought new keys."""
     if (newest := await newest_header(archive)) is None or not is_ahead(newest):
         return None
     segment, low = await archive.require(newest.number), 1
-    while not is_proof(segment):
-        if low >= segment.header.number:
-            return None
+    is_proven = is_proof(segment)
+    while low < segment.header.number:
         middle, found = (low + segment.header.number) // 2, None
         with contextlib.suppress(Corrupt, InColdStorage, ReadDenied):
             found = await archive.segment(middle)
         if found and is_ahead(found.header):
-            segment = found
+            segment, is_proven = found, is_proven or is_proof(found)
         else:
             low = middle + 1
+    if not is_proven:
+        return None
     revoked = await revoked_pairings(archive, pairings) if pairings else ()
-    return Lack(newest.last.time_ns, newest.until_ns, tuple(sorted(revoked)))
+    return Lack(newest.last.time_ns, newest.until_ns, tuple(sorted(revoked)), segment.header.number)
 
 
 async def newest_header(archive: Archive) -> Header | None:

@@ -1,17 +1,23 @@
 """The archives of one node, for the routes and the server. The other modules are imported only once an archive exists."""
 
+import asyncio
 import contextlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from msgspec import structs
+
 from conclave.cluster.replica import ArchiveStatus
+from conclave.core.context.request_context import RequestContext
 from conclave.core.local_node import LocalNode
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
+from conclave.core.standing import State
 from conclave.core.state.local_records import ARCHIVES_KEY
 from conclave.core.state.role import ROLE_KEY
 from conclave.core.state.view import StateView
+from conclave.core.tokens.operation_tokens import OPERATION_TOKEN
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.storage.errors import ObjectStoreError, StorageError
@@ -26,6 +32,11 @@ if TYPE_CHECKING:
 UNKNOWN_NAME: Final = "there is no snapshot-auto configuration with this name"
 TRIAL_PREFIX: Final = b"archive trial 1:"
 """Starts the message that asks a member to try the place of an archive."""
+CHECK_SECONDS_MAX: Final = 20.0
+NEEDS_SHARES: Final = (
+    "this token cannot be checked against the lost writes, which may have revoked it: {}. "
+    "Use a token from `conclave operator generate-root -dr-token`"
+)
 _FOLLOWED_KEYS: Final = (ARCHIVES_KEY, ROLE_KEY, PAIRINGS_KEY, KEYRING_KEY)
 
 
@@ -98,6 +109,20 @@ class Archives:
             return await open_archive(settings, self.allowed_paths)
         except ObjectStoreError as error:
             raise InvalidRequest(str(error)) from error
+
+    async def require_lasting_rights(self, ctx: RequestContext, name: str) -> None:
+        """Reject a request that would end a stop, unless the writes that only this archive has would permit it, too."""
+        from conclave.system.backup.archiving.lost_rights import check_rights  # noqa: PLC0415  (on demand)
+
+        vault, writer = self._vault, self.archiver.writers.get(name) if self.archiver else None
+        if writer is None or writer.lack is None or ctx.token_record is OPERATION_TOKEN:
+            return
+        if structs.replace(vault.role_gate.loss, lacks={name: (lack := writer.lack)}).state is State.STOPPED:
+            try:
+                async with asyncio.timeout(CHECK_SECONDS_MAX):
+                    await check_rights(vault, ctx, await self.open(vault.reading(), name), lack)
+            except (InvalidRequest, StorageError, TimeoutError) as error:
+                raise InvalidRequest(NEEDS_SHARES.format(str(error) or "reading them takes too long")) from error
 
     @contextlib.contextmanager
     def reading(self, name: str) -> Iterator[None]:

@@ -16,7 +16,6 @@ from conclave.cluster.raft import ConfChangeKind, ConfState
 from conclave.cluster.replica import AutopilotRules, NodeState
 from conclave.cluster.timing import ELECTION_TICKS, HEARTBEAT_TICKS
 from conclave.storage.errors import Corrupt
-from conclave.storage.state.store import StateReader
 from tests.cluster import cluster_of_nodes as nodes
 from tests.cluster.cluster_of_nodes import Cluster, commit, commit_somewhere
 from tests.cluster.node.test_node_snapshots import write_and_cut

@@ -19,13 +19,16 @@ class Lack(Struct, array_like=True, frozen=True):
     Attributes:
         time_ns, date_ns: the cluster's time there, and the wall clock.
         revoked: the secondaries that those writes may have revoked.
-        first_segment: the first readable one with such writes.
+        first_segment, last_segment: the readable ones with such writes.
+        checksum: that of the last.
     """
 
     time_ns: int
     date_ns: int
     revoked: tuple[str, ...] = ()
     first_segment: int = 1
+    last_segment: int = 0
+    checksum: bytes = b""
 
 
 class Loss(Struct, array_like=True, frozen=True):

@@ -36,7 +36,7 @@ import asyncio
 import contextlib
 import logging
 import os
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from functools import partial
 from itertools import chain
 from pathlib import Path
@@ -222,7 +222,13 @@ class Snapshots:
     # -- restoring --
 
     async def restore(
-        self, upload: AsyncIterator[bytes], *, is_forced: bool = False, is_dry: bool = False, token: str = ""
+        self,
+        upload: AsyncIterator[bytes],
+        *,
+        is_forced: bool = False,
+        is_dry: bool = False,
+        token: str = "",
+        permit: Callable[[int], Awaitable[None]] | None = None,
     ) -> "Setbacks":
         """Replace this cluster's state by that of an uploaded file, and return what that sets back; on the leader.
 
@@ -231,6 +237,7 @@ class Snapshots:
                 another audit block, so there it also accepts failing audit devices.
             is_dry: check and compare, and change nothing.
             token: that of the client; a dry run says if it would stop working.
+            permit: gets the time of the verified state, or 0 if it has other keys, and may reject it.
 
         Raises:
             InvalidRequest: it is not a snapshot, it is corrupt, or it has other keys and was not forced or other members
@@ -244,6 +251,8 @@ class Snapshots:
             with rejecting(takes_other_keys=is_forced), replaying(vault, spool, directory) as replay:
                 keys = vault.serving_keys()
                 keyring = await verify(vault, replay, keys, takes_other_keys=is_forced)
+                if permit and not is_dry:
+                    await permit(0 if keyring is None else replay.result().time_ns)
                 if keyring is None and len(vault.membership.peers()) <= 1:
                     require_alone(vault, NOT_ALONE)
                     setbacks = await (self._compare(None) if is_dry else self._replace_keys(replay, keys))

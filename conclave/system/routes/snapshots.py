@@ -23,6 +23,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from conclave.core.context.request_context import core_context
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import Vault
 from conclave.core.standing import State
@@ -30,6 +31,7 @@ from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Context, Request, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.fields.bodies import convert_fields
+from conclave.system.backup.archiving.service import Archives
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.lifecycle import Lifecycle
 
@@ -71,6 +73,7 @@ class SnapshotOperations:
 
     lifecycle: Lifecycle
     snapshots: Snapshots
+    archives: Archives
     unlisted = ("storage/raft/snapshot",)
 
     @operation(
@@ -137,10 +140,19 @@ class SnapshotOperations:
         if is_reported and ctx.request.wrap_ttl_seconds:  # Wrapping could fail after the restore has succeeded.
             raise InvalidRequest(NOT_WRAPPED)
 
+        async def permit(time_ns: int) -> None:
+            """Anything but the lost writes could revive a token that gives them up."""
+            loss = self.lifecycle.vault.role_gate.loss
+            if all(it.time_ns != time_ns for it in loss.lacks.values()):
+                for name in loss.lacks:
+                    await self.archives.require_lasting_rights(core_context(ctx), name)
+
         async def restore(upload: AsyncIterator[bytes]) -> Response:
             vault = self.lifecycle.vault
             loss = vault.role_gate.loss
-            setbacks = await self.snapshots.restore(upload, is_forced=is_forced, is_dry=is_dry, token=ctx.request.token)
+            setbacks = await self.snapshots.restore(
+                upload, is_forced=is_forced, is_dry=is_dry, token=ctx.request.token, permit=permit
+            )
             warnings = setbacks.warnings(has_differences=has_differences)
             if loss.state and not (is_dry or vault.is_sealed):
                 restored = loss.restored_by(vault.store.last_swap[1])

@@ -183,6 +183,8 @@ async def test_nobody_gives_up_the_writes_that_took_their_rights(tmp_path, path,
             await take_over(site, token=token)
         with pytest.raises(PermissionDenied, match="lost writes have revoked"):
             await site.write(CONFIG, {"take_over": True}, token=token)
+        file, site.fake.root = await saved(site.fake), token
+        assert "lost writes have revoked" in str(await restore(site.fake, file))
 
         await check_stopped(site)
 
@@ -196,6 +198,32 @@ async def test_a_harmless_change_of_an_administrator_does_not_stop_their_take_ov
         await take_over(site, token=token)
 
         assert await site.get("a")
+
+
+@on_loop
+async def test_replaced_segments_do_not_hide_a_revocation(tmp_path):
+    async with having_lost(tmp_path, "auth/token/revoke-self", {}) as (site, token):
+        for file in sorted(site.path.rglob("*.seg"))[-2:]:
+            file.unlink()
+        await append(site)
+        await append(site)
+
+        with pytest.raises(InvalidRequest, match="segments were replaced"):
+            await take_over(site, token=token)
+
+
+@on_loop
+async def test_the_decision_needs_key_shares_if_revoked_tokens_could_create_others(tmp_path):
+    async with plain(tmp_path) as site:
+        async with restarting(site):
+            await append(site)
+            away = unmount(site)
+        assert await site.get("a")
+        away.rename(site.path)
+        await asyncio.sleep(10)
+
+        with pytest.raises(InvalidRequest, match="served on its old state"):
+            await take_over(site)
 
 
 @on_loop

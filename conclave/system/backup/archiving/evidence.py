@@ -21,7 +21,7 @@ async def proven_lack(
     if (newest := await newest_header(archive)) is None or not is_ahead(newest):
         return None
     segment, low = await archive.require(newest.number), 1
-    is_proven = is_proof(segment)
+    is_proven, checksum = is_proof(segment), segment.checksum
     while low < segment.header.number:
         middle, found = (low + segment.header.number) // 2, None
         with contextlib.suppress(Corrupt, InColdStorage, ReadDenied):
@@ -33,7 +33,9 @@ async def proven_lack(
     if not is_proven:
         return None
     revoked = await revoked_pairings(archive, pairings) if pairings else ()
-    return Lack(newest.last.time_ns, newest.until_ns, tuple(sorted(revoked)), segment.header.number)
+    return Lack(
+        newest.last.time_ns, newest.until_ns, tuple(sorted(revoked)), segment.header.number, newest.number, checksum
+    )
 
 
 async def newest_header(archive: Archive) -> Header | None:

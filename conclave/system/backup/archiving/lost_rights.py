@@ -13,9 +13,11 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.errors import Corrupt
 from conclave.storage.state.overlay import PREFIX_BYTES
 from conclave.storage.state.writeset import WriteSet
-from conclave.system.backup.archiving.evidence import newest_header
 
-REVOKED: Final = "permission denied: the lost writes have revoked this token, or taken its rights"
+REVOKED: Final = (
+    "permission denied: the lost writes have revoked this token or taken its rights, or it is used up; "
+    "get one with `conclave operator generate-root -dr-token`"
+)
 
 
 async def check_rights(node: LocalNode, ctx: RequestContext, archive: Archive, lack: Lack) -> None:
@@ -48,12 +50,13 @@ def _authorize(node: LocalNode, ctx: RequestContext, changes: dict[bytes, bytes 
 
 
 async def _lost_changes(archive: Archive, lack: Lack, watched: set[bytes]) -> dict[bytes, bytes | None]:
-    newest = await newest_header(archive)
-    if newest is None or newest.last.time_ns < lack.time_ns:
-        raise Corrupt("the archive no longer ends with them")
+    checksum = lack.checksum  # Whoever can write to the bucket may have replaced segments since the stop.
     changes: dict[bytes, bytes | None] = {}
-    async with contextlib.aclosing(download(archive, range(newest.number, lack.first_segment - 1, -1))) as segments:
+    async with contextlib.aclosing(download(archive, range(lack.last_segment, lack.first_segment - 1, -1))) as segments:
         async for segment in segments:
+            if segment.checksum != checksum:
+                raise Corrupt("their segments were replaced")
+            checksum = segment.header.previous
             if segment.header.is_reset:
                 raise Corrupt("they include a restore or a gap")
             for entry in reversed(segment.entries):

@@ -118,6 +118,8 @@ class Archives:
         if writer is None or writer.lack is None or ctx.token_record is OPERATION_TOKEN:
             return
         if structs.replace(vault.role_gate.loss, lacks={name: (lack := writer.lack)}).state is State.STOPPED:
+            if not vault.role_gate.loss.served_until_ns:
+                raise InvalidRequest(NEEDS_SHARES.format("the cluster has served on its old state"))
             try:
                 async with asyncio.timeout(CHECK_SECONDS_MAX):
                     await check_rights(vault, ctx, await self.open(vault.reading(), name), lack)

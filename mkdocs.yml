@@ -323,6 +323,7 @@ nav:
           - "0049: each process accepts its own connections": internals/adr/0049-each-process-accepts.md
           - "0050: the leader calls the holders of external keys": internals/adr/0050-external-keys.md
           - "0052: an upgrade has a trial period": internals/adr/0052-upgrade-trial.md
+          - "0053: set-up, and the listeners' certificates": internals/adr/0053-setup.md
 plugins:
   - search
   - redirects:

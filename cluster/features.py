@@ -94,6 +94,7 @@ class Feature(Enum):
 
     DISPLACED_PASSWORDS = 8, "keeping a former password beside a written one"
     LONG_PASSWORDS = 8, "a password policy of this length"
+    LISTENER_CA = 8, "a CA for the listeners"
 
     def __init__(self, version: int, subject: str) -> None:
         assert version <= PROTOCOL, "a feature needs a protocol that exists"

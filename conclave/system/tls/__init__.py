@@ -1,0 +1,1 @@
+"""The certificates that a cluster issues for its own listeners."""

@@ -1,0 +1,33 @@
+"""The CA of the listeners' certificates, as a local record. See docs/internals/adr/0053-setup.md."""
+
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.core.state.local_records import read_fixed, replication_key
+from conclave.core.state.view import StateView
+from conclave.crypto.server_certificates import Ca
+
+LISTENER_CA_KEY: Final = replication_key("listener ca")
+
+
+class ListenerCa(Struct, frozen=True, array_like=True):
+    """The record `LISTENER_CA_KEY`. New fields go last, with defaults.
+
+    Attributes:
+        names: in every node's certificate, beside its own address.
+        next: during a rotation. Clients should already trust it, but it signs nothing yet.
+    """
+
+    active: Ca
+    names: tuple[str, ...] = ()
+    next: Ca | None = None
+
+    @property
+    def bundle(self) -> str:
+        """The certificates that clients should trust, in PEM."""
+        return self.active.certificate + (self.next.certificate if self.next else "")
+
+
+def read_listener_ca(view: StateView) -> ListenerCa | None:
+    return read_fixed(view, LISTENER_CA_KEY, ListenerCa)

@@ -1,6 +1,7 @@
 """The servers that a user has named, in `~/.config/conclave/servers/`.
 
     NAME/server.json    its flags, by their names
+    NAME/ca.pem         its CAs, if they were fetched by a fingerprint
     NAME/…              its token (`stored_token.py`)
     .default            the name of the default server
 
@@ -71,6 +72,14 @@ class NamedServers:
         directory.mkdir(0o700, parents=True, exist_ok=True)
         with replacing(directory / _FILE) as file:
             file.write(json.dumps(flags, indent=2).encode() + b"\n")
+
+    def write_ca(self, name: str, pem: str) -> Path:
+        """Store a server's CAs, and return their file."""
+        path = self.directory(name).absolute() / "ca.pem"
+        path.parent.mkdir(0o700, parents=True, exist_ok=True)
+        with replacing(path) as file:
+            file.write(pem.encode())
+        return path
 
     def default(self) -> str:
         """Return the name of the default server; "" if there is none."""

@@ -4,13 +4,13 @@ import re
 import shutil
 from pathlib import Path
 
-from conclave.cli.command import FORMAT, HTTP_FLAGS, Call, command
+from conclave.cli.command import FORMAT, HTTP_FLAGS, Call, command, doing
 from conclave.cli.flags import Flag, Kind, parse_flags
 from conclave.cli.output import show_document
 from conclave.cli.settings import check_server_name, chosen_server
 from conclave.cli.table import table
 from conclave.client.errors import EXIT_OK, CommandError, UsageError
-from conclave.client.http_proxy import is_address
+from conclave.client.http_proxy import is_address, supported
 from conclave.client.named_servers import FILE_FLAGS, FLAGS, SERVER_VARIABLE, NamedServers
 from conclave.client.settings import Settings
 from conclave.client.stored_token import TokenStore
@@ -22,9 +22,11 @@ from conclave.formats.text import TextError, clean_value
     "servers add [options] NAME ADDRESS",
     *(flag._replace(variable="") for flag in HTTP_FLAGS if flag.name in FLAGS and flag.name != "address"),
     Flag("address", "The address, instead of the second argument."),
+    Flag("ca-fingerprint", "Fetch the cluster's own CA, which must have this SHA-256 fingerprint."),
     Flag("force", "Replace a server of this name. It keeps its token only if the address is the same.", Kind.BOOLEAN),
     arguments=(1, 2),
     is_http=False,
+    has_trailing_flags=True,
 )
 def add(call: Call) -> int:
     """Give a server a name.
@@ -45,14 +47,33 @@ def add(call: Call) -> int:
     for flag, kind in FLAGS.items():
         if value := call.flags.boolean(flag) if kind is bool else clean_value(call.flags.text(flag)):
             flags[flag] = _existing(flag, str(value)) if flag in FILE_FLAGS else value
-    if name in servers.names():
-        if not call.flags.boolean("force"):
-            raise UsageError(f'A server is already named "{name}"; -force replaces it')
-        if (old := _settings(call, name)).address != address:
-            TokenStore(call.environment, old).erase()
+    is_known = name in servers.names()
+    if is_known and not call.flags.boolean("force"):
+        raise UsageError(f'A server is already named "{name}"; -force replaces it')
+    ca_pem = _fetched_ca(call, address, flags) if call.flags.is_given("ca-fingerprint") else ""
+    if is_known and (old := _settings(call, name)).address != address:
+        TokenStore(call.environment, old).erase()
+    if ca_pem:
+        flags["ca-cert"] = str(servers.write_ca(name, ca_pem))
     servers.write(name, flags | {"address": address})
     call.out(f'Success! Saved the server "{name}". Log in with: conclave login -server={name}')
     return EXIT_OK
+
+
+def _fetched_ca(call: Call, address: str, flags: dict[str, str | bool]) -> str:
+    from conclave.client.pinning import fetch_ca, parse_fingerprint
+
+    if flags.keys() & {"ca-cert", "ca-path", "tls-skip-verify"} or not address.startswith("https://"):
+        raise UsageError("-ca-fingerprint needs https://, and excludes -ca-cert, -ca-path and -tls-skip-verify")
+    settings = Settings(
+        address,
+        client_cert=str(flags.get("client-cert", "")),
+        client_key=str(flags.get("client-key", "")),
+        tls_server_name=str(flags.get("tls-server-name", "")),
+        proxy_variables=supported(call.environment),
+    )
+    with doing("Error fetching the CA"):
+        return fetch_ca(settings, parse_fingerprint(call.flags.text("ca-fingerprint")))
 
 
 def _existing(flag: str, name: str) -> str:

@@ -58,6 +58,8 @@ def node_info(config: ServerConfig, where: Addresses, node_id: str) -> NodeInfo:
         storage_type=config.storage.name,
         takes_joins=config.storage.takes_joins,
         is_ha=config.storage.is_ha,
+        is_tls_managed=any(getattr(each, "tls_managed", False) for each in config.listener),
+        seal_blocks=config.seal,
         commit_date=conclave.BUILD_DATE if found is None else found.date,
     )
 

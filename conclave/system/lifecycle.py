@@ -25,6 +25,7 @@ from conclave.cluster.errors import ClusterError, JoinRejected, NoQuorum, NotAlo
 from conclave.cluster.features import Feature
 from conclave.cluster.health import Check
 from conclave.cluster.replica import AutopilotRules, JoinTicket, NewMember, NodeState
+from conclave.config.seals import Seal
 from conclave.core.audit.monitor import ALL_FAIL
 from conclave.core.background.job_runner import PAUSED
 from conclave.core.context.request_context import RequestContext
@@ -136,6 +137,8 @@ class NodeInfo(Struct, frozen=True):
     commit_date: str = conclave.BUILD_DATE  # of the program
     takes_joins: bool = True  # both as in the storage block
     is_ha: bool = True
+    is_tls_managed: bool = False  # by any listener
+    seal_blocks: tuple[Seal, ...] = ()  # with their secrets: see `invitations/seal_settings.py`
 
 
 class UnsafeOptions(Struct, frozen=True):

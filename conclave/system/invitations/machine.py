@@ -1,0 +1,63 @@
+"""Checks an invited machine: its address, its key, and that this key's holder listens at that address."""
+
+import asyncio
+import hmac
+import re
+from contextlib import closing, suppress
+from typing import Final
+
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import load_pem_public_key
+
+from conclave.client.invitations import port_proof
+from conclave.crypto.server_certificates import server_name
+from conclave.sdk.errors import InvalidRequest
+
+API_PORT: Final = 8200
+CALL_SECONDS_MAX: Final = 4.0
+
+
+def parse_address(text: str) -> tuple[str, int]:
+    """Return the host and the port of HOST[:PORT], or raise `InvalidRequest`."""
+    text = text.strip().removeprefix("https://").removesuffix("/")
+    found = re.fullmatch(r"(\[.*\]|[^:]*):([0-9]{1,5})", text)
+    with suppress(ValueError):
+        host, port = (server_name(found[1]), int(found[2])) if found else (server_name(text), API_PORT)
+        if 0 < port < 65535 and not re.search(r"[*%]|^[0.:]+$", host):
+            return host, port
+    raise InvalidRequest("address must be the host name or IP address of one machine, such as 10.0.0.2 or node2:8200")
+
+
+def parse_key(pem: str) -> ec.EllipticCurvePublicKey:
+    with suppress(ValueError, UnsupportedAlgorithm):
+        key = load_pem_public_key(pem.encode())
+        if isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, ec.SECP256R1):
+            return key
+    raise InvalidRequest("public_key must be a P-256 key in PEM")
+
+
+async def call_back(host: str, port: int, secret: str, public_key: str) -> None:
+    """Raise `InvalidRequest` unless both ports send the proof for this key. Nothing is sent, and nothing received is shown."""
+    faults = await asyncio.gather(*(_fault(host, it, port_proof(secret, public_key, it)) for it in (port, port + 1)))
+    if any(faults):
+        raise InvalidRequest(
+            f"the active node cannot reach this machine at {host}: {'; '.join(filter(None, faults))}. "
+            "Check the firewall, and that this is the invited machine. The invitation stays valid"
+        )
+
+
+async def _fault(host: str, port: int, proof: bytes) -> str:
+    try:
+        async with asyncio.timeout(CALL_SECONDS_MAX):
+            reader, writer = await asyncio.open_connection(host, port)
+            with closing(writer), suppress(asyncio.IncompleteReadError):
+                if hmac.compare_digest(await reader.readexactly(len(proof)), proof):
+                    return ""
+    except TimeoutError:
+        return f"port {port} does not respond"
+    except ConnectionRefusedError:
+        return f"port {port} is closed"
+    except OSError as error:
+        return f"port {port} is unreachable ({error.strerror or 'no address responds'})"
+    return f"port {port} belongs to another machine or program"

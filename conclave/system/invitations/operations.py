@@ -1,0 +1,159 @@
+"""sys/invitations: a new machine gets the cluster's settings and a certificate. It becomes a member only by unsealing."""
+
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct
+
+from conclave.cluster.membership.roster import RUNNING_CONTACT_SECONDS_MAX
+from conclave.cluster.replica import Peer
+from conclave.config.addresses import join
+from conclave.core.context.request_context import RequestContext, core_context
+from conclave.core.local_node import LocalNode
+from conclave.core.state.view import StateView
+from conclave.formats.duration_fields import Seconds
+from conclave.formats.durations import NANOSECONDS
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import Response, Works, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.marks import MULTILINE, NOT_SECRET
+from conclave.system.invitations.records import Invited, add_invitation, find_invitation, use_invitation
+from conclave.system.invitations.seal_settings import describe_seal
+from conclave.system.lifecycle import Lifecycle, cluster_info_of
+from conclave.system.tls.records import ListenerCa, read_listener_ca
+
+TTL_SECONDS_MAX: Final = 3600
+CERTIFICATE_LIFETIME: Final = timedelta(days=1)
+"""The node signs its own certificate as soon as it is unsealed."""
+BODY_BYTES_MAX: Final = 2048
+
+
+class Invite(Struct):
+    address: Annotated[
+        str, Meta(description="The new machine, as HOST or HOST:PORT; 8200 by default. Its cluster port is the next.")
+    ]
+    ttl: Annotated[Seconds | None, Meta(description="The invitation's lifetime; at most, and by default, 1h.")] = None
+
+
+class Acceptance(Struct):
+    secret: Annotated[str, Meta(description="The invitation's secret.")]
+    public_key: Annotated[str, Meta(description="The machine's P-256 key, in PEM."), MULTILINE, NOT_SECRET]
+
+
+@dataclass
+class InvitationOperations:
+    """The part of `sys/` about invitations."""
+
+    node: LocalNode
+    lifecycle: Lifecycle
+
+    @operation(
+        "invitations", update=Invite, sudo=True, audited_in_clear=("address", "expires_at"), works=Works.ON_SECONDARY
+    )
+    def create_invitation(self, ctx: RequestContext, body: Invite) -> Response:
+        """Invite one machine. This replaces an earlier invitation for its address."""
+        from conclave.client.invitations import SECRET_BYTES  # noqa: PLC0415  (on demand)
+        from conclave.client.pinning import by_fingerprint  # noqa: PLC0415
+        from conclave.system.invitations.machine import parse_address  # noqa: PLC0415
+
+        host, port = parse_address(body.address)
+        ttl_ns = int((body.ttl or TTL_SECONDS_MAX) * NANOSECONDS)
+        if not 0 < ttl_ns <= TTL_SECONDS_MAX * NANOSECONDS:
+            raise InvalidRequest("ttl must be positive, and at most 1h")
+        invited = Invited(host, port, ctx.now_ns + ttl_ns, ctx.wall_ns + ttl_ns)
+        ca, (replaced, others) = self._ca(ctx.view), self._members(invited)
+        if replaced == self.node.node_id:
+            raise InvalidRequest("this is the address of the active node; give that of the new machine")
+        if replaced:
+            ctx.warn(f"The machine at {join(host, port)} will replace the member {replaced}, which has this address.")
+        for peer in others:
+            if not _is_alive(peer):
+                ctx.warn(
+                    f"The member {peer.node_id} does not respond. If it is gone for good, run: "
+                    f"conclave operator raft remove-peer {peer.node_id}"
+                )
+        secret = ctx.random(SECRET_BYTES).hex()
+        add_invitation(ctx.view, secret, invited)
+        data = {
+            "address": join(host, port),
+            "secret": secret,
+            "expires_at": rfc3339(invited.wall_end_ns // NANOSECONDS * NANOSECONDS),
+            "api_addresses": _urls(others),
+            "fingerprint": next(iter(by_fingerprint(ca.active.certificate))) if ca else "",
+        }
+        return Response(data)
+
+    @operation(
+        "invitations/accept",
+        update=Acceptance,
+        authenticated=False,
+        body_bytes_max=BODY_BYTES_MAX,
+        audited_in_clear=("address",),
+        storage_bound="the hash of one key for each invitation",
+        works=Works.ON_SECONDARY,
+    )
+    async def accept_invitation(self, ctx: RequestContext, body: Acceptance) -> Response:
+        """Use an invitation, for `conclave setup -join`. The cluster first connects to both ports of the invited address.
+
+        Only the same key can repeat the request.
+        """
+        invited = await ctx.atomically(lambda it: find_invitation(core_context(it).view, body.secret, body.public_key))
+        from conclave.system.invitations.machine import call_back, parse_key  # noqa: PLC0415  (on demand)
+
+        key = parse_key(body.public_key)
+        await call_back(invited.host, invited.port, body.secret, body.public_key)
+        seal = await ctx.in_thread(lambda: describe_seal(self.lifecycle.node.seal_blocks))
+
+        def admit(view: StateView) -> Response:
+            use_invitation(view, body.secret, body.public_key)
+            ca, now = self._ca(view), datetime.fromtimestamp(view.wall_ns / NANOSECONDS, UTC)
+            tls = {
+                "ca_pem": ca.bundle if ca else "",
+                "certificate_pem": ca.active.issue(key, [invited.host], now, CERTIFICATE_LIFETIME) if ca else "",
+            }
+            return Response(self._settings(view, invited) | tls | seal)
+
+        return await ctx.conclude(lambda step: admit(core_context(step).view))
+
+    def _settings(self, view: StateView, invited: Invited) -> dict[str, Any]:
+        info, (replaced, others) = cluster_info_of(view), self._members(invited)
+        alive = list(filter(_is_alive, others))
+        return {
+            "address": join(invited.host, invited.port),
+            "cluster_name": info.name if info else "",
+            "node_id": replaced,
+            "api_addresses": _urls(others),
+            "required_addresses": [*_urls(alive), *(f"https://{peer.cluster_address}" for peer in alive)],
+        }
+
+    def _ca(self, view: StateView) -> ListenerCa | None:
+        """Return the CA; None with the operator's own certificates. Raise `InvalidRequest` if this cluster cannot invite."""
+        info = self.lifecycle.node
+        if not info.takes_joins:
+            raise InvalidRequest(
+                f'invitations need storage "raft", not "{info.storage_type}"; '
+                "with an external store, start the new node with the same storage block"
+            )
+        if not info.api_address.startswith("https://"):
+            raise InvalidRequest("invitations need TLS, but the active node's api_addr does not start with https://")
+        if not info.is_tls_managed:
+            return None
+        if (ca := read_listener_ca(view)) is None:
+            raise InvalidRequest("this cluster has no CA yet; run `conclave operator tls enable`")
+        return ca
+
+    def _members(self, invited: Invited) -> tuple[str, list[Peer]]:
+        """Return the id of the member at the invited address, or ""; and the other members, the fittest first."""
+        peers = sorted(self.node.membership.peers(), key=lambda peer: (not peer.is_leader, not peer.is_healthy))
+        address = join(invited.host, invited.port + 1)
+        replaced = next((peer.node_id for peer in peers if peer.cluster_address.lower() == address), "")
+        return replaced, [peer for peer in peers if peer.node_id != replaced]
+
+
+def _is_alive(peer: Peer) -> bool:
+    return peer.last_contact_seconds is not None and peer.last_contact_seconds <= RUNNING_CONTACT_SECONDS_MAX
+
+
+def _urls(peers: list[Peer]) -> list[str]:
+    return list(dict.fromkeys(peer.api_address for peer in peers if peer.api_address.startswith("https://")))

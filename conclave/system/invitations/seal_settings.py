@@ -1,0 +1,50 @@
+"""What an invited machine learns about the seal: where its key is, but nothing that grants its use."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec import structs
+
+from conclave.config.seals import PluginSeal, Seal, ShamirSeal, TransitSeal
+from conclave.formats.pem import certificates
+from conclave.formats.text import TextError, read_file
+
+PUBLIC: Final = {
+    "static": "current_key_id previous_key_id",
+    "transit": "address mount_path key_name key_id_prefix namespace disable_renewal tls_server_name tls_skip_verify",
+    "pkcs11": "lib slot token_label key_label key_id mechanism rsa_oaep_hash",
+    "awskms": "kms_key_id region endpoint shared_creds_profile",
+    "gcpckms": "project region key_ring crypto_key endpoint",
+    "azurekeyvault": "vault_name key_name tenant_id client_id environment resource endpoint authority_host",
+}
+"""All other settings count as secret, also those of plugins."""
+
+
+def describe_seal(seals: Sequence[Seal]) -> dict[str, Any]:
+    """Return the response's fields about the enabled seal. It may read a file."""
+    seal = next((each for each in seals if not each.disabled), ShamirSeal())
+    given, allowed = _given(seal), PUBLIC.get(seal.type, "").split()
+    public = {name: value for name, value in given.items() if name in allowed and not _may_hold_login(value)}
+    files = {}
+    if isinstance(seal, TransitSeal) and seal.tls_ca_cert:
+        with suppress(TextError):  # Then the operator is asked for it.
+            files["tls_ca_cert"] = certificates(read_file(Path(seal.tls_ca_cert)), "tls_ca_cert")
+    secrets = [name for name in given if name not in public and name not in files]
+    return {"seal_type": seal.type, "seal_settings": public, "seal_files": files, "seal_secrets": secrets}
+
+
+def _given(seal: Seal) -> dict[str, str]:
+    if isinstance(seal, PluginSeal):
+        return dict(seal.settings)
+    return {
+        field.encode_name: str(value).lower() if isinstance(value, bool) else value
+        for field, value in zip(structs.fields(seal), structs.astuple(seal), strict=True)
+        if value != field.default and field.name != "generate_key"  # A new member needs the existing key.
+    }
+
+
+def _may_hold_login(value: str) -> bool:
+    """Tell whether a value looks like a URL with a password or a query."""
+    return "@" in value or "?" in value

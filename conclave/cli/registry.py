@@ -120,6 +120,7 @@ REGISTRY: Final = {
     "operator generate-root": _AT + "generate_root:generate_root",
     "operator import": _AT + "importing:import_snapshot",
     "operator init": _AT + "operator:init",
+    "operator invite": _AT + "invite:invite",
     "operator key-status": _AT + "operator:key_status",
     "operator members": _AT + "operator:members",
     "operator migrate": _AT + "migrate:migrate",

@@ -100,6 +100,7 @@ OPEN: Final = {
     "sys/internal/ui/mounts",
     "sys/internal/ui/mounts/{path...}",
     "sys/internal/ui/token",
+    "sys/invitations/accept",
     "sys/leader",
     "sys/mfa/validate",
     "sys/replication/dr/status",

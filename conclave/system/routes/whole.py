@@ -5,6 +5,7 @@ from typing import Final
 from conclave.core.routing.places import places_of
 from conclave.system.events.operations import EventOperations
 from conclave.system.external_keys.operations import ExternalKeyOperations
+from conclave.system.invitations.operations import InvitationOperations
 from conclave.system.reports.operations import ReportOperations
 from conclave.system.routes.absent import AbsentOperations
 from conclave.system.routes.activity import ActivityOperations
@@ -74,6 +75,7 @@ TOPICS: Final = (
     HealthOperations,
     ImportOperations,
     InspectionOperations,
+    InvitationOperations,
     KeyringOperations,
     FullRotationOperations,
     LeaseOperations,

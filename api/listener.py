@@ -16,6 +16,7 @@ import ssl
 import sys
 from collections.abc import Callable, Sequence
 from math import ceil
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from msgspec import Struct, field, structs
@@ -171,6 +172,12 @@ class Listeners:
             log.warning("changes of listeners wait for a restart", extra={"listeners": ", ".join(sorted(waiting))})
         if rejections:
             raise ValueError("; ".join(rejections))
+
+    async def reload_certificate(self, path: Path) -> None:
+        """Reload the TLS files of the listeners with this certificate; raises like `reload`."""
+        for listener in self._listeners:
+            if (tls := listener.settings.tls) and Path(tls.cert_file) == path:
+                await listener.reload_files()
 
     # -- several processes --
 
@@ -352,17 +359,21 @@ class _Listener:
         rejection = ""
         while True:
             await asyncio.sleep(self.settings.tls_reload_seconds)
-            before, known = self.files, rejection
+            known = rejection
             try:
-                await self._load_tls(self.settings)
+                await self.reload_files()
                 rejection = ""
             except ValueError as error:  # perhaps half written: the next check will find the complete files
                 rejection = str(error)
             if rejection not in ("", known):
                 log.warning("kept the old certificates", extra={"reason": rejection})
-            if self.files != before:
-                self._changed()
-                log.info("loaded new certificates", extra={"listener": self.settings.name})
+
+    async def reload_files(self) -> None:
+        before = self.files
+        await self._load_tls(self.settings)
+        if self.files != before:
+            self._changed()
+            log.info("loaded new certificates", extra={"listener": self.settings.name})
 
     async def _load_tls(self, settings: ListenerSettings) -> None:
         """Create the context for new connections, if the files have changed."""

@@ -522,6 +522,8 @@ def _check(config: ServerConfig) -> None:
         problem = _problem(listener)
         if problem:
             raise ConfigError(f"{listener_name(listener)}: {problem}")
+    if len({each.tls_cert_file for each in config.listener if isinstance(each, Listener) and each.tls_managed}) > 1:
+        raise ConfigError("all listeners with tls_managed need the same tls_cert_file")
     for target in config.storage.join_through:
         for name in ("leader_ca_cert", "leader_client_cert", "leader_client_key"):
             if getattr(target, name) and getattr(target, f"{name}_file"):
@@ -554,7 +556,10 @@ def _problem(listener: Listener | UnixListener) -> str:
         return "metrics_only and disallow_metrics exclude each other"
     if isinstance(listener, UnixListener):
         return ""
-    if not listener.tls_disable and not (listener.tls_cert_file and listener.tls_key_file):
+    if listener.tls_managed:
+        if listener.tls_disable or listener.tls_key_file or Path(listener.tls_cert_file).name in ("", "ca.pem"):
+            return "tls_managed needs a tls_cert_file other than ca.pem, and excludes tls_key_file and tls_disable"
+    elif not listener.tls_disable and not (listener.tls_cert_file and listener.tls_key_file):
         return "set tls_cert_file and tls_key_file, or tls_disable = true"
     if listener.tls_require_and_verify_client_cert and listener.tls_disable_client_certs:
         return "tls_require_and_verify_client_cert and tls_disable_client_certs exclude each other"

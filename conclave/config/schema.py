@@ -337,6 +337,10 @@ class Listener(AnyListener, frozen=True, kw_only=True):
         str, Meta(description="PEM file: certificate, then intermediates. Read again at SIGHUP.")
     ] = ""
     tls_key_file: Annotated[str, Meta(description="PEM file of its private key. Read again at SIGHUP.")] = ""
+    tls_managed: Annotated[
+        bool,
+        Meta(description="The node writes and renews tls_cert_file, with the key in it, and `ca.pem` beside it."),
+    ] = False
     tls_auto_reload: Annotated[bool, Meta(description="Read these files again when they change, without a signal.")] = (
         False
     )

@@ -13,8 +13,11 @@ import logging
 import os
 import sys
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
+
+from msgspec import structs
 
 from conclave.api.listener import Listeners
 from conclave.caching import BUDGET
@@ -25,6 +28,7 @@ from conclave.config.display import sanitized
 from conclave.config.schema import RaftStorage, ServerConfig
 from conclave.core.levels import Level
 from conclave.core.local_node import Event
+from conclave.core.scope import ENDED
 from conclave.core.state.view import Limits
 from conclave.engines import REGISTRY as ENGINES
 from conclave.formats.network.address_rules import AddressRules
@@ -38,7 +42,14 @@ from conclave.server.reloading import in_use
 from conclave.server.self_init.marker import require_complete
 from conclave.server.series import SeriesPruner
 from conclave.server.settings import declared_devices, diagnostics, lockouts, node_info, snapshot_schedule
-from conclave.server.sockets import join_targets, listener_settings, require_free_addresses, unsafe_options
+from conclave.server.sockets import (
+    join_targets,
+    listener_settings,
+    managed_file,
+    managed_names,
+    require_free_addresses,
+    unsafe_options,
+)
 from conclave.server.storages import open_node_storage, open_storage, track_corruption
 from conclave.storage.errors import StorageError
 from conclave.storage.state.store import LmdbState
@@ -54,6 +65,7 @@ from conclave.telemetry.runtime import CollectorWatch
 
 if TYPE_CHECKING:
     from conclave.server.service_registration import PodLabels
+    from conclave.system.tls.renewal import ManagedCertificate
     from conclave.workers.pool.fork_server import ForkServer
     from conclave.workers.pool.supervisor import Pool
 
@@ -141,6 +153,7 @@ class Server:
         self.metrics.certificate_expiry.follow(lambda: self._warnings.expiries)
         self.metrics.disk_free.follow(lambda: self._warnings.free_bytes)
         self._stop_traces: Callable[[], Awaitable[None]] | None = None
+        self._renewal = ENDED
         self._pool: Pool | None = None
         if fork_server is not None:
             from conclave.workers.pool import supervisor
@@ -179,6 +192,7 @@ class Server:
             check(declared_devices(self.config))
             if self.config.traces is not None:
                 self._stop_traces = traces.start(self.config.traces, self._node_id, self.vault)
+            managed = await self._prepare_certificate(self.config)  # first, because retry_join may name its ca.pem
             targets = self._join_targets()
             require_free_addresses(self.config, self.where)
             await self.listeners.prepare()
@@ -186,6 +200,7 @@ class Server:
                 self._connect(self._pool)
                 await self._pool.start()
             await self.node.start(lambda: require_complete(self.config, self.lifecycle))
+            self._renew(managed)
             self.vault.spawn(self._warnings.run())
             await self.listeners.start()
             if self._pool is not None:
@@ -201,6 +216,32 @@ class Server:
         except StartFailed:
             await self.stop()
             raise
+
+    async def _prepare_certificate(
+        self, config: ServerConfig, *, is_serving: bool = False
+    ) -> "ManagedCertificate | None":
+        """Return the managed certificate of a configuration, once its file exists; raises like its `prepare`."""
+        if (path := managed_file(config)) is None:
+            return None
+        if (present := self._warnings.managed) and present.path == path:
+            return present
+        from conclave.system.tls.renewal import ManagedCertificate
+
+        managed = ManagedCertificate(self.vault, path, managed_names(config, self.where))
+        await managed.prepare(is_serving=is_serving)
+        return managed
+
+    def _renew(self, managed: "ManagedCertificate | None") -> None:
+        """Keep this certificate valid from now on, instead of the previous one."""
+        if managed is self._warnings.managed:
+            return
+        self._renewal.end()
+        self._warnings.managed = managed
+        self.node.provided.listener_cas = lambda: managed.bundle if managed else ""
+        if managed:
+            scope = self._renewal = self.vault.scope(Level.CREATED).child("listener certificate")
+            load = partial(self.listeners.reload_certificate, managed.path)
+            scope.spawn(managed.run(scope, load, self._warnings.check_certificates))
 
     def _join_targets(self) -> list[JoinTarget]:
         return [each for each in join_targets(self.config) if each.leader_api_address != self.where.api]
@@ -244,10 +285,6 @@ class Server:
     def reloads(self) -> dict[str, Callable[[ServerConfig], Awaitable[None]]]:
         """Return the reload step of each subsystem (`reloading.py`)."""
 
-        async def listener(config: ServerConfig) -> None:
-            await self.listeners.reload(listener_settings(config, self._node_id))
-            self._warnings.check_certificates()
-
         async def audit(config: ServerConfig) -> None:
             try:
                 await self.node.declared_audit.reload(declared_devices(config))
@@ -257,7 +294,24 @@ class Server:
         async def settings(config: ServerConfig) -> None:
             self._use_settings(config)
 
-        return {"listener": listener, "audit": audit, "settings": settings}
+        return {"listener": self._reload_listeners, "audit": audit, "settings": settings}
+
+    async def _reload_listeners(self, config: ServerConfig) -> None:
+        wanted = listener_settings(config, self._node_id)
+        try:
+            managed = await self._prepare_certificate(config, is_serving=True)
+        except ValueError:  # The rules of the listeners must apply all the same.
+            kept = {each.name: each.tls for each, _ in self.listeners.states()}
+            await self.listeners.reload([structs.replace(each, tls=kept.get(each.name)) for each in wanted])
+            raise
+        try:
+            await self.listeners.reload(wanted)
+        finally:  # A listener that has rejected its new files still needs renewals.
+            files = {
+                Path(each.tls.cert_file) for each, _ in self.listeners.states() if each.tls and not each.tls.key_file
+            }
+            self._renew(next((it for it in (managed, self._warnings.managed) if it and it.path in files), None))
+        self._warnings.check_certificates()
 
     def _use_settings(self, config: ServerConfig) -> None:
         """Apply the reloadable settings other than files and listeners."""

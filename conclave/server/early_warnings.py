@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from cryptography import x509
 
@@ -22,6 +22,9 @@ from conclave.core.audit.broker import AuditDevice
 from conclave.core.audit.file_device import DISCARD, STANDARD_STREAMS
 from conclave.core.audit.options import destination
 from conclave.sdk.connectors.resources import BlockingCalls
+
+if TYPE_CHECKING:
+    from conclave.system.tls.renewal import ManagedCertificate
 
 log = logging.getLogger(__name__)
 
@@ -42,6 +45,7 @@ class EarlyWarnings:
     Attributes:
         expiries: the first expiry in each TLS file, in Unix seconds.
         free_bytes: for each of the `written_paths`.
+        managed: the certificate that the node renews itself, if any.
     """
 
     def __init__(
@@ -49,6 +53,7 @@ class EarlyWarnings:
     ) -> None:
         self.expiries: dict[str, float] = {}
         self.free_bytes: dict[str, float] = {}
+        self.managed: ManagedCertificate | None = None
         self._health = health
         self._listeners = listeners
         self._paths = paths
@@ -74,9 +79,11 @@ class EarlyWarnings:
         for setting, file, each in sorted(self._in_use(), key=lambda found: found[2].not_valid_after_utc):
             self.expiries.setdefault(file, each.not_valid_after_utc.timestamp())
             notice = min(EXPIRY_NOTICE, (each.not_valid_after_utc - each.not_valid_before_utc) * LAST_PART)
-            if problem := validity_problem(each, now, notice):
+            managed = self.managed if self.managed and self.managed.path == Path(file) else None
+            if problem := validity_problem(each, now, notice) or (managed and managed.problem):
                 named = f"the certificate {each.subject.rfc4514_string()!r} in {setting}"
-                problems.append((f"{named} {problem}; replace it, and reload the server (SIGHUP)", file))
+                advice = managed.advice if managed else "replace it, and reload the server (SIGHUP)"
+                problems.append((f"{named} {problem}; {advice}", file))
         self._report(Check.CERTIFICATE, *next(iter(problems), ("", "")))
 
     def _in_use(self) -> Iterator[tuple[str, str, x509.Certificate]]:

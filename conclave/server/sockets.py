@@ -5,6 +5,7 @@ import socket
 from collections.abc import Callable
 from ipaddress import ip_address
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from msgspec import structs
 
@@ -14,7 +15,7 @@ from conclave.api.protocol.proxy_headers import ForwardedFor, Networks
 from conclave.api.restrictions import REKEY_PREFIX, ROOT_GENERATION_PREFIX, Rules
 from conclave.api.sockets.listening import UnixSocket
 from conclave.api.sockets.tls import TlsSettings
-from conclave.config.addresses import Addresses, addresses, join
+from conclave.config.addresses import Addresses, addresses, join, split
 from conclave.config.interfaces import interface_addresses, own_address
 from conclave.config.schema import Listener, RetryJoin, ServerConfig, UnixListener, is_open, listener_name
 from conclave.formats.pem import certificates, private_key
@@ -79,6 +80,27 @@ def _tls(listener: Listener) -> TlsSettings:
         cipher_suites=listener.tls_cipher_suites,
         prefer_server_cipher_suites=listener.tls_prefer_server_cipher_suites,
     )
+
+
+def managed_file(config: ServerConfig) -> Path | None:
+    """Return the certificate file of the listeners with `tls_managed`, if there are any."""
+    return next((Path(each.tls_cert_file) for each in _managed(config)), None)
+
+
+def managed_names(config: ServerConfig, where: Addresses) -> list[str]:
+    """Return this node's own names for that certificate. Loopback stands for a listener on all interfaces."""
+    names = []
+    for host in (urlsplit(where.api).hostname or "", *(split(each.address)[0] for each in _managed(config))):
+        try:
+            address = ip_address(host.partition("%")[0] or "::")
+            names.append("127.0.0.1" if address.is_unspecified else str(address))
+        except ValueError:
+            names.append(host.lower().removesuffix(".").encode("idna").decode())
+    return names
+
+
+def _managed(config: ServerConfig) -> list[Listener]:
+    return [each for each in config.listener if isinstance(each, Listener) and each.tls_managed]
 
 
 def _proxy(listener: Listener) -> ProxyRules | None:
@@ -226,6 +248,7 @@ def _join_target(retry: RetryJoin) -> JoinTarget:
         client_certificate_pem=certificate,
         client_key_pem=key,
         server_name=retry.leader_tls_servername,
+        authority_file=retry.leader_ca_cert_file,
     )
 
 

@@ -1,6 +1,7 @@
 """Checks of a node's addresses, and of its listeners' certificates."""
 
 import contextlib
+import os
 import stat
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
@@ -11,6 +12,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from cryptography import x509
+from msgspec import structs
 
 from conclave.api.listener import ListenerSettings
 from conclave.api.sockets.listening import remove_socket, tcp_sockets, unix_socket
@@ -18,9 +20,11 @@ from conclave.api.sockets.tls import TlsSettings, new_context, read_files
 from conclave.config.addresses import join, split
 from conclave.config.schema import ServerConfig
 from conclave.server.diagnose.results import Result, Status
-from conclave.server.early_warnings import EXPIRY_NOTICE, validity_problem
+from conclave.server.early_warnings import EXPIRY_NOTICE, nearest_existing, validity_problem
 from conclave.server.options import StartFailed
-from conclave.server.sockets import listener_settings, node_addresses
+from conclave.server.sockets import listener_settings, managed_file, node_addresses
+from conclave.system.tls.files import read as read_managed
+from conclave.system.tls.issuing import is_temporary
 
 _IF_RUNNING: Final = "If the server is running, use -skip=listener."
 
@@ -77,10 +81,26 @@ def tls(config: ServerConfig, name: str) -> Iterator[Result]:
             continue
         is_advertised = api.scheme == "https" and api.port == split(settings.address)[1]
         try:
-            findings = list(_findings(settings.tls, api.hostname if is_advertised else None))
-        except (ValueError, x509.DuplicateExtension) as error:
+            check = _managed_findings if Path(settings.tls.cert_file) == managed_file(config) else _findings
+            findings = list(check(settings.tls, api.hostname if is_advertised else None))
+        except (OSError, ValueError, x509.DuplicateExtension) as error:
             findings = [(Status.FAIL, str(error))]
         yield from (Result(name, status, f"{settings.name}: {text}") for status, text in findings)
+
+
+def _managed_findings(settings: TlsSettings, host: str | None) -> Iterator[tuple[Status, str]]:
+    path = Path(settings.cert_file)
+    present, _ = read_managed(path)
+    if not os.access(nearest_existing(path.parent), os.W_OK):
+        yield Status.FAIL, f"tls_managed needs to write in {path.parent}"
+    if present is None:
+        yield Status.OK, f"the server creates {path} when it starts"
+    elif is_temporary(present.ca):
+        yield Status.WARN, "the certificate is temporary until the node is unsealed, and `operator tls enable` has run"
+    elif problem := validity_problem(present.certificate, datetime.now(UTC), EXPIRY_NOTICE):
+        yield Status.WARN, f"the certificate in {path} {problem}; the node renews it once it is unsealed"
+    else:
+        yield from _findings(structs.replace(settings, key_file=settings.cert_file), host)
 
 
 def _findings(settings: TlsSettings, host: str | None) -> Iterator[tuple[Status, str]]:

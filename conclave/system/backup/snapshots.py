@@ -53,7 +53,13 @@ from conclave.core.seal.batch_keys import close_earlier_terms
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.member_secrets import read_secret, store_secret, was_exposed
 from conclave.core.state.clock import has_other_pause, note_restore
-from conclave.core.state.local_records import AUTHORITY_KEY, CLUSTER_INFO, REPLICATION_DIRECTORY, cluster_key
+from conclave.core.state.local_records import (
+    AUTHORITY_KEY,
+    CLUSTER_INFO,
+    REPLICATION_DIRECTORY,
+    cluster_key,
+    store_fixed,
+)
 from conclave.core.state.state_machine import RESTORING, ReplicatedState
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
@@ -91,6 +97,7 @@ from conclave.system.backup.staging import (
 )
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.seals.choice import Seals
+from conclave.system.tls.records import LISTENER_CA_KEY, known_listener_ca, read_listener_ca
 from conclave.system.unseal.foreign_seal import open_root_key, unable_members
 
 if TYPE_CHECKING:
@@ -342,6 +349,7 @@ class Snapshots:
             keyring = copy.barrier.keyring.restored_over(keys.barrier.keyring, store.now_ns())
             copy.adopt(keyring)
             own = own_records(vault, store.writing(), keyring)
+            own.setdefault(LISTENER_CA_KEY, None)  # The snapshot's may have been replaced, or be another cluster's.
             await keep_seals(vault, copy.view())
             setbacks = await self._compare(copy)
             note_restore(copy.view())
@@ -389,6 +397,7 @@ class Snapshots:
                     copy.view(), Keys(root_key, copy.barrier), AUTHORITY_KEY, authority_key, is_exposed=is_exposed
                 )
                 note_restore(copy.view())
+                store_fixed(copy.view(), LISTENER_CA_KEY, read_listener_ca(copy.view()) or known_listener_ca(vault))
                 close_earlier_terms(copy.view(), keyring)
                 setbacks = await self._compare(None)
                 staging.before_swap = partial(self._require_no_new_member, members)
@@ -437,8 +446,15 @@ async def _chunks_of(copy: StateCopy) -> AsyncIterator[Pairs]:
 
 
 def _restorable(pairs: Pairs) -> Pairs:
-    """Drop a snapshot's events, and its role in replication: a copy must not act as the original."""
-    return [pair for pair in without_events(pairs) if not pair[0].startswith(REPLICATION_DIRECTORY)]
+    """Drop a snapshot's events, and its role in replication: a copy must not act as the original.
+
+    The listeners' CA stays, because the clients of a lost cluster trust it.
+    """
+    return [
+        pair
+        for pair in without_events(pairs)
+        if pair[0] == LISTENER_CA_KEY or not pair[0].startswith(REPLICATION_DIRECTORY)
+    ]
 
 
 def _temporary_directory() -> Path:

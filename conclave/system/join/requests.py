@@ -10,8 +10,10 @@ Source: Vault's pages "Integrated storage" and "sys/storage/raft".
 
 import asyncio
 import base64
+import contextlib
 import ssl
 from http import HTTPStatus
+from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
@@ -23,6 +25,7 @@ from conclave.client.settings import Settings
 from conclave.cluster.errors import SignedAddressRejected
 from conclave.cluster.replica import Discovery, JoinRequest, JoinTicket
 from conclave.formats.client_tls import Tls, https_context
+from conclave.formats.pem import certificates
 from conclave.storage.barrier.seal import SealConfig
 from conclave.storage.errors import Corrupt
 
@@ -59,6 +62,7 @@ class JoinTarget(Struct, frozen=True):
     client_certificate_pem: str = ""
     client_key_pem: str = ""
     server_name: str = ""
+    authority_file: str = ""  # the source of `authority_pem`; each request reads it again
 
 
 class Challenge(Struct, frozen=True):
@@ -204,6 +208,8 @@ def _send(target: JoinTarget, method: str, path: str, body: bytes | None, second
 
 def _tls_context(target: JoinTarget) -> ssl.SSLContext:
     own = f"{target.client_key_pem}\n{target.client_certificate_pem}" if target.client_certificate_pem else None
-    return https_context(
-        Tls(authorities=target.authority_pem or None, certificate=own, version_min=ssl.TLSVersion.TLSv1_2)
-    )
+    authorities = target.authority_pem
+    if target.authority_file:
+        with contextlib.suppress(OSError, ValueError):
+            authorities = certificates(Path(target.authority_file).read_bytes(), target.authority_file)
+    return https_context(Tls(authorities=authorities or None, certificate=own, version_min=ssl.TLSVersion.TLSv1_2))

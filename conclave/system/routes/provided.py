@@ -33,9 +33,11 @@ class Provided(Struct):
 
     Attributes:
         sanitized_config: this node's configuration without its secrets, for config/state/sanitized.
+        listener_cas: returns the cluster's CAs from the files of a managed listener, in PEM.
     """
 
     sanitized_config: Mapping[str, Any] = {}
     diagnostics: Diagnostics = Diagnostics()
     watch_log: Watch = no_log
     reload_configuration: Callable[[str], Awaitable[None]] = no_configuration
+    listener_cas: Callable[[], str] = str

@@ -1,12 +1,16 @@
 """The CA of the listeners' certificates, as a local record. See docs/internals/adr/0053-setup.md."""
 
+import contextlib
 from typing import Final
 
 from msgspec import Struct
 
+from conclave.core.local_node import LocalNode
 from conclave.core.state.local_records import read_fixed, replication_key
 from conclave.core.state.view import StateView
 from conclave.crypto.server_certificates import Ca
+from conclave.sdk.errors import RequestError
+from conclave.storage.errors import StorageError
 
 LISTENER_CA_KEY: Final = replication_key("listener ca")
 
@@ -31,3 +35,10 @@ class ListenerCa(Struct, frozen=True, array_like=True):
 
 def read_listener_ca(view: StateView) -> ListenerCa | None:
     return read_fixed(view, LISTENER_CA_KEY, ListenerCa)
+
+
+def known_listener_ca(node: LocalNode) -> ListenerCa | None:
+    """Return the record as far as this node knows; None also while it is sealed, or cannot read its state."""
+    with contextlib.suppress(RequestError, StorageError):
+        return read_listener_ca(node.reading()) if node.store.gate.is_open else None
+    return None

@@ -51,6 +51,7 @@ from conclave.system.routes.spellings import SAME_ROUTES, SPELLINGS
 from conclave.system.routes.subjects import SUBJECTS
 from conclave.system.routes.take_over import TakeOverOperations
 from conclave.system.routes.telemetry import TelemetryOperations
+from conclave.system.routes.tls import TlsOperations
 from conclave.system.routes.tools import ToolOperations
 from conclave.system.routes.topics import Topics
 from conclave.system.routes.upgrade import UpgradeOperations
@@ -106,6 +107,7 @@ TOPICS: Final = (
     SpecOperations,
     TakeOverOperations,
     TelemetryOperations,
+    TlsOperations,
     ToolOperations,
     UpgradeOperations,
     UsageOperations,

@@ -9,8 +9,6 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from conclave.server.dev_certificates import _usage
-
 
 class Authority:
     """A CA for tests, and certificates for 127.0.0.1."""
@@ -55,6 +53,20 @@ class Authority:
             .add_extension(_usage(signs_certificates=is_authority), critical=True)
             .sign(self.key, hashes.SHA256())
         )
+
+
+def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
+    return x509.KeyUsage(
+        digital_signature=True,
+        key_cert_sign=signs_certificates,
+        crl_sign=signs_certificates,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        encipher_only=False,
+        decipher_only=False,
+    )
 
 
 def _name(text: str) -> x509.Name:

@@ -8,7 +8,7 @@ import conclave
 from conclave import revision
 from conclave.cluster.node.node import NodeSettings
 from conclave.config.addresses import Addresses
-from conclave.config.schema import RaftStorage, ServerConfig
+from conclave.config.schema import Listener, RaftStorage, ServerConfig
 from conclave.core.audit.broker import AuditDevice
 from conclave.core.login.lockout import Lockouts
 from conclave.core.routing.mounts import LockoutSettings
@@ -58,7 +58,7 @@ def node_info(config: ServerConfig, where: Addresses, node_id: str) -> NodeInfo:
         storage_type=config.storage.name,
         takes_joins=config.storage.takes_joins,
         is_ha=config.storage.is_ha,
-        is_tls_managed=any(getattr(each, "tls_managed", False) for each in config.listener),
+        is_tls_managed=any(isinstance(each, Listener) and each.tls_managed for each in config.listener),
         seal_blocks=config.seal,
         commit_date=conclave.BUILD_DATE if found is None else found.date,
     )

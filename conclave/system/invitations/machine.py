@@ -38,7 +38,7 @@ def parse_key(pem: str) -> ec.EllipticCurvePublicKey:
 
 
 async def call_back(host: str, port: int, secret: str, public_key: str) -> None:
-    """Raise `InvalidRequest` unless both ports send the proof for this key. Nothing is sent, and nothing received is shown."""
+    """Raise `InvalidRequest` unless both ports send the proof for this key. It sends nothing, and shows no response."""
     faults = await asyncio.gather(*(_fault(host, it, port_proof(secret, public_key, it)) for it in (port, port + 1)))
     if any(faults):
         raise InvalidRequest(

@@ -21,6 +21,7 @@ from conclave.sdk.fields.marks import MULTILINE, NOT_SECRET
 from conclave.system.invitations.records import Invited, add_invitation, find_invitation, use_invitation
 from conclave.system.invitations.seal_settings import describe_seal
 from conclave.system.lifecycle import Lifecycle, cluster_info_of
+from conclave.system.tls.issuing import fingerprint
 from conclave.system.tls.records import ListenerCa, read_listener_ca
 
 TTL_SECONDS_MAX: Final = 3600
@@ -54,7 +55,6 @@ class InvitationOperations:
     def create_invitation(self, ctx: RequestContext, body: Invite) -> Response:
         """Invite one machine. This replaces an earlier invitation for its address."""
         from conclave.client.invitations import SECRET_BYTES  # noqa: PLC0415  (on demand)
-        from conclave.client.pinning import by_fingerprint  # noqa: PLC0415
         from conclave.system.invitations.machine import parse_address  # noqa: PLC0415
 
         host, port = parse_address(body.address)
@@ -80,7 +80,7 @@ class InvitationOperations:
             "secret": secret,
             "expires_at": rfc3339(invited.wall_end_ns // NANOSECONDS * NANOSECONDS),
             "api_addresses": _urls(others),
-            "fingerprint": next(iter(by_fingerprint(ca.active.certificate))) if ca else "",
+            "fingerprint": fingerprint(ca.active.certificate) if ca else "",
         }
         return Response(data)
 

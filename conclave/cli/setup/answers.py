@@ -1,0 +1,121 @@
+"""The operator's input to `setup`: from flags, files, an earlier run, or prompts. It is checked before anything changes."""
+
+import re
+from pathlib import Path
+from typing import Final
+from urllib.parse import urlsplit
+
+from conclave.cli import reading
+from conclave.cli.command import Call
+from conclave.client.errors import UsageError
+from conclave.config.addresses import API_PORT
+from conclave.crypto.primitives import PASSWORD_BYTES_MAX
+from conclave.crypto.server_certificates import server_name
+from conclave.formats import pem
+from conclave.formats.text import clean_value, read_file
+from conclave.setup import seal_files
+from conclave.setup.files import OWN_TLS_FILES, File
+from conclave.setup.machine import Machine
+from conclave.setup.progress import Progress
+
+PORT_MAX: Final = 65534
+_OF_FOUNDER: Final = ("name", "admin", "password-file", "key-shares", "key-threshold", "pgp-keys", "keys-file")
+_EXCLUDES: Final = {"join": ("empty", *_OF_FOUNDER), "empty": _OF_FOUNDER}
+_NEEDS: Final = {"invitation-file": "join", "tls-cert": "tls-key", "tls-key": "tls-cert", "ca-cert": "tls-cert"}
+
+
+def check_flags(call: Call) -> None:
+    flags = call.flags
+    for name in ("dir", "seal", "keys-file", "pgp-keys", "tls-cert"):
+        if flags.is_given(name) and not flags.text(name).strip(", "):  # `-dir=$UNSET` must not set up the service
+            raise UsageError(f"-{name} is empty")
+    for name, others in _EXCLUDES.items():
+        if flags.boolean(name) and (other := next(filter(flags.is_given, others), "")):
+            raise UsageError(f"-{name} excludes -{other}")
+    for name, needed in _NEEDS.items():
+        if flags.boolean(name) and not flags.boolean(needed):
+            raise UsageError(f"-{name} needs -{needed}")
+    if sum(flags.text(name) == "-" for name in ("password-file", "invitation-file", "shares-file")) > 1:
+        raise UsageError("Only one flag can read stdin")
+    if call.format not in ("table", "json", "yaml"):
+        raise UsageError("-format must be table, json or yaml")
+
+
+def ask(call: Call, flag: str, question: str, *, is_secret: bool = False) -> str:
+    """Prompt for what a flag has not given."""
+    if not call.can_prompt:
+        raise UsageError(f"Without a terminal, setup needs -{flag}.")
+    if is_secret:
+        return call.prompt_hidden(f"{question} (will be hidden): ")
+    print(f"{question}: ", end="", file=call.stderr, flush=True)
+    return clean_value(call.stdin.readline())
+
+
+def address_of(text: str) -> tuple[str, int]:
+    text = clean_value(text).removeprefix("https://").removesuffix("/")
+    try:
+        parts = urlsplit(f"//[{text}]" if text.count(":") > 1 and "[" not in text else f"//{text}")
+        host, port = server_name(parts.hostname or ""), API_PORT if parts.port is None else parts.port
+    except ValueError:
+        host, port = "", 0
+    if not 0 < port <= PORT_MAX or re.search(r"[*/@?#]", text) or not host.strip("0.:"):
+        raise UsageError("-address must be the HOST or HOST:PORT at which others reach this machine, such as 10.0.0.1")
+    return host, port
+
+
+def names_of(texts: list[str]) -> tuple[str, ...]:
+    try:
+        return tuple(dict.fromkeys(server_name(name) for text in texts for name in text.replace(",", " ").split()))
+    except ValueError as error:
+        raise UsageError(f"-name: {error}") from error
+
+
+def take_address(call: Call, progress: Progress) -> None:
+    """Set the address and the names."""
+    address, names = call.flags.text("address"), call.flags.strings("name")
+    if address:
+        progress.host, progress.port = address_of(address)
+    elif not progress.host:
+        progress.host, progress.port = address_of(ask(call, "address", "Address of this machine"))
+        if not names and not call.flags.boolean("empty"):
+            names = [ask(call, "name", "DNS name of the whole cluster (optional)")]
+    progress.names = names_of(names) or progress.names
+
+
+def admin(call: Call, known: str) -> str:
+    name = (
+        clean_value(call.flags.text("admin")) or known or ask(call, "admin", "User name of the administrator")
+    ).lower()
+    if not re.fullmatch(r"\w([\w.@-]{0,126}\w)?", name, re.ASCII):
+        raise UsageError("-admin must be a name of letters, digits and the signs _ . @ -")
+    return name
+
+
+def password(call: Call, user: str) -> str:
+    if source := call.flags.text("password-file"):
+        text = reading.document(source, call.stdin).strip()  # as the prompt of `login` does
+    else:
+        text = ask(call, "password-file", f"New password for {user}", is_secret=True)
+        if text != call.prompt_hidden("Repeat the password: "):
+            raise UsageError("The passwords differ.")
+    if not 0 < len(text.encode()) <= PASSWORD_BYTES_MAX or "\n" in text:
+        raise UsageError(f"The password must be one line of 1 to {PASSWORD_BYTES_MAX} bytes.")
+    return text
+
+
+def take_files(call: Call, machine: Machine, progress: Progress) -> list[File]:
+    """Return the copies of the operator's seal and certificates, and set the kind of TLS."""
+    seal = call.flags.text("seal")
+    files = seal_files.of_file(machine, Path(seal).expanduser()) if seal else []
+    for flag, name in OWN_TLS_FILES.items():
+        if source := call.flags.text(flag):
+            path, is_key = machine.config / name, flag == "tls-key"
+            content = read_file(Path(source).expanduser())
+            plain = (pem.private_key if is_key else pem.certificates)(content, source).encode()
+            files.append(File(path, content if Path(source).resolve() == path.resolve() else plain, is_secret=True))
+    if call.flags.text("tls-cert"):
+        progress.is_tls_managed = False
+        progress.ca_file = str(machine.config / "ca.pem") if call.flags.text("ca-cert") else ""
+    elif progress.is_tls_managed:
+        progress.ca_file = str(machine.tls / "ca.pem")
+    return files

@@ -1,0 +1,114 @@
+"""Sets up a cluster's first node. Nobody can log in before the keys were shown; see docs/internals/adr/0053-setup.md."""
+
+import time
+from http import HTTPStatus
+
+from conclave.cli.setup import answers, report
+from conclave.cli.setup.keys import Handover
+from conclave.cli.setup.node import Node
+from conclave.client.errors import CommandError, Rejected
+from conclave.client.settings import Settings
+from conclave.client.stored_token import TokenStore
+from conclave.setup import data
+from conclave.setup.administrator import LOGIN_TTL, POLICY, POLICY_NAME
+from conclave.setup.progress import Stage
+
+
+def found(node: Node) -> None:
+    call, progress = node.call, node.progress
+    if progress.stage >= Stage.KEYS_SHOWN or progress.admission:
+        raise CommandError(
+            "This machine belongs to a cluster, but has none of its data. Use `conclave setup -join` to join it, or "
+            f"-empty to restore a backup.\nFor a new cluster, stop the server, and move {node.machine.config} "
+            f"and {node.machine.data} away."
+        )
+    answers.take_address(call, progress)
+    files = answers.take_files(call, node.machine, progress)
+    handover = Handover(node)
+    progress.admin = answers.admin(call, progress.admin)
+    password = answers.password(call, progress.admin)
+    abandon(node)
+    node.clear()
+    node.install(files)
+    is_recovery = bool(node.status().get("recovery_seal"))
+    root_token = _initialize(node, handover, is_recovery=is_recovery)
+    _furnish(node, root_token)
+    is_reported = handover.perform(root_token, is_recovery=is_recovery)
+    replace_root_token(node, password)
+    if not is_reported:
+        report.show(node)
+
+
+def abandon(node: Node) -> None:
+    """Set aside a cluster whose keys were never handed over."""
+    machine, progress = node.machine, node.progress
+    if progress.stage is not Stage.INITIALIZING:
+        return
+    if data.entries(machine):
+        data.require_unused(machine, progress)
+    machine.stop()
+    aside = data.set_aside(machine, progress)
+    progress.root_token = progress.keys_file = ""
+    node.save(Stage.EMPTY)
+    node.did(f"Moved the empty cluster of an interrupted setup to {aside}. Discard any keys that it has shown.")
+
+
+def _initialize(node: Node, handover: Handover, *, is_recovery: bool) -> str:
+    if node.status()["initialized"]:
+        raise CommandError("Somebody else has initialised this node. Its data is left as it is.")
+    kind = "recovery" if is_recovery else "secret"
+    node.progress.initialized_at = time.time()
+    node.save(Stage.INITIALIZING)
+    try:
+        body = {f"{kind}_shares": handover.count, f"{kind}_threshold": handover.threshold}
+        created = node.client().fetch("PUT", "sys/init", body)
+    except Rejected as error:
+        if error.status == HTTPStatus.BAD_REQUEST:  # Any data is somebody else's.
+            node.save(Stage.EMPTY)
+        raise
+    node.did("Initialised the cluster.")
+    node.shares = [bytes.fromhex(each) for each in created["recovery_keys" if is_recovery else "keys"]]
+    node.unseal()
+    return str(created["root_token"])
+
+
+def _furnish(node: Node, root_token: str) -> None:
+    root = node.client(root_token)
+    node.wait("become active", lambda: root.read("sys/mounts"))
+    root.write("sys/mounts/secret", {"type": "kv", "options": {"version": "2"}})
+    root.write(f"sys/policies/acl/{POLICY_NAME}", {"policy": POLICY})
+    config = {"listing_visibility": "unauth", "default_lease_ttl": LOGIN_TTL}
+    root.write("sys/auth/userpass", {"type": "userpass", "config": config})
+    node.did("Mounted secret/ and userpass/.")
+    if node.progress.is_tls_managed:
+        bundle = root.fetch("PUT", "sys/tls/config", {"names": list(node.progress.names)})["data"]["certificates"]
+        node.wait("use its certificate", lambda: root.replaced(ca_cert="", ca_cert_text=bundle).read("sys/mounts"))
+        node.did("Created the CA.")
+
+
+def replace_root_token(node: Node, password: str = "") -> None:
+    """Create the administrator, prove and store a login, and only then revoke the root token."""
+    call, progress = node.call, node.progress
+    root = node.client(progress.root_token)
+    node.wait("become active", lambda: node.client().fetch("GET", "sys/health", params={"standbyok": "true"}))
+    try:
+        root.read("auth/token/lookup-self")
+    except Rejected as error:
+        if error.status != HTTPStatus.FORBIDDEN:  # Otherwise an interrupted run has revoked it.
+            raise
+    else:
+        progress.admin = answers.admin(call, progress.admin)
+        secret = {"password": password or answers.password(call, progress.admin)}
+        limits = {"token_policies": POLICY_NAME, "token_ttl": LOGIN_TTL, "token_max_ttl": LOGIN_TTL}
+        root.write(f"auth/userpass/users/{progress.admin}", secret | limits)
+        node.did(f"Created the administrator {progress.admin}.")
+        token = node.client().fetch("PUT", f"auth/userpass/login/{progress.admin}", secret)["auth"]["client_token"]
+        node.client(token).read("sys/audit")  # needs sudo
+        store = TokenStore(call.environment, Settings(progress.address, server=node.register()))
+        if store.file:  # A token helper may have room for only one login.
+            store.write(token)
+        node.did(f"Tested the login, which lasts {LOGIN_TTL}.")
+        root.write("auth/token/revoke-self")
+        node.did("Revoked the root token.")
+    progress.root_token = ""
+    node.save(Stage.MEMBER)

@@ -1,0 +1,90 @@
+"""Sets up an invited node. Its key is stored before the invitation is sent, so a repeat can send the invitation again."""
+
+from pathlib import Path
+
+from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
+
+from conclave.cli import reading
+from conclave.cli.setup import answers
+from conclave.cli.setup.founding import abandon
+from conclave.cli.setup.node import Node
+from conclave.client.errors import UsageError
+from conclave.crypto.server_certificates import key_pem, new_key
+from conclave.formats.pem import certificates
+from conclave.setup import seal_files
+from conclave.setup.files import File
+from conclave.setup.invitation import Admission, Invitation, accept
+from conclave.setup.progress import digest
+
+
+def join(node: Node) -> None:
+    """Start a node that has found its cluster, and only needs to be unsealed."""
+    call, machine, progress = node.call, node.machine, node.progress
+    files = answers.take_files(call, machine, progress)
+    text = take_invitation(node)
+    if text:
+        abandon(node)
+        node.clear()
+        own_ca = next((certificates(file.content, "-ca-cert") for file in files if file.path.name == "ca.pem"), "")
+        _accept(node, text, own_ca)
+    admission = progress.admission
+    assert admission is not None, "it was accepted now, or by an earlier run"
+    if progress.is_tls_managed and not admission.certificate_pem:
+        raise UsageError("This cluster issues no certificates. Repeat the command with -tls-cert and -tls-key.")
+    if call.flags.text("tls-cert") and admission.ca_pem:  # The members may have another CA than this node.
+        own = b"".join(file.content for file in files if str(file.path) == progress.ca_file)
+        progress.ca_file = str(machine.config / "cluster-ca.pem")
+        files.append(File(Path(progress.ca_file), admission.ca_pem.encode() + own))
+    files += _seal(node, admission)
+    if not node.runs_with(files):  # A restart would discard the shares that were entered so far.
+        node.clear()
+        node.install(files)
+    node.wait("join its cluster", lambda: node.status()["initialized"])
+
+
+def take_invitation(node: Node) -> str:
+    """Set the node's address, and return its invitation; "" if an earlier run has accepted it."""
+    call, progress = node.call, node.progress
+    is_accepted = bool(progress.invitation)
+    if source := call.flags.text("invitation-file"):
+        text = reading.document(source, call.stdin)
+    elif is_accepted and not call.can_prompt:
+        text = ""
+    else:
+        question = "Invitation, or Enter for the previous one" if is_accepted else "Invitation"
+        text = answers.ask(call, "invitation-file", question, is_secret=True)
+    text = text.strip()
+    if is_accepted and (not text or digest(text.encode()) == progress.invitation):
+        return ""
+    invitation = Invitation.parse(text)
+    progress.host, progress.port = invitation.host, invitation.port
+    progress.invitation = ""
+    if call.flags.text("address") and answers.address_of(call.flags.text("address")) != (progress.host, progress.port):
+        raise UsageError(f"The invitation is for {progress.address}, not for this -address.")
+    return text
+
+
+def _accept(node: Node, text: str, ca_pem: str) -> None:
+    progress = node.progress
+    progress.key_pem = progress.key_pem or key_pem(new_key())
+    node.save()
+    key = load_pem_private_key(progress.key_pem.encode(), None)
+    assert isinstance(key, EllipticCurvePrivateKey), "it is from `new_key`"
+    progress.admission = accept(Invitation.parse(text), key, ca_pem)
+    progress.invitation, progress.root_token = digest(text.encode()), ""
+    node.save()
+    node.did("The cluster accepted the invitation.")
+
+
+def _seal(node: Node, admission: Admission) -> list[File]:
+    call, file, kind = node.call, node.machine.seal_file, admission.seal_type
+    if kind == "shamir" or call.flags.text("seal"):
+        return []
+    if file.exists() and not (call.can_prompt and node.progress.has_written(file)):
+        return []
+    if admission.seal_secrets and not call.can_prompt:
+        lacking = ", ".join(admission.seal_secrets)
+        raise UsageError(f"An invitation lacks the {kind} seal's {lacking}. Repeat the command with -seal=FILE.")
+    secrets = {key: call.prompt_hidden(f"The {kind} seal's {key} (will be hidden): ") for key in admission.seal_secrets}
+    return seal_files.of_cluster(node.machine, admission, secrets)

@@ -1,0 +1,94 @@
+"""Hands a new cluster's key shares to the operator. This process encrypts them, because it needs them in clear to unseal."""
+
+import base64
+import json
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from conclave.cli.output import show_document
+from conclave.cli.public_keys import public_keys
+from conclave.cli.setup import report
+from conclave.cli.setup.node import Node
+from conclave.client.errors import CommandError, UsageError
+from conclave.crypto.pgp.encryption import encrypt
+from conclave.crypto.pgp.keys import PgpError
+from conclave.server.diagnose.machine import write_problem
+from conclave.setup import files
+from conclave.setup.progress import Stage, digest
+
+SHARES_MAX: Final = 255
+
+
+class Handover:
+    """The operator's choices about the shares. Raises `CommandError` unless they can be met."""
+
+    def __init__(self, node: Node) -> None:
+        self._node, flags = node, node.call.flags
+        self._holders = public_keys(flags.text("pgp-keys"))
+        self.count = (
+            len(self._holders) if self._holders and not flags.is_given("key-shares") else flags.integer("key-shares")
+        )
+        self.threshold = flags.integer("key-threshold") if flags.is_given("key-threshold") else self.count // 2 + 1
+        if not (1 < self.threshold <= self.count <= SHARES_MAX or self.threshold == self.count == 1):
+            raise UsageError(f"-key-threshold must be between 2 and -key-shares (at most {SHARES_MAX}), or both be 1")
+        if len(self._holders) not in (0, self.count):
+            raise UsageError(f"-pgp-keys has {len(self._holders)} keys, for {self.count} shares")
+        self._encoded([b"test"] * self.count)
+        self._file = Path(flags.text("keys-file")).expanduser().resolve() if flags.text("keys-file") else None
+        self._check_destination()
+
+    def _check_destination(self) -> None:
+        file, machine = self._file, self._node.machine
+        if file is None:
+            with suppress(OSError):
+                if os.path.samestat(os.fstat(self._node.call.stdout.fileno()), Path(os.devnull).stat()):
+                    raise UsageError("The output is discarded, so nobody would see the key shares. Use -keys-file.")
+        elif file.exists():
+            raise UsageError(f"-keys-file: {file} exists, and may have the keys of another cluster")
+        elif any(map(file.is_relative_to, (machine.config, machine.data, machine.logs, machine.backups))):
+            raise UsageError("-keys-file must not lie in the server's directories")
+        elif problem := write_problem(file, creates_directories=file.parent in machine.config.parents):
+            raise UsageError(f"-keys-file: {problem}")
+
+    def _encoded(self, shares: list[bytes]) -> list[str]:
+        if self._holders:
+            try:
+                shares = [each.message for each in encrypt(self._holders, [share.hex() for share in shares])]
+            except PgpError as error:
+                raise UsageError(f"-pgp-keys: {error}") from error
+        return [base64.b64encode(share).decode() for share in shares]
+
+    def perform(self, root_token: str, *, is_recovery: bool) -> bool:
+        """Show or store the node's shares, and record that. Return whether this has printed the command's document."""
+        node, call, progress = self._node, self._node.call, self._node.progress
+        shares = self._encoded(node.shares)
+        keys: dict[str, Any] = {"unseal_keys_b64": shares, "unseal_threshold": self.threshold}
+        if is_recovery:
+            keys = {"recovery_keys_b64": shares, "recovery_keys_threshold": self.threshold}
+        progress.root_token = root_token
+        if self._file:
+            self._check_destination()
+            content = json.dumps(keys, indent=2).encode() + b"\n"
+            progress.keys_file, progress.written[str(self._file)] = str(self._file), [digest(content)]
+            node.save()  # so that a repeat recognises the file
+            files.write(self._file, content, 0o600)
+        else:
+            if not show_document(call, report.document(node) | keys):
+                title = "Recovery" if is_recovery else "Unseal"
+                call.out("".join(f"\n{title} Key {number}: {share}" for number, share in enumerate(shares, 1)) + "\n")
+            self._confirm()
+        node.save(Stage.KEYS_SHOWN)
+        node.did("Handed over the keys.")
+        return not self._file and call.format != "table"
+
+    def _confirm(self) -> None:
+        call = self._node.call
+        call.stdout.flush()
+        with suppress(OSError):  # only a file can be synced
+            os.fsync(call.stdout.fileno())
+        if self._holders:
+            call.warn("To decrypt a share: echo SHARE | base64 -d | gpg -d")
+        if call.can_prompt and not call.agrees("Have you stored these keys? They are never shown again."):
+            raise CommandError("Discard these keys. Repeat the command to get new ones.")

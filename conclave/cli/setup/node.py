@@ -1,0 +1,175 @@
+"""The steps of `setup` that all nodes share: write the files, start the server, unseal it, and give it a name."""
+
+import os
+import time
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any, Final
+
+from conclave.cli.command import Call
+from conclave.cli.settings import DECISIVE_VARIABLES, set_variables
+from conclave.cli.share_prompts import prompt_shares
+from conclave.client.api import Client
+from conclave.client.errors import CommandError, ServerError
+from conclave.client.named_servers import SERVER_VARIABLE, NamedServers, is_present
+from conclave.client.settings import Settings
+from conclave.client.stored_token import TokenStore
+from conclave.formats.text import TextError
+from conclave.migration.errors import Unreadable
+from conclave.migration.shares import read_shares
+from conclave.setup import checks, data, files
+from conclave.setup.machine import PAUSE_SECONDS, Machine
+from conclave.setup.progress import Progress, Stage
+
+WAIT_SECONDS_MAX: Final = 120
+"""For each step of the server."""
+ABSENCES_MAX: Final = 10
+"""A starting server seems absent for a moment, while it rewrites its pid file."""
+
+
+class Node:
+    """This machine's node during one run. `stack` releases the lock against other runs."""
+
+    def __init__(self, call: Call, machine: Machine, stack: ExitStack) -> None:
+        self.call, self.machine, self._stack = call, machine, stack
+        self.is_changed = False
+        self._is_locked = False
+        if machine.config.exists():
+            self._lock()
+        self.progress = Progress.load(machine.progress_file)
+        source = call.flags.text("shares-file")
+        self.shares = read_shares(Path("/dev/stdin" if source == "-" else source).expanduser()) if source else []
+
+    def _lock(self) -> None:
+        self._stack.callback(os.close, self.machine.lock())
+        self._is_locked = True
+
+    def save(self, stage: Stage | None = None) -> None:
+        if not self._is_locked:
+            self.machine.config.mkdir(0o750, parents=True)  # fails if another run was faster
+            self._lock()
+        if stage is not None:
+            self.progress.stage = stage
+        self.progress.save(self.machine.progress_file)
+
+    def did(self, step: str) -> None:
+        self.is_changed = True
+        self.call.warn(step)
+
+    def client(self, token: str = "") -> Client:
+        """Return a client that ignores the shell's variables, which may be for another server."""
+        return Client(Settings(self.progress.address, token, ca_cert=self.progress.ca_file))
+
+    def status(self) -> dict[str, Any]:
+        return self.client().fetch("GET", "sys/seal-status")
+
+    def runs_with(self, others: Sequence[files.File]) -> bool:
+        """Tell whether `install` has nothing to do."""
+        wanted = files.writable([*others, files.configuration(self.machine, self.progress)], self.progress)
+        is_current = all(file.path.exists() and file.path.read_bytes() == file.content for file in wanted)
+        return is_current and bool(data.entries(self.machine)) and self.machine.is_running()
+
+    def clear(self) -> None:
+        """Stop the server of an earlier run, which has no cluster, and check the machine."""
+        if self.progress.written:
+            self.machine.stop()
+        checks.before_changes(self.machine, self.progress, are_ports_own=False)
+
+    def install(self, others: Sequence[files.File]) -> None:
+        """Write and check the files of a stopped node, and start it."""
+        machine, progress = self.machine, self.progress
+        wanted = list(files.writable([*others, files.configuration(machine, progress)], progress))
+        self.save()
+        machine.prepare()
+        files.install(wanted, machine, progress)
+        if (admission := progress.admission) and progress.key_pem and progress.is_tls_managed:
+            whole = admission.certificate_pem + admission.ca_pem + progress.key_pem
+            files.write(machine.tls / "ca.pem", admission.ca_pem.encode(), 0o644, machine.owner())
+            files.write(machine.tls / "node.pem", whole.encode(), 0o600, machine.owner())
+        self.did(f"Configured the node in {machine.config}.")
+        for text in (*checks.before_start(machine), *machine.warnings()):
+            self.call.warn(f"Warning: {text}")
+        self.start()
+
+    def start(self) -> None:
+        if not self.machine.is_running():
+            self.machine.start()
+            self.did("Started the server.")
+        self.wait("respond", self.status)
+
+    def wait(self, what: str, condition: Callable[[], object]) -> None:
+        """Repeat a request until its result is true. Raises `ServerError`, with the end of the server's log."""
+        deadline, absences = time.monotonic() + WAIT_SECONDS_MAX, 0
+        while True:
+            cause = ""
+            try:
+                if condition():
+                    return
+            except ServerError as error:
+                cause = str(error)
+            if "failed to verify certificate" in cause and not self.progress.is_tls_managed:
+                raise ServerError(f"{cause}\n-tls-cert must be valid for {self.progress.host}, and -ca-cert be its CA.")
+            time.sleep(PAUSE_SECONDS)
+            absences = 0 if self.machine.is_running() else absences + 1
+            if time.monotonic() > deadline or absences > ABSENCES_MAX:
+                log = self.machine.last_log_lines()
+                raise ServerError(f"The server does not {what}. {cause}\nIts log ends with:\n{log}")
+
+    def unseal(self) -> bool:
+        """Unseal the node; return False if the shares are left for later."""
+        status = self.status()
+        if not status["sealed"]:
+            return True
+        if not status.get("recovery_seal"):
+            shares = list(dict.fromkeys(self.shares)) or self._ask_for_shares(status["t"])
+            if not shares:
+                return False
+            if len(shares) < status["t"]:
+                raise CommandError(f"The node needs {status['t']} key shares, but got {len(shares)}.")
+            self.client().write("sys/unseal", {"reset": True})
+            for share in shares[: status["t"]]:
+                self.client().write("sys/unseal", {"key": share.hex()})
+        self.wait("unseal", lambda: not self.status()["sealed"])
+        self.did("Unsealed the node.")
+        return True
+
+    def _ask_for_shares(self, threshold: int) -> list[bytes]:
+        if keys_file := self.call.flags.text("keys-file"):
+            with suppress(TextError):  # it was moved away, or is encrypted
+                return read_shares(Path(keys_file).expanduser())
+        if not self.call.can_prompt:
+            return []
+        self.call.warn("Enter key shares now, or press Ctrl-D and use `conclave operator unseal` later.")
+        try:
+            return prompt_shares(self.call, "the cluster", threshold)
+        except Unreadable as error:
+            raise CommandError(str(error)) from error
+        except CommandError:
+            self.call.warn("")
+            return []
+
+    def register(self) -> str:
+        """Make the node a named server, and return its name. It becomes the default unless the user has another server."""
+        environment, progress = self.call.environment, self.progress
+        servers = NamedServers(environment)
+        flags = {"address": progress.address} | ({"ca-cert": progress.ca_file} if progress.ca_file else {})
+        known = servers.names()
+        names = ["local", *(f"local-{number}" for number in range(2, len(known) + 2))]
+        name = next(each for each in names if each not in known or servers.read(each) == flags)
+        if name not in known:
+            servers.write(name, flags)
+        login = TokenStore(environment, Settings()).file
+        has_other = (
+            servers.default() or set_variables(environment, DECISIVE_VARIABLES) or not login or is_present(login)
+        )
+        if not has_other and (name not in known or progress.stage is not Stage.MEMBER):
+            servers.set_default(name)
+        return name
+
+    def command(self, words: str, arguments: str = "") -> str:
+        """Return a command line that reaches this node."""
+        name, environment = self.register(), self.call.environment
+        chosen = environment.get(SERVER_VARIABLE) or NamedServers(environment).default()
+        flag = "" if chosen == name and not set_variables(environment, DECISIVE_VARIABLES) else f" -server={name}"
+        return f"conclave {words}{flag} {arguments}".rstrip()

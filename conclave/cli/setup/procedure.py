@@ -1,0 +1,136 @@
+"""Decides what a run of `setup` has to do. Once a node has a cluster's data, no run writes its configuration."""
+
+from contextlib import ExitStack
+from pathlib import Path
+
+from conclave.cli.command import Call
+from conclave.cli.output import show_document
+from conclave.cli.setup import answers, founding, joining, report
+from conclave.cli.setup.keys import Handover
+from conclave.cli.setup.node import Node
+from conclave.client.errors import CommandError, ServerError
+from conclave.client.named_servers import NamedServers
+from conclave.server.diagnose.machine import write_problem
+from conclave.setup import checks, data, files
+from conclave.setup.machine import Directory, Machine, Systemd
+from conclave.setup.progress import Stage
+
+
+def run(call: Call) -> None:
+    answers.check_flags(call)
+    with ExitStack() as stack:
+        node = Node(call, _machine(call), stack)
+        progress = node.progress
+        checks.require_no_other_node(node.machine, progress)
+        if progress.stage is Stage.INITIALIZING and progress.has_written(Path(progress.keys_file)):
+            progress.stage = Stage.KEYS_SHOWN
+        if call.flags.boolean("dry-run"):
+            _show_files(node)
+        elif problem := write_problem(NamedServers(call.environment).root, creates_directories=True):
+            raise CommandError(f"The login cannot be stored: {problem}. Set HOME.")
+        elif _has_cluster(node):
+            _compare_flags(node)
+            node.start()
+            _finish(node)
+        elif call.flags.boolean("join"):
+            joining.join(node)
+            _finish(node)
+        elif call.flags.boolean("empty"):
+            _start_empty(node)
+        else:
+            founding.found(node)
+
+
+def _machine(call: Call) -> Machine:
+    if directory := call.flags.text("dir"):
+        return Directory(Path(directory).expanduser().resolve(), call.environment)
+    machine = Systemd()
+    if not call.flags.boolean("dry-run"):
+        machine.require()
+    return machine
+
+
+def _has_cluster(node: Node) -> bool:
+    """Tell whether the node has data that must stay."""
+    if node.progress.stage is Stage.INITIALIZING or not data.entries(node.machine):
+        return False
+    if data.has_cluster(node.machine):
+        return True
+    try:  # The newest data may be only in the log.
+        node.start()
+    except ServerError:
+        if node.progress.stage is not Stage.EMPTY:
+            raise
+        return False
+    status = node.status()
+    # A node that only waits to join also calls itself initialised. It may need another invitation or seal.
+    is_waiting = status["sealed"] and node.progress.admission is not None
+    return bool(status["initialized"]) and not is_waiting
+
+
+def _compare_flags(node: Node) -> None:
+    """Say which flags come too late."""
+    call, progress, flags = node.call, node.progress, node.call.flags
+    if flags.text("address") and answers.address_of(flags.text("address")) != (progress.host, progress.port):
+        raise CommandError(f"This node is already set up, at {progress.address}. Nothing is changed.")
+    if flags.boolean("join") and not progress.admission:
+        raise CommandError(f"This node already has a cluster of its own, in {node.machine.data}. Nothing is changed.")
+    if progress.stage is Stage.EMPTY and flags.text("admin"):
+        raise CommandError("This node has a cluster that setup did not initialise. Nothing is changed.")
+    if not set(answers.names_of(flags.strings("name"))) <= set(progress.names):
+        call.warn("Warning: -name has no effect now; see `conclave operator tls -h`.")
+    if progress.stage is Stage.MEMBER and flags.text("admin").lower() not in ("", progress.admin):
+        call.warn("Warning: -admin has no effect now; add users at auth/userpass/users/.")
+    for flag, is_used in (("seal", node.machine.seal_file.exists()), ("tls-cert", not progress.is_tls_managed)):
+        if flags.text(flag) and not is_used:
+            call.warn(f"Warning: -{flag} has no effect now; the configuration is in {node.machine.config}.")
+
+
+def _finish(node: Node) -> None:
+    progress = node.progress
+    unseal_command = node.command("operator unseal")
+    is_unsealed = node.unseal()
+    if progress.root_token:
+        if not is_unsealed:
+            raise CommandError(f"There is no administrator yet. Run `{unseal_command}`, and repeat this command.")
+        founding.replace_root_token(node)
+    elif is_unsealed and (progress.key_pem or progress.stage is not Stage.MEMBER):
+        node.wait("find its leader", lambda: node.client().fetch("GET", "sys/leader").get("leader_address"))
+        progress.key_pem = progress.invitation = ""
+        node.save(Stage.MEMBER)
+    report.show(node)
+
+
+def _start_empty(node: Node) -> None:
+    machine, progress = node.machine, node.progress
+    answers.take_address(node.call, progress)
+    given = answers.take_files(node.call, machine, progress)
+    founding.abandon(node)
+    progress.admission, progress.invitation, progress.root_token = None, "", ""
+    if not node.runs_with(given):
+        node.clear()
+        node.install(given)
+    report.show(node)
+
+
+def _show_files(node: Node) -> None:
+    call, machine, progress = node.call, node.machine, node.progress
+    texts: dict[str, str] = {}
+    if progress.stage >= Stage.KEYS_SHOWN and data.entries(machine):
+        call.warn("This node is already set up, so no file would be written.")
+    else:
+        if not call.flags.boolean("join"):
+            answers.take_address(call, progress)
+            Handover(node)
+        elif joining.take_invitation(node):
+            call.warn("The invitation stays unused, so these files lack the cluster's addresses and seal.")
+        given = answers.take_files(call, machine, progress)
+        for file in files.writable([files.configuration(machine, progress), *given], progress):
+            texts[str(file.path)] = "(not shown: it may hold a secret)\n" if file.is_secret else file.content.decode()
+        texts |= {str(path): text for path, text in machine.service_files() if not path.exists()}
+        try:
+            checks.before_changes(machine, progress, are_ports_own=bool(progress.written))
+        except CommandError as error:
+            call.warn(f"Warning: {error}")
+    if not show_document(call, {"changed": False, "files": texts}):
+        call.out("\n".join(f"==> {path}\n{text}" for path, text in texts.items()), end="")

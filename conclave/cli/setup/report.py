@@ -1,0 +1,66 @@
+"""The result of `setup`: what the operator must keep, and the next command."""
+
+from typing import Any
+
+from conclave.cli.output import show_document
+from conclave.cli.setup.node import Node
+from conclave.config.addresses import join
+
+
+def document(node: Node) -> dict[str, Any]:
+    progress, status = node.progress, node.status()
+    authority = node.client().read("sys/tls/ca") if progress.is_tls_managed and status["initialized"] else None
+    if not status["initialized"]:
+        following = node.command("backup restore", "URL")
+    elif status["sealed"]:
+        following = node.command("operator unseal")
+    elif progress.admission:
+        following = "conclave status -cluster"
+    else:
+        following = node.command("operator invite", "ADDRESS...")
+    return {
+        "changed": node.is_changed,
+        "address": progress.address,
+        "server": node.register(),
+        "initialized": status["initialized"],
+        "sealed": status["sealed"],
+        "admin": progress.admin,
+        "config": str(node.machine.config),
+        "ca_cert": progress.ca_file,
+        "ca_fingerprint": authority.data["fingerprint"] if authority and authority.data else "",
+        "next_command": following,
+    }
+
+
+def show(node: Node) -> None:
+    call, progress, found = node.call, node.progress, document(node)
+    if show_document(call, found):
+        return
+    state = "empty" if not found["initialized"] else "sealed" if found["sealed"] else "ready"
+    call.out(f"{'Success!' if node.is_changed else 'Nothing is changed.'} The node at {progress.address} is {state}.\n")
+    if progress.admin and not progress.admission and found["initialized"]:
+        _show_what_to_keep(node, found["ca_fingerprint"])
+    if not progress.is_tls_managed:
+        call.out(f"To renew the certificate, replace tls.pem and tls-key.pem in {node.machine.config}.\n")
+    where = ", where you are logged in" if progress.admission and state == "ready" else ""
+    call.out(f"Next{where}: {found['next_command']}")
+
+
+def _show_what_to_keep(node: Node, fingerprint: str) -> None:
+    call, progress, status = node.call, node.progress, node.status()
+    call.out("Keep:")
+    if status.get("recovery_seal"):
+        call.out("* The seal's key. Without it, the data and its backups are lost.")
+        call.out(f"* The recovery keys, each with another person. A new root token needs {status['t']}.")
+    else:
+        call.out(f"* The key shares, each with another person. A node needs {status['t']} after each start.")
+        call.out("  With fewer, the data and its backups are lost.")
+    if progress.keys_file:
+        call.out(f"  They were written to {progress.keys_file}. Move that file off this machine.")
+    call.out(f"* The password of {progress.admin}, for {progress.address}/ui/ and for:")
+    call.out("    " + node.command("login", f"-method=userpass username={progress.admin}"))
+    if fingerprint:
+        host = next((name for name in progress.names if "*" not in name), progress.host)
+        call.out("* The CA's fingerprint, for clients:")
+        call.out(f"    conclave servers add prod https://{join(host, progress.port)} -ca-fingerprint={fingerprint}")
+    call.out("")

@@ -1,0 +1,66 @@
+"""Checks of the machine, mostly those of `operator diagnose`. They return warnings, and raise `CommandError` for failures."""
+
+import json
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from conclave.client.errors import CommandError
+from conclave.config.reader import FILE_SUFFIXES, ConfigError, load
+from conclave.server.diagnose.listeners import sockets
+from conclave.server.diagnose.results import Status
+from conclave.setup import data
+from conclave.setup.files import configuration, writable
+from conclave.setup.machine import Machine
+from conclave.setup.progress import Progress
+
+
+def require_no_other_node(machine: Machine, progress: Progress) -> None:
+    """Check that the directories have nothing of a node that somebody else has set up."""
+    if progress.written:
+        return
+    for found in (*data.entries(machine), *machine.tls.glob("*")):
+        raise CommandError(f"{found.parent} is not empty, and setup did not create its content. Nothing is changed.")
+    list(writable([configuration(machine, progress)], progress))
+
+
+def before_changes(machine: Machine, progress: Progress, *, are_ports_own: bool) -> None:
+    """Check that the operator's other files only add to the configuration, and that the node can listen."""
+    own = (machine.config_file, machine.seal_file)
+    others = sorted(each for each in machine.config.glob("[!.#]*") if each.suffix in FILE_SUFFIXES and each not in own)
+    with tempfile.NamedTemporaryFile(buffering=0) as file:
+        file.write(configuration(machine, progress).content)
+        try:
+            config = load([Path(file.name)], {}).config
+            merged = config if machine.is_customized() else load([Path(file.name), *others], machine.environment).config
+        except ConfigError as error:
+            raise CommandError(str(error)) from error
+    if merged.storage != config.storage:
+        raise CommandError(f"A file in {machine.config} configures another storage. Nothing is changed.")
+    for result in () if are_ports_own else sockets(config, ""):
+        if result.status is Status.FAIL:
+            raise CommandError(f"{result.message}\nThe address must be this machine's, and both ports must be free.")
+
+
+def before_start(machine: Machine) -> Iterator[str]:
+    """Check the written files, the disks and the seal, as the server's user."""
+    skipped = "health,Check Open File Limits,Check Retry Join"
+    done = machine.run_as_server(
+        "operator", "diagnose", "-format=json", f"-config={machine.config}", f"-skip={skipped}"
+    )
+    if not done.stdout:
+        raise CommandError(f"The server's user cannot run Conclave: {done.stderr.strip()}")
+    for result in _leaves(json.loads(done.stdout)):
+        text = f"{result.get('message')}. {result['Advice']}".strip()
+        if result["status"] == "fail" and not machine.is_customized():
+            raise CommandError(f"The server cannot start: {text}\nCorrect this, and repeat the command.")
+        if result["status"] in ("fail", "warn"):
+            yield text
+
+
+def _leaves(result: dict[str, Any]) -> Iterator[dict[str, Any]]:
+    if "children" not in result:
+        yield result
+    for child in result.get("children", ()):
+        yield from _leaves(child)

@@ -1,0 +1,70 @@
+"""Tells what a node's data directory holds, and sets aside a cluster whose set-up ended before its keys were shown."""
+
+import gzip
+import json
+import re
+from datetime import datetime
+from pathlib import Path
+from typing import Final
+
+from conclave.client.errors import CommandError
+from conclave.config.schema import RaftStorage, ServerConfig
+from conclave.formats.files import sync_directory
+from conclave.server.diagnose.storage import read_state
+from conclave.setup.machine import Machine
+from conclave.setup.progress import Progress
+from conclave.storage.errors import StorageError
+
+_ASIDE: Final = "unfinished-setup-"
+_OWN_PATHS: Final = re.compile(r"sys/(tls/config|mounts(/secret)?|auth(/userpass)?|policies/acl/admin)")
+"""All that `setup` requests with a token before it shows the keys."""
+
+
+def entries(machine: Machine) -> list[Path]:
+    """Return the content of the data directory, which may be a mount point and the user's home."""
+    return [each for each in machine.data.glob("*") if not each.name.startswith((_ASIDE, "lost+found", "."))]
+
+
+def has_cluster(machine: Machine) -> bool:
+    """Tell whether the state is that of a cluster, without the server's help."""
+    try:
+        return read_state(ServerConfig(storage=RaftStorage(path=str(machine.data)))).seal is not None
+    except (StorageError, ValueError) as error:
+        raise CommandError(f"{machine.data} has data that cannot be read: {error}") from error
+
+
+def require_unused(machine: Machine, progress: Progress) -> None:
+    """Raise `CommandError` unless the audit log shows that nobody else has had a token."""
+    try:
+        logs = machine.logs.glob(machine.audit_log.name + "*")
+        is_audited = f'"{machine.audit_log}"'.encode() in machine.config_file.read_bytes()
+        is_unused = is_audited and not any(_shows_use(log, progress.initialized_at) for log in logs)
+    except (OSError, EOFError, ValueError, KeyError):
+        is_unused = False
+    if not is_unused:
+        raise CommandError(
+            "An earlier setup was interrupted, and its cluster may have been used since. Nothing is changed.\n"
+            f"To start again, stop the server, and move the content of {machine.data} away."
+        )
+
+
+def _shows_use(log: Path, since: float) -> bool:
+    with gzip.open(log) if log.suffix == ".gz" else log.open("rb") as lines:
+        return any(
+            (record.get("auth") or {}).get("policies")
+            and not _OWN_PATHS.fullmatch(record["request"]["path"])
+            and datetime.fromisoformat(record["time"]).timestamp() >= since
+            for record in (json.loads(line) for line in lines if line.endswith(b"\n"))
+        )
+
+
+def set_aside(machine: Machine, progress: Progress) -> Path:
+    """Move a stopped node's data into a new directory, and return that. The certificates of its CA are removed."""
+    aside = machine.data / f"{_ASIDE}{progress.initialized_at:.3f}"
+    aside.mkdir(0o700, exist_ok=True)
+    for name in ("node.pem", "ca.pem"):
+        (machine.tls / name).unlink(missing_ok=True)
+    for each in entries(machine):
+        each.rename(aside / each.name)
+    sync_directory(machine.data)
+    return aside

@@ -1,0 +1,108 @@
+"""The files that `setup` writes. It replaces only its own, unedited ones, and keeps a copy even of those."""
+
+import json
+import os
+import re
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from conclave.client.errors import CommandError
+from conclave.config.addresses import API_PORT, join
+from conclave.formats.files import replacing
+from conclave.setup.machine import Machine, packaged
+from conclave.setup.progress import Progress, digest
+
+OWN_TLS_FILES: Final = {"tls-cert": "tls.pem", "tls-key": "tls-key.pem", "ca-cert": "ca.pem"}
+"""The copies of an operator's own files, by flag."""
+
+
+class File(NamedTuple):
+    path: Path
+    content: bytes
+    is_secret: bool = False
+
+
+def configuration(machine: Machine, progress: Progress) -> File:
+    """Return the server's configuration, without its seal."""
+    host, port, admission = progress.host, progress.port, progress.admission
+    general: dict[str, object] = {
+        "cluster_name": admission.cluster_name if admission else "",
+        "api_addr": progress.address,
+        "cluster_addr": f"https://{join(host, port + 1)}",
+        "ui": True,
+        "pid_file": machine.pid_file,
+    }
+    node_id = admission.node_id if admission else ""
+    storage = {"path": machine.data, "node_id": node_id or (host if port == API_PORT else f"{host}-{port}")}
+    joins = [
+        block("retry_join", {"leader_api_addr": each, "leader_ca_cert_file": progress.ca_file})
+        for each in (admission.api_addresses if admission else ())
+        if each != progress.address
+    ]
+    # Debian resolves a machine's own name to a loopback address.
+    bound = host if re.fullmatch(r"[\d.]+|.*:.*|localhost", host) else "0.0.0.0"  # noqa: S104
+    listener: dict[str, object] = {"address": join(bound, port), "cluster_address": join(bound, port + 1)}
+    if progress.is_tls_managed:
+        listener |= {"tls_cert_file": machine.tls / "node.pem", "tls_managed": True}
+    else:
+        certificate, key = (machine.config / OWN_TLS_FILES[flag] for flag in ("tls-cert", "tls-key"))
+        listener |= {"tls_cert_file": certificate, "tls_key_file": key, "tls_auto_reload": True}
+    parts = [
+        "# Written by `conclave setup`. You may edit this file: setup keeps your changes.\n" + _assignments(general),
+        block('storage "raft"', storage, *joins),
+        block('listener "tcp"', listener),
+        block('audit "file" "file"', {}, block("options", {"file_path": machine.audit_log})),
+        block("snapshots", {"allowed_paths": [machine.backups]}),
+    ]
+    return File(machine.config_file, "\n".join(parts).encode())
+
+
+def block(head: str, values: Mapping[str, object], *inner: str) -> str:
+    """Return a block of HCL, without its empty values."""
+    body = "\n".join(filter(None, [_assignments(values), *inner]))
+    return head + " {\n" + re.sub(r"(?m)^(?=.)", "  ", body) + "}\n"
+
+
+def _assignments(values: Mapping[str, object]) -> str:
+    texts = {
+        key: json.dumps(each, default=str, ensure_ascii=False) for key, each in values.items() if each not in (None, "")
+    }
+    width = max(map(len, texts), default=0)
+    return "".join(f"{key:{width}} = {text}\n" for key, text in texts.items())
+
+
+def writable(files: Sequence[File], progress: Progress) -> Iterator[File]:
+    """Yield the files, but for edited ones that need no change. Raises `CommandError` if another file is in the way."""
+    for file in files:
+        if (
+            not file.path.exists()
+            or progress.has_written(file.path)
+            or file.path.read_bytes() in (file.content, packaged("conclave.hcl").encode())
+        ):
+            yield file
+        elif progress.written.get(str(file.path), [""])[-1] != digest(file.content):
+            raise CommandError(f"{file.path} was written or edited by hand. To let setup replace it, move it away.")
+
+
+def install(files: Sequence[File], machine: Machine, progress: Progress) -> None:
+    """Write files that the server may only read, and the missing ones of its service."""
+    for file in files:
+        progress.written.setdefault(str(file.path), []).append(digest(file.content))
+    progress.save(machine.progress_file)
+    for path, content, _ in files:
+        if path.exists() and path.read_bytes() != content:
+            path.rename(f"{path}.{time.time_ns()}.old")  # It may have the key of a seal.
+        write(path, content, 0o640, (-1, machine.owner()[1]))
+    for path, text in machine.service_files():
+        if not path.exists():
+            path.parent.mkdir(exist_ok=True)
+            write(path, text.encode(), 0o644)
+
+
+def write(path: Path, content: bytes, mode: int, owner: tuple[int, int] = (-1, -1)) -> None:
+    with replacing(path) as opened:
+        os.fchown(opened.fileno(), *owner)
+        os.fchmod(opened.fileno(), mode)
+        opened.write(content)

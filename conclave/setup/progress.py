@@ -1,0 +1,77 @@
+"""What `setup` remembers on a machine, so that a repeat continues. It never has a key share or a password."""
+
+import hashlib
+from enum import IntEnum
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+
+from conclave.client.errors import CommandError
+from conclave.config.addresses import API_PORT, join
+from conclave.formats.files import replacing
+from conclave.setup.invitation import Admission
+
+
+class Stage(IntEnum):
+    """How far a node has come. Only a cluster's first node has the middle two."""
+
+    EMPTY = 0
+    INITIALIZING = 1
+    KEYS_SHOWN = 2
+    MEMBER = 3
+
+
+class Progress(Struct):
+    """The content of the progress file. New fields have defaults.
+
+    Attributes:
+        written: by path, the digests of each content that `setup` wrote there, the newest last.
+        initialized_at: the Unix time just before the request.
+        keys_file: receives the key shares.
+        root_token: until it is revoked.
+        invitation: the digest of the one that brought `admission`.
+        key_pem: the key that an invitation is bound to, until the node is a member.
+    """
+
+    stage: Stage = Stage.EMPTY
+    host: str = ""
+    port: int = API_PORT
+    names: tuple[str, ...] = ()
+    admin: str = ""
+    is_tls_managed: bool = True
+    ca_file: str = ""
+    written: dict[str, list[str]] = {}
+    initialized_at: float = 0
+    keys_file: str = ""
+    root_token: str = ""
+    invitation: str = ""
+    key_pem: str = ""
+    admission: Admission | None = None
+
+    @property
+    def address(self) -> str:
+        return f"https://{join(self.host, self.port)}"
+
+    @staticmethod
+    def load(file: Path) -> "Progress":
+        try:
+            return msgspec.json.decode(file.read_bytes(), type=Progress)
+        except FileNotFoundError:
+            return Progress()
+        except ValueError:
+            raise CommandError(f"{file} is damaged, so setup cannot continue. The server does not need it.") from None
+
+    def save(self, file: Path) -> None:
+        for leftover in file.parent.glob(f"{file.name}.*.incomplete"):
+            leftover.unlink()
+        with replacing(file) as opened:
+            opened.write(msgspec.json.format(msgspec.json.encode(self)) + b"\n")
+
+    def has_written(self, file: Path) -> bool:
+        """Tell whether a file is as `setup` wrote it."""
+        return file.is_file() and digest(file.read_bytes()) in self.written.get(str(file), ())
+
+
+def digest(content: bytes) -> str:
+    return hashlib.sha256(content).hexdigest()

@@ -129,6 +129,7 @@ nav:
               - Change the key shares: guides/operate/key-shares.md
               - Unseal automatically: guides/operate/auto-unseal.md
               - Change the seal: guides/operate/changing-seal.md
+              - Set up nodes from a script: guides/operate/unattended-setup.md
               - Initialise a cluster from its configuration: guides/operate/self-initialisation.md
           - Storage:
               - Choose a storage: guides/operate/storage.md

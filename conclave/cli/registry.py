@@ -190,6 +190,7 @@ REGISTRY: Final = {
     "servers list": _AT + "servers:list_servers",
     "servers remove": _AT + "servers:remove",
     "servers use": _AT + "servers:use",
+    "setup": _AT + "setup:setup",
     "ssh": _AT + "ssh:ssh",
     "status": _AT + "status:status",
     "token capabilities": _AT + "tokens:capabilities",
@@ -209,7 +210,7 @@ REGISTRY: Final = {
 NEEDS_LINUX: Final = frozenset(
     {
         *("server", "agent", "proxy", "injector", "kubernetes kms", "kubernetes signer", "backup drill"),
-        *("operator diagnose", "operator migrate", "operator raft recover"),
+        *("operator diagnose", "operator migrate", "operator raft recover", "setup"),
     }
 )
 """The commands that run a service, or open a node's files. For development, `server` also runs on macOS."""

@@ -63,6 +63,7 @@ NOT_HERE = {
     "run": "becomes another program: tests/cli/run/",
     "kv edit": "runs an editor: tests/cli/test_kv_edit.py",
     "server": "starts one: tests/e2e/processes/test_server.py",
+    "setup": "installs a service: tests/e2e/setup_command/",
     "ssh": "looks up a host and runs ssh: tests/cli/test_ssh.py",
     "operator raft recover": "works on a node's data: tests/server/test_recover.py",
     "operator take-over": "needs something to decide: tests/cli/test_take_over.py",

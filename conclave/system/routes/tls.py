@@ -13,6 +13,7 @@ from conclave.crypto.server_certificates import Ca, server_name
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.engine import Context, Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.fields.marks import normalized
 from conclave.sdk.hints import hints
 from conclave.system.routes.provided import Provided
 from conclave.system.tls.issuing import fingerprint, new_ca
@@ -29,6 +30,7 @@ class TlsConfig(Struct, frozen=True):
     names: Annotated[
         list[str] | None,
         Meta(description="Host names and IP addresses for every node's certificate, such as a load balancer's."),
+        normalized(server_name),
     ] = None
 
 

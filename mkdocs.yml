@@ -113,6 +113,7 @@ nav:
               - Add and remove nodes: guides/operate/members.md
               - Manage the systemd service: guides/operate/service.md
               - Tune workers and caches: guides/operate/workers.md
+              - Manage listener certificates: guides/operate/certificates.md
               - Run behind a reverse proxy: guides/operate/reverse-proxy.md
               - Connect to external systems: guides/operate/external-systems.md
               - Limit requests and leases: guides/operate/quotas.md

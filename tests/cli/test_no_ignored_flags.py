@@ -41,6 +41,7 @@ WORDS = {
     "operator raft snapshot load": [["-archive=x"]],
     "operator rekey": [["-init"], ["x"]],
     "operator rotate-keys": [["-init"], ["x"]],
+    "operator tls rotate": [[], ["-finish"]],
     "plugin info": [["auth", "x"]],
     "patch": [["p/x"], ["p/x", "a=b"]],
     "policy fmt": [["policy.hcl"]],

@@ -106,6 +106,7 @@ OPEN: Final = {
     "sys/replication/dr/status",
     "sys/replication/status",
     "sys/seal-status",
+    "sys/tls/ca",
     "sys/storage/raft/bootstrap/address",
     "sys/storage/raft/bootstrap/answer",
     "sys/storage/raft/bootstrap/challenge",

@@ -135,6 +135,7 @@ SYSTEM_RECORDS = {
         companions=QUOTA_PATH,
     ),
     "sys: rotate/config": setting("rotate/config", samples={"max_operations": 2_000_000}),
+    "sys: tls/config": setting("tls/config", samples={"names": ["vault.example.com"]}),
     "sys: storage/raft/autopilot/configuration": setting(
         "storage/raft/autopilot/configuration", companions={"cleanup_dead_servers": {"min_quorum": 3}}
     ),

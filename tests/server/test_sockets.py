@@ -22,7 +22,14 @@ from conclave.config.schema import (
 from conclave.sdk.engine import Works
 from conclave.server import sockets
 from conclave.server.options import StartFailed
-from conclave.server.sockets import join_targets, listener_settings, node_addresses, own_host, unsafe_options
+from conclave.server.sockets import (
+    join_targets,
+    listener_settings,
+    managed_file,
+    node_addresses,
+    own_host,
+    unsafe_options,
+)
 from conclave.system.lifecycle import UnsafeOptions
 from conclave.system.routes.whole import PLACES
 
@@ -66,7 +73,7 @@ def other_value(field: structs.FieldInfo) -> Any:
 def made(listener: Listener | UnixListener) -> str:
     """Return what a server makes of a listener, as text that can be compared."""
     config = ServerConfig(storage=RaftStorage("/d"), listener=(listener,), api_addr="http://127.0.0.1:8200")
-    return repr((listener_settings(config), unsafe_options(config), node_addresses(config)))
+    return repr((listener_settings(config), unsafe_options(config), node_addresses(config), managed_file(config)))
 
 
 @pytest.mark.parametrize("kind", [Listener, UnixListener])

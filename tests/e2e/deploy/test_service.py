@@ -41,6 +41,7 @@ def test_the_unit_lets_the_example_write_where_it_wants_to() -> None:
     directories = [f"/var/lib/{name}" for name in re.findall(r"^StateDirectory=(.+)$", unit, re.MULTILINE)]
     directories += [f"/var/log/{name}" for name in re.findall(r"^LogsDirectory=(.+)$", unit, re.MULTILINE)]
     directories += re.findall(r"^ReadWritePaths=-(.+)$", unit, re.MULTILINE)
+    directories.remove("/etc/conclave/tls")  # for tls_managed
 
     assert len(written) == len(directories) == 3
     assert all(any(Path(path).is_relative_to(directory) for directory in directories) for path in written)

@@ -121,3 +121,16 @@ async def test_a_node_that_is_being_admitted_prevents_the_swap():
 @on_loop
 async def test_a_malformed_message_gets_a_no(body):
     assert not await confirm_seal(Seals(Key("a")), SEAL_PREFIX + body)
+
+
+@pytest.mark.parametrize("has_ca", [True, False])
+@on_loop
+async def test_the_members_take_the_backups_listener_ca_or_else_keep_theirs(has_ca):
+    async with clusters(Key("a")) as (old, (leader, *_)):
+        await leader.write("sys/tls/config")
+        expected = (await (old if has_ca else leader).write("sys/tls/config")).data["fingerprint"]
+
+        assert await restore(leader, await saved(old), FORCE) == Response()
+
+        await until(lambda: not leader.vault.is_sealed)
+        assert (await leader.read("sys/tls/ca")).data["fingerprint"] == expected

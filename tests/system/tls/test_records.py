@@ -1,0 +1,85 @@
+"""The routes of the listeners' CA, and what its record outlasts."""
+
+import pytest
+
+from conclave.sdk.errors import InvalidRequest, NotFound
+from tests.support.fakes import data_of, on_loop, started_vault
+from tests.support.replication import paired
+from tests.system.snapshot_files import FORCE, restore, saved
+
+CONFIG = "sys/tls/config"
+
+
+@on_loop
+async def test_a_write_without_names_changes_nothing():
+    async with started_vault() as fake:
+        first = data_of(await fake.write(CONFIG, {"names": ["A.example.", "a.example", "[::1]"]}))
+
+        assert first["names"] == ["a.example", "::1"]
+        assert data_of(await fake.write(CONFIG)) == first
+
+
+@pytest.mark.parametrize("names", [["https://a"], ["a:8200"], ["ü.example"], [f"n{n}" for n in range(101)]])
+@on_loop
+async def test_wrong_names_create_no_ca(names):
+    async with started_vault() as fake:
+        assert isinstance(await fake.write(CONFIG, {"names": names}), InvalidRequest)
+        assert isinstance(await fake.read("sys/tls/ca"), NotFound)
+
+
+@on_loop
+async def test_the_ca_waits_for_the_end_of_an_upgrade():
+    async with started_vault() as fake:
+        fake.replica.cluster_version = lambda: 7
+
+        assert "a CA for the listeners" in str(await fake.write(CONFIG))
+
+
+@on_loop
+async def test_a_repeated_step_of_a_rotation_makes_no_further_ca():
+    async with started_vault() as fake:
+        await fake.write(CONFIG)
+        announced = data_of(await fake.write("sys/tls/rotate"))["next_fingerprint"]
+        await fake.write("sys/tls/rotate")
+        await fake.write("sys/tls/rotate/finish")
+
+        assert isinstance(await fake.write("sys/tls/rotate/finish"), InvalidRequest)
+        assert data_of(await fake.read("sys/tls/ca"))["fingerprint"] == announced
+
+
+@on_loop
+async def test_a_restore_does_not_bring_a_replaced_ca_back():
+    async with started_vault() as fake:
+        await fake.write(CONFIG)
+        old = await saved(fake)
+        await fake.write("sys/tls/rotate")
+        new = data_of(await fake.write("sys/tls/rotate/finish"))
+
+        data_of(await restore(fake, old))
+
+        assert data_of(await fake.read(CONFIG)) == new
+
+
+@on_loop
+async def test_a_backup_with_other_keys_brings_its_ca():
+    async with started_vault() as lost, started_vault() as new:
+        config = data_of(await lost.write(CONFIG))
+
+        await restore(new, await saved(lost), FORCE)
+        new.made, new.root = lost.made, lost.root
+        await new.unseal()
+
+        assert data_of(await new.read(CONFIG)) == config
+
+
+@on_loop
+async def test_a_secondary_makes_and_replaces_a_ca_of_its_own(tmp_path):
+    async with paired(tmp_path) as (primary, secondary):
+        await primary.write(CONFIG)
+        await secondary.catch_up(primary)
+        assert isinstance(await secondary.fake.read(CONFIG), NotFound)
+
+        for path in (CONFIG, "sys/tls/rotate", "sys/tls/rotate/finish"):
+            own = await secondary.write(path)
+
+        assert await secondary.read(CONFIG) == own != await primary.read(CONFIG)

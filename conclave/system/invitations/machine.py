@@ -29,6 +29,14 @@ def parse_address(text: str) -> tuple[str, int]:
     raise InvalidRequest("address must be the host name or IP address of one machine, such as 10.0.0.2 or node2:8200")
 
 
+def host_of(text: str) -> str:
+    """Return the host of an address, for policies. A glob stays a glob."""
+    try:
+        return parse_address(text)[0]
+    except InvalidRequest:
+        return text.lower()
+
+
 def parse_key(pem: str) -> ec.EllipticCurvePublicKey:
     with suppress(ValueError, UnsupportedAlgorithm):
         key = load_pem_public_key(pem.encode())

@@ -6,6 +6,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
+from conclave.client.invitations import SECRET_BYTES
 from conclave.cluster.membership.roster import RUNNING_CONTACT_SECONDS_MAX
 from conclave.cluster.replica import Peer
 from conclave.config.addresses import join
@@ -17,7 +18,8 @@ from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.marks import MULTILINE, NOT_SECRET
+from conclave.sdk.fields.marks import MULTILINE, NOT_SECRET, normalized
+from conclave.system.invitations import machine
 from conclave.system.invitations.records import Invited, add_invitation, find_invitation, use_invitation
 from conclave.system.invitations.seal_settings import describe_seal
 from conclave.system.lifecycle import Lifecycle, cluster_info_of
@@ -32,7 +34,9 @@ BODY_BYTES_MAX: Final = 2048
 
 class Invite(Struct):
     address: Annotated[
-        str, Meta(description="The new machine, as HOST or HOST:PORT; 8200 by default. Its cluster port is the next.")
+        str,
+        Meta(description="The new machine, as HOST or HOST:PORT; 8200 by default. Its cluster port is the next."),
+        normalized(machine.host_of, only_denies=True),
     ]
     ttl: Annotated[Seconds | None, Meta(description="The invitation's lifetime; at most, and by default, 1h.")] = None
 
@@ -54,10 +58,7 @@ class InvitationOperations:
     )
     def create_invitation(self, ctx: RequestContext, body: Invite) -> Response:
         """Invite one machine. This replaces an earlier invitation for its address."""
-        from conclave.client.invitations import SECRET_BYTES  # noqa: PLC0415  (on demand)
-        from conclave.system.invitations.machine import parse_address  # noqa: PLC0415
-
-        host, port = parse_address(body.address)
+        host, port = machine.parse_address(body.address)
         ttl_ns = int((body.ttl or TTL_SECONDS_MAX) * NANOSECONDS)
         if not 0 < ttl_ns <= TTL_SECONDS_MAX * NANOSECONDS:
             raise InvalidRequest("ttl must be positive, and at most 1h")
@@ -99,10 +100,8 @@ class InvitationOperations:
         Only the same key can repeat the request.
         """
         invited = await ctx.atomically(lambda it: find_invitation(core_context(it).view, body.secret, body.public_key))
-        from conclave.system.invitations.machine import call_back, parse_key  # noqa: PLC0415  (on demand)
-
-        key = parse_key(body.public_key)
-        await call_back(invited.host, invited.port, body.secret, body.public_key)
+        key = machine.parse_key(body.public_key)
+        await machine.call_back(invited.host, invited.port, body.secret, body.public_key)
         seal = await ctx.in_thread(lambda: describe_seal(self.lifecycle.node.seal_blocks))
 
         def admit(view: StateView) -> Response:

@@ -162,6 +162,18 @@ async def test_inviting_needs_sudo():
         assert isinstance(await fake.write("sys/invitations", {"address": "127.0.0.2"}, token=token), PermissionDenied)
 
 
+@pytest.mark.parametrize("address", ["Node2.", "https://node2:9", "DB1"])
+@on_loop
+async def test_a_policy_denies_a_host_in_each_spelling(address):
+    rule = 'capabilities = ["update", "sudo"]\ndenied_parameters = { address = ["node2", "db*"] }'
+    async with inviting() as fake:
+        await fake.write("sys/policies/acl/p", {"policy": f'path "sys/invitations" {{ {rule} }}'})
+        token = (await fake.write("auth/token/create", {"policies": ["p"]})).auth.client_token
+
+        assert isinstance(await fake.write("sys/invitations", {"address": address}, token=token), PermissionDenied)
+        assert data_of(await fake.write("sys/invitations", {"address": "node3"}, token=token))
+
+
 @on_loop
 async def test_a_secondary_invites_its_own_machines():
     async with inviting() as fake:

@@ -71,6 +71,7 @@ _SUDO: Final = (
     "sys/config/cors",
     "sys/config/ui/headers",
     "sys/config/ui/headers/",
+    "sys/invitations",
     "sys/leases/lookup/",
     "sys/leases/revoke-force/",
     "sys/leases/revoke-prefix/",

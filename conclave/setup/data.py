@@ -28,7 +28,7 @@ def entries(machine: Machine) -> list[Path]:
 def has_cluster(machine: Machine) -> bool:
     """Tell whether the state is that of a cluster, without the server's help."""
     try:
-        return read_state(ServerConfig(storage=RaftStorage(path=str(machine.data)))).seal is not None
+        return read_state(ServerConfig(storage=RaftStorage(path=str(machine.data)), listener=())).seal is not None
     except (StorageError, ValueError) as error:
         raise CommandError(f"{machine.data} has data that cannot be read: {error}") from error
 

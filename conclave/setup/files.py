@@ -27,8 +27,9 @@ class File(NamedTuple):
 def configuration(machine: Machine, progress: Progress) -> File:
     """Return the server's configuration, without its seal."""
     host, port, admission = progress.host, progress.port, progress.admission
+    name = next((each for each in progress.names if "*" not in each), "")
     general: dict[str, object] = {
-        "cluster_name": admission.cluster_name if admission else "",
+        "cluster_name": admission.cluster_name if admission else name,
         "api_addr": progress.address,
         "cluster_addr": f"https://{join(host, port + 1)}",
         "ui": True,

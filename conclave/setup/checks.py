@@ -43,7 +43,7 @@ def before_changes(machine: Machine, progress: Progress, *, are_ports_own: bool)
             raise CommandError(f"{result.message}\nThe address must be this machine's, and both ports must be free.")
 
 
-def before_start(machine: Machine) -> Iterator[str]:
+def before_start(machine: Machine, progress: Progress) -> Iterator[str]:
     """Check the written files, the disks and the seal, as the server's user."""
     skipped = "health,Check Open File Limits,Check Retry Join"
     done = machine.run_as_server(
@@ -55,7 +55,8 @@ def before_start(machine: Machine) -> Iterator[str]:
         text = f"{result.get('message')}. {result['Advice']}".strip()
         if result["status"] == "fail" and not machine.is_customized():
             raise CommandError(f"The server cannot start: {text}\nCorrect this, and repeat the command.")
-        if result["status"] in ("fail", "warn"):
+        is_expected = progress.is_tls_managed and result["name"] == "Check Listener TLS"  # until the node is unsealed
+        if result["status"] == "fail" or (result["status"] == "warn" and not is_expected):
             yield text
 
 

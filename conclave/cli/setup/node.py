@@ -88,7 +88,7 @@ class Node:
             files.write(machine.tls / "ca.pem", admission.ca_pem.encode(), 0o644, machine.owner())
             files.write(machine.tls / "node.pem", whole.encode(), 0o600, machine.owner())
         self.did(f"Configured the node in {machine.config}.")
-        for text in (*checks.before_start(machine), *machine.warnings()):
+        for text in (*checks.before_start(machine, progress), *machine.warnings()):
             self.call.warn(f"Warning: {text}")
         self.start()
 
@@ -172,4 +172,5 @@ class Node:
         name, environment = self.register(), self.call.environment
         chosen = environment.get(SERVER_VARIABLE) or NamedServers(environment).default()
         flag = "" if chosen == name and not set_variables(environment, DECISIVE_VARIABLES) else f" -server={name}"
-        return f"conclave {words}{flag} {arguments}".rstrip()
+        sudo = "sudo " if environment.get("SUDO_USER") and not os.geteuid() else ""  # The login is root's.
+        return f"{sudo}conclave {words}{flag} {arguments}".rstrip()

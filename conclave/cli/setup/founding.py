@@ -2,6 +2,7 @@
 
 import time
 from http import HTTPStatus
+from pathlib import Path
 
 from conclave.cli.setup import answers, report
 from conclave.cli.setup.keys import Handover
@@ -83,6 +84,7 @@ def _furnish(node: Node, root_token: str) -> None:
     if node.progress.is_tls_managed:
         bundle = root.fetch("PUT", "sys/tls/config", {"names": list(node.progress.names)})["data"]["certificates"]
         node.wait("use its certificate", lambda: root.replaced(ca_cert="", ca_cert_text=bundle).read("sys/mounts"))
+        node.wait("drop its temporary CA", lambda: Path(node.progress.ca_file).read_text("ascii") == bundle)
         node.did("Created the CA.")
 
 

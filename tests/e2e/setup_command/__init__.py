@@ -1,0 +1,1 @@
+"""`conclave setup -dir`, with real processes."""

@@ -1,0 +1,7 @@
+"""The shortest way to a server that stores a secret."""
+
+
+def test_after_setup_the_administrator_stores_a_secret(box):
+    box.found()
+
+    assert "secret/data/a" in box.run("kv", "put", "secret/a", "b=c")

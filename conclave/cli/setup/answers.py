@@ -48,7 +48,7 @@ def ask(call: Call, flag: str, question: str, *, is_secret: bool = False) -> str
     if is_secret:
         return call.prompt_hidden(f"{question} (will be hidden): ")
     print(f"{question}: ", end="", file=call.stderr, flush=True)
-    return clean_value(call.stdin.readline())
+    return reading.line(call.stdin)
 
 
 def address_of(text: str) -> tuple[str, int]:

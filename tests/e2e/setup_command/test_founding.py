@@ -61,6 +61,17 @@ def test_a_killed_setup_is_finished_by_a_repeat(box, step):
     box.run("kv", "put", "secret/a", "b=c")
 
 
+def test_a_file_that_was_edited_before_the_initialisation_is_kept(box):
+    box.setup("-empty")
+    edited = box.machine.config_file.read_text() + "# mine\n"
+    box.machine.config_file.write_text(edited)
+
+    assert "edited by hand" in box.refusal(*FOUND, "-name=vault.example.com")
+    box.found()
+
+    assert box.machine.config_file.read_text() == edited
+
+
 def test_unconfirmed_keys_are_replaced(box):
     assert at_terminal(box, "n")[0] == 1
 

@@ -165,6 +165,7 @@ nav:
           - Send requests through the proxy: guides/clients/proxy.md
           - Subscribe to events: guides/clients/events.md
           - Use Terraform and client libraries: guides/clients/terraform.md
+          - Test your application: guides/clients/testing.md
       - Plugins:
           - Install a plugin: guides/plugins/installing.md
           - Write a plugin: guides/plugins/writing.md

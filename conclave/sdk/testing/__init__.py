@@ -4,8 +4,8 @@
         vault.mount("greetings")
         vault.write("greetings/people/ada", {"text": "good morning"})
 
-The line `pytest_plugins = ["conclave.sdk.testing"]` in a conftest.py adds the fixture `vault`. Without that line, pytest
-loads nothing of Conclave.
+The line `pytest_plugins = ["conclave.sdk.testing"]` in a conftest.py adds the fixtures `vault` and `conclave_server`, a real
+server for the tests of applications. Without that line, pytest loads nothing of Conclave.
 
 The server is built from the layers above the SDK, so its code is in `conclave/testing/`. PYTEST_DONT_REWRITE keeps pytest
 from warning if this module is imported before that line.

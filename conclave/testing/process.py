@@ -1,0 +1,61 @@
+"""A development server in a process of its own, for clients that need an address."""
+
+import contextlib
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final, NamedTuple
+
+START_SECONDS_MAX: Final = 60
+PREFIXES: Final = ("VAULT_", "BAO_", "CONCLAVE_")
+"""Of the variables that could lead to a real server or seal."""
+_PROGRAM: Final = """
+import os, runpy, threading
+threading.Thread(target=lambda: (os.read(0, 1), os._exit(0)), daemon=True).start()
+runpy.run_module("conclave", run_name="__main__")
+"""
+"""The command line, until its input is closed. So the server also ends if pytest is killed."""
+
+
+class RunningServer(NamedTuple):
+    """The address and the root token of a server."""
+
+    address: str
+    token: str
+
+
+@contextlib.contextmanager
+def running_server(home: Path) -> Iterator[RunningServer]:
+    """Yield an unsealed server on a free port of loopback, with its files in an empty directory."""
+    details, log = home / "server.json", home / "server.log"
+    flags = ["-dev", "-dev-no-store-token", "-dev-listen-address=127.0.0.1:0", f"-dev-cluster-json={details}"]
+    variables = {name: value for name, value in os.environ.items() if not name.startswith(PREFIXES)}
+    with (
+        log.open("wb") as output,
+        subprocess.Popen(  # noqa: S603  (this package)
+            [sys.executable, "-c", _PROGRAM, "server", *flags],
+            stdin=subprocess.PIPE,
+            stdout=output,
+            stderr=output,
+            cwd=home,
+            env=variables | {"HOME": str(home)},
+        ) as process,
+    ):
+        try:
+            yield _started(process, details, log)
+        finally:
+            process.kill()
+
+
+def _started(process: subprocess.Popen[bytes], details: Path, log: Path) -> RunningServer:
+    deadline = time.monotonic() + START_SECONDS_MAX
+    while process.poll() is None and time.monotonic() < deadline:
+        with contextlib.suppress(FileNotFoundError, ValueError):  # it is not written yet
+            found = json.loads(details.read_bytes())
+            return RunningServer(found["nodes"][0]["api_address"], found["root_token"])
+        time.sleep(0.01)
+    raise RuntimeError(f"the Conclave server did not start:\n{log.read_text('utf-8', 'replace')}")

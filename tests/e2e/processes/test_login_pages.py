@@ -125,7 +125,11 @@ def test_a_job_gets_a_short_token_that_is_neither_printed_nor_stored(shell: Shel
     provider = IdentityProvider(int(time.time()))
     with outside_server(provider.respond) as web:
         provider.address = web.address
-        files = {"token.jwt": provider.token(aud="conclave", repository="example/shop")}
+        files = {
+            "token.jwt": provider.token(
+                aud="conclave", repository="example/shop", ref="refs/heads/main", event_name="push"
+            )
+        }
 
         output = shell.run(["guides/auth/ci-jobs.md"], files, {"https://ci.example.com": web.address})
 

@@ -6,8 +6,10 @@ from playwright.sync_api import expect
 from tests.e2e.ui.browser import confirm, faults_of, pick, sign_in
 from tests.e2e.ui.test_engines import copied, follow, press
 from tests.support.database_servers import running
+from tests.support.identity_provider import IdentityProvider
 from tests.support.logins import PASSWORD, identity_provider, new_userpass
 from tests.support.nginx import tls_proxy
+from tests.support.outside import outside_server
 from tests.support.servers import PostgresServer
 
 pytestmark = pytest.mark.ui
@@ -118,3 +120,18 @@ def test_oidc_is_set_up_and_used_behind_nginx_with_tls(site, new_page, tmp_path)
 
         expect(visitor.get_by_role("button", name="Account: oidc-alice")).to_be_visible()
     site.api("DELETE", "sys/auth/oidc")  # Other tests expect a login page without it.
+
+
+def test_a_new_application_gets_the_file_of_its_job(site, page):
+    provider = IdentityProvider()
+    begin(page, "New application")
+    page.get_by_role("link", name="GitHub Actions").click()
+
+    with outside_server(provider.respond) as web:
+        provider.address = web.address
+        texts = {"Issuer": web.address, "Name": site.name("shop"), "Repository": "example/shop"}
+        fill(page, texts, "Create the application")
+        expect(page.get_by_role("heading", level=1)).to_contain_text("is ready")
+
+    expect(page.locator("[data-value]").first).to_contain_text("&audience=conclave")
+    assert faults_of(page) == []

@@ -33,18 +33,20 @@ GUIDES: Final = {
     "pki": Guide("Set up a CA", "A certificate authority issues TLS certificates.", "certificate", ENGINES),
 }
 """By the type of their mount."""
+_NEW_POLICY: Final = "sys/policies/acl/new"
 _PATH: Final = Field("path", description="Where clients reach it.", is_required=True)
 
 
 @page("sys/guides")
 async def index(ctx: PageContext) -> Response:
     paths = {kind: f"{guide.table.path}/{kind}" for kind, guide in GUIDES.items()}
-    permissions = await ctx.api.permissions([*paths.values(), "identity/group", NEW_ARCHIVE])
+    permissions = await ctx.api.permissions([*paths.values(), "identity/group", _NEW_POLICY, NEW_ARCHIVE])
     guides = {kind: each for kind, each in GUIDES.items() if each.table.allows(permissions, paths[kind], "update")}
     return ctx.render(
         "guides/index.html",
         guides=guides,
         can_onboard=permissions.allows("identity/group", "update"),
+        can_add_application=permissions.allows(_NEW_POLICY, "update", "create"),
         can_back_up=not ctx.namespace and permissions.allows_with_sudo(NEW_ARCHIVE, "update"),
     )
 

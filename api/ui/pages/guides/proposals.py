@@ -110,6 +110,20 @@ async def new_ssh_role(ctx: PageContext) -> Response:
     return await lists.new_page(place, roles, declared, proposed, _VARYING, samples=proposed, deciding="key_type")
 
 
+@page("role", view="new", engine="auth/jwt")
+@action("role", "create-record", engine="auth/jwt")
+async def new_jwt_role(ctx: PageContext) -> Response:
+    place, roles, declared = _collection(ctx, "role")
+    may_read = (await Rights.of(ctx, ["config"])).allows("config", "read")
+    config = await ctx.api.try_read(place.whole("config")) if may_read else None
+    role_type = _chosen(ctx, "role_type") or ("oidc" if config and config.get("oidc_client_id") else "jwt")
+    proposed = {"role_type": role_type, "user_claim": "sub"}
+    if role_type == "jwt":
+        declared = tuple(field for field in declared if field.name != "allowed_redirect_uris")
+        proposed |= {"token_ttl": "10m"}
+    return await lists.new_page(place, roles, declared, proposed, _VARYING, samples=proposed, deciding="role_type")
+
+
 def _collection(ctx: PageContext, path: str) -> tuple[Place, Collection, tuple[Field, ...]]:
     place = Place(ctx)
     collection = place.outline.collection_at(path)

@@ -69,7 +69,7 @@ async def onboard(ctx: PageContext) -> Response:
     await form.load(ctx)
     if ctx.is_post and (values := form.take(ctx)) is not None and await form.resolve(ctx, values):
         try:
-            team = await _team(ctx, values)
+            team = await team_of(ctx, values)
             group_id = await _create(ctx, team, values)
         except InvalidRequest as error:
             form.reject(error)
@@ -84,9 +84,14 @@ async def onboard(ctx: PageContext) -> Response:
     return ctx.render("guides/team.html", status=form.status, form=form)
 
 
-def _form(mounts: list[Mount]) -> Form:
+def stores_of(mounts: list[Mount]) -> tuple[str, ...]:
+    """Return the paths of the key/value engines, those with versions first."""
     stores = sorted((each for each in mounts if each.kind in _CAPABILITIES), key=lambda each: each.kind == "kv")
-    engines = (*(each.path for each in stores), OWN_ENGINE)
+    return tuple(each.path for each in stores)
+
+
+def _form(mounts: list[Mount]) -> Form:
+    engines = (*stores_of(mounts), OWN_ENGINE)
     providers = tuple(each.path for each in mounts if each.kind in _WITH_GROUPS)
     fields = [
         Field("name", description="Of the team's group, policy and folder, such as `payments`.", is_required=True),
@@ -115,7 +120,7 @@ def _form(mounts: list[Mount]) -> Form:
     return Form(fields, first=[field.name for field in fields], proposed=proposed)
 
 
-async def _team(ctx: PageContext, values: dict[str, Any]) -> Team:
+async def team_of(ctx: PageContext, values: dict[str, Any]) -> Team:
     name, may_write = values["name"].lower(), not values.get("read_only")
     if not _NAME.fullmatch(name):
         raise InvalidRequest("name must have up to 64 letters and digits, with - and _ between them")
@@ -162,7 +167,7 @@ async def _check(ctx: PageContext, team: Team, further_writes: list[str]) -> boo
     rights = await Rights.of(ctx, (f"/{path}" for path in writes))
     for path in writes:
         rights.require(f"/{path}", "update", "create")
-    policy, group = [await _existing(ctx, path) for path in reads]
+    policy, group = [await existing(ctx, path) for path in reads]
     if group or (policy and policy["policy"].strip() != team.policy.strip()):
         raise InvalidRequest(f"name is in use by a {'group' if group else 'policy'}; choose another")
     if (await ctx.mounts.at(team.mount.path) or team.mount).description != team.mount.description:
@@ -174,7 +179,7 @@ async def _external_group(ctx: PageContext, name: str, alias: dict[str, str]) ->
     """Return the id of the group that has an alias; a new one gets this name."""
     group = (await ctx.api.write(_LOOKUP, {f"alias_{key}": value for key, value in alias.items()})).data
     if not group:
-        group = await _existing(ctx, f"{_GROUPS}/name/{name}")
+        group = await existing(ctx, f"{_GROUPS}/name/{name}")
         if group and (group["type"] != "external" or any(map(group.get, ("alias", "policies", "parent_group_ids")))):
             raise InvalidRequest(f"name is in use by the group {name}; choose another")
         group = group or (await ctx.api.write(_GROUPS, {"name": name, "type": "external"})).data
@@ -182,7 +187,7 @@ async def _external_group(ctx: PageContext, name: str, alias: dict[str, str]) ->
     return str(group["id"])
 
 
-async def _existing(ctx: PageContext, path: str) -> dict[str, Any]:
+async def existing(ctx: PageContext, path: str) -> dict[str, Any]:
     """Return a record, which is empty if there is none. A denial must not count as that."""
     try:
         return await ctx.api.read(path)

@@ -1,0 +1,150 @@
+"""The guided setup of an application. `tests/e2e/processes/test_first_application.py` runs the text that it shows."""
+
+import pytest
+
+from conclave.api.ui.client import ApiClient
+from conclave.api.ui.pages.guides.application import PATH
+from conclave.sdk.errors import Unavailable
+from tests.support.certificates import CA, issue
+from tests.support.fakes import data_of
+from tests.support.pages import Inputs, signed_in, submit
+from tests.support.ui import text_of
+
+UNUSED = "https://127.0.0.1:1"  # nothing here connects to it
+AUTHORITY = issue("CN=Root", None, CA).pem
+POD = {"service_account": "cart", "kubernetes_namespace": "shop"}
+CLUSTER = {"kubernetes_host": UNUSED, "kubernetes_ca_cert": AUTHORITY}
+
+
+def onboard(person, platform="approle", **fields):
+    usual = {"name": "shop", "issuer": UNUSED, "repository": "example/shop", **POD}
+    return submit(person, person.get(f"{PATH}?platform={platform}"), usual | fields)
+
+
+def state_of(vault):
+    return sorted(vault.data("sys/auth")), vault.data("sys/policy")
+
+
+@pytest.mark.parametrize(
+    ("platform", "field", "text"),
+    [
+        ("approle", "name", "*"),
+        ("approle", "name", "default"),
+        ("approle", "name", "root"),
+        ("approle", "auth_path", "$(id)"),
+        ("approle", "auth_path", "a/../b"),
+        ("approle", "auth_path", "token"),
+        ("approle", "engine", "it's/"),
+        ("approle", "address", "https://a'b"),
+        ("approle", "ca_certificate", AUTHORITY + AUTHORITY.replace("CERTIFICATE", "PRIVATE KEY")),
+        ("kubernetes", "service_account", "*"),
+        ("kubernetes", "kubernetes_namespace", "a,b"),
+        ("kubernetes", "kubernetes_host", ""),
+        ("gitlab", "repository", "example/*"),
+        ("gitlab", "branch", 'a" || "b'),
+        ("github-actions", "branch", "${{github.ref}}"),
+    ],
+    ids=lambda text: text[:20],
+)
+def test_bad_input_is_rejected_before_any_write(vault, root, platform, field, text):
+    vault.write("sys/mounts/it's", {"type": "kv"})
+    before = state_of(vault)
+
+    page = onboard(root, platform, **CLUSTER | {field: text})
+
+    assert (page.status_code, state_of(vault)) == (400, before)
+
+
+@pytest.mark.parametrize(
+    ("platform", "path", "body", "said"),
+    [
+        ("approle", "sys/policies/acl/shop", {"policy": "# mine"}, "in use by a policy"),
+        ("approle", "auth/approle/role/shop", {"token_ttl": 5}, "in use by a role"),
+        (
+            "kubernetes",
+            "auth/kubernetes/config",
+            CLUSTER | {"kubernetes_host": UNUSED + "1"},
+            "another issuer or cluster",
+        ),
+        ("gitlab", "auth/gitlab/config", {"jwt_validation_pubkeys": [AUTHORITY]}, "another issuer"),
+        (
+            "gitlab",
+            "auth/gitlab/role/old",
+            {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "a"},
+            "has roles",
+        ),
+    ],
+)
+def test_nothing_that_exists_is_replaced(vault, root, platform, path, body, said):
+    vault.write(f"sys/auth/{platform}", {"type": platform.replace("gitlab", "jwt")})
+    vault.write(path, body)
+    before = vault.data(path), state_of(vault)
+
+    assert said in text_of(onboard(root, platform, **CLUSTER))
+
+    assert (vault.data(path), state_of(vault)) == before
+
+
+def test_a_second_application_uses_the_configured_method(root):
+    onboard(root, "kubernetes", **CLUSTER)
+
+    text = text_of(onboard(root, "kubernetes", name="mail"))
+
+    assert "mail is ready" in text
+    assert "kubernetes/config" not in text
+
+
+@pytest.mark.parametrize("failing", ["auth/kubernetes/config", "sys/policies/acl/shop", "auth/kubernetes/role/shop"])
+def test_the_same_form_finishes_an_interrupted_setup(root, monkeypatch, failing):
+    write = ApiClient.write
+
+    async def interrupted(self, path, body):
+        if path == failing:
+            raise Unavailable("no leader")
+        return await write(self, path, body)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(ApiClient, "write", interrupted)
+        assert onboard(root, "kubernetes", **CLUSTER).status_code == 503
+
+    assert "shop is ready" in text_of(onboard(root, "kubernetes", **CLUSTER))
+
+
+def test_a_missing_right_is_found_before_any_write(vault):
+    rules = 'path "*" { capabilities = ["read", "update", "sudo"] }\npath "auth/approle/*" { capabilities = ["read"] }'
+    vault.write("sys/policies/acl/some", {"policy": rules})
+    before = state_of(vault)
+
+    with signed_in(vault, vault.new_token(policies=["some"]).client_token) as person:
+        assert (onboard(person).status_code, state_of(vault)) == (403, before)
+
+
+@pytest.mark.parametrize(("path", "granted"), [("secret/data/shop/db", "read"), ("secret/data/shop-2/db", "deny")])
+def test_the_application_only_reads_its_own_folder(vault, root, path, granted):
+    onboard(root)
+
+    token = vault.new_token(policies=vault.data("auth/approle/role/shop")["token_policies"]).client_token
+    assert data_of(vault.write("sys/capabilities-self", {"path": path}, token=token))[path] == [granted]
+
+
+def test_secret_ids_expire_and_are_bound_to_the_networks(vault, root):
+    onboard(root, networks="10.0.0.0/24")
+
+    role = vault.data("auth/approle/role/shop")
+    assert (role["secret_id_ttl"], role["secret_id_bound_cidrs"]) == (30 * 86_400, ["10.0.0.0/24"])
+
+
+def test_a_new_role_of_a_jwt_mount_needs_no_redirect_address(vault, root):
+    vault.write("sys/auth/jwt", {"type": "jwt"})
+    page = root.get("auth/jwt/role/?view=new")
+
+    submit(root, page, {"item-name": "job", "bound_audiences": "conclave"})
+
+    assert "field.allowed_redirect_uris" not in Inputs(page).values
+    assert vault.data("auth/jwt/role/job")["role_type"] == "jwt"
+
+
+def test_a_jwt_mount_still_offers_roles_for_oidc(vault, root):
+    vault.write("sys/auth/jwt", {"type": "jwt"})
+
+    assert "field.allowed_redirect_uris" in Inputs(root.get("auth/jwt/role/?view=new&field.role_type=oidc")).values

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import socket
 import subprocess
 import sys
 import time
@@ -32,12 +33,13 @@ class RunningServer(NamedTuple):
 def running_server(home: Path) -> Iterator[RunningServer]:
     """Yield an unsealed server on a free port of loopback, with its files in an empty directory."""
     details, log = home / "server.json", home / "server.log"
-    flags = ["-dev", "-dev-no-store-token", "-dev-listen-address=127.0.0.1:0", f"-dev-cluster-json={details}"]
+    flags = ["-dev", "-dev-no-store-token", f"-dev-cluster-json={details}"]
     variables = {name: value for name, value in os.environ.items() if not name.startswith(PREFIXES)}
     with (
+        _free_port() as port,
         log.open("wb") as output,
         subprocess.Popen(  # noqa: S603  (this package)
-            [sys.executable, "-c", _PROGRAM, "server", *flags],
+            [sys.executable, "-c", _PROGRAM, "server", *flags, f"-dev-listen-address=127.0.0.1:{port}"],
             stdin=subprocess.PIPE,
             stdout=output,
             stderr=output,
@@ -49,6 +51,18 @@ def running_server(home: Path) -> Iterator[RunningServer]:
             yield _started(process, details, log)
         finally:
             process.kill()
+
+
+@contextlib.contextmanager
+def _free_port() -> Iterator[int]:
+    """Yield a port. Linux lets the server listen on it while this socket keeps parallel tests from getting it."""
+    with socket.socket() as reservation:
+        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reservation.bind(("127.0.0.1", 0))
+        port = reservation.getsockname()[1]
+        if sys.platform != "linux":
+            reservation.close()
+        yield port
 
 
 def _started(process: subprocess.Popen[bytes], details: Path, log: Path) -> RunningServer:

@@ -90,7 +90,7 @@ def role_of(kind: str, policy: str, values: Mapping[str, Any]) -> dict[str, Any]
     branch = values["branch"].removeprefix("refs/heads/")
     if kind == "gitlab":
         name_claim, id_claim = "project_path", "project_id"
-        claims = {"ref": branch, "ref_type": "branch", "ref_protected": "true"}
+        claims: dict[str, Any] = {"ref": branch, "ref_type": "branch", "ref_protected": "true"}
     else:
         name_claim, id_claim = "repository", "repository_id"
         claims = {"ref": f"refs/heads/{branch}", "event_name": GITHUB_EVENTS}

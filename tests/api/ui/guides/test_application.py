@@ -7,17 +7,23 @@ from conclave.api.ui.pages.guides.application import PATH
 from conclave.sdk.errors import Unavailable
 from tests.support.certificates import CA, issue
 from tests.support.fakes import data_of
+from tests.support.outside import outside_server
 from tests.support.pages import Inputs, signed_in, submit
 from tests.support.ui import text_of
 
-UNUSED = "https://127.0.0.1:1"  # nothing here connects to it
 AUTHORITY = issue("CN=Root", None, CA).pem
 POD = {"service_account": "cart", "kubernetes_namespace": "shop"}
-CLUSTER = {"kubernetes_host": UNUSED, "kubernetes_ca_cert": AUTHORITY}
+
+
+@pytest.fixture(scope="module")
+def outside():
+    """Yield the fields that name an issuer and a cluster."""
+    with outside_server(lambda _: (404, {})) as web:
+        yield {"issuer": web.address, "kubernetes_host": web.address, "kubernetes_ca_cert": AUTHORITY}
 
 
 def onboard(person, platform="approle", **fields):
-    usual = {"name": "shop", "issuer": UNUSED, "repository": "example/shop", **POD}
+    usual = {"name": "shop", "issuer": "", "repository": "example/shop", **POD}
     return submit(person, person.get(f"{PATH}?platform={platform}"), usual | fields)
 
 
@@ -46,11 +52,11 @@ def state_of(vault):
     ],
     ids=lambda text: text[:20],
 )
-def test_bad_input_is_rejected_before_any_write(vault, root, platform, field, text):
+def test_bad_input_is_rejected_before_any_write(vault, root, outside, platform, field, text):
     vault.write("sys/mounts/it's", {"type": "kv"})
     before = state_of(vault)
 
-    page = onboard(root, platform, **CLUSTER | {field: text})
+    page = onboard(root, platform, **outside | {field: text})
 
     assert (page.status_code, state_of(vault)) == (400, before)
 
@@ -63,7 +69,7 @@ def test_bad_input_is_rejected_before_any_write(vault, root, platform, field, te
         (
             "kubernetes",
             "auth/kubernetes/config",
-            CLUSTER | {"kubernetes_host": UNUSED + "1"},
+            {"kubernetes_ca_cert": issue("CN=Other", None, CA).pem},
             "another issuer or cluster",
         ),
         ("gitlab", "auth/gitlab/config", {"jwt_validation_pubkeys": [AUTHORITY]}, "another issuer"),
@@ -75,18 +81,18 @@ def test_bad_input_is_rejected_before_any_write(vault, root, platform, field, te
         ),
     ],
 )
-def test_nothing_that_exists_is_replaced(vault, root, platform, path, body, said):
+def test_nothing_that_exists_is_replaced(vault, root, outside, platform, path, body, said):
     vault.write(f"sys/auth/{platform}", {"type": platform.replace("gitlab", "jwt")})
-    vault.write(path, body)
+    vault.write(path, {"kubernetes_host": outside["kubernetes_host"], **body})
     before = vault.data(path), state_of(vault)
 
-    assert said in text_of(onboard(root, platform, **CLUSTER))
+    assert said in text_of(onboard(root, platform, **outside))
 
     assert (vault.data(path), state_of(vault)) == before
 
 
-def test_a_second_application_uses_the_configured_method(root):
-    onboard(root, "kubernetes", **CLUSTER)
+def test_a_second_application_uses_the_configured_method(root, outside):
+    onboard(root, "kubernetes", **outside)
 
     text = text_of(onboard(root, "kubernetes", name="mail"))
 
@@ -95,7 +101,7 @@ def test_a_second_application_uses_the_configured_method(root):
 
 
 @pytest.mark.parametrize("failing", ["auth/kubernetes/config", "sys/policies/acl/shop", "auth/kubernetes/role/shop"])
-def test_the_same_form_finishes_an_interrupted_setup(root, monkeypatch, failing):
+def test_the_same_form_finishes_an_interrupted_setup(root, outside, monkeypatch, failing):
     write = ApiClient.write
 
     async def interrupted(self, path, body):
@@ -105,9 +111,9 @@ def test_the_same_form_finishes_an_interrupted_setup(root, monkeypatch, failing)
 
     with monkeypatch.context() as patch:
         patch.setattr(ApiClient, "write", interrupted)
-        assert onboard(root, "kubernetes", **CLUSTER).status_code == 503
+        assert onboard(root, "kubernetes", **outside).status_code == 503
 
-    assert "shop is ready" in text_of(onboard(root, "kubernetes", **CLUSTER))
+    assert "shop is ready" in text_of(onboard(root, "kubernetes", **outside))
 
 
 def test_a_missing_right_is_found_before_any_write(vault):
@@ -132,6 +138,15 @@ def test_secret_ids_expire_and_are_bound_to_the_networks(vault, root):
 
     role = vault.data("auth/approle/role/shop")
     assert (role["secret_id_ttl"], role["secret_id_bound_cidrs"]) == (30 * 86_400, ["10.0.0.0/24"])
+
+
+def test_the_form_proposes_the_ca_of_the_listeners(vault, root):
+    vault.write("sys/tls/config", {"names": ["vault.example.com"]})
+
+    page = root.get(PATH, headers={"x-forwarded-proto": "https"})
+
+    assert Inputs(page).values["field.ca_certificate"].strip() == vault.data("sys/tls/ca")["certificates"].strip()
+    assert "export VAULT_CACERT_BYTES='-----BEGIN" in text_of(submit(root, page, {"name": "shop"}))
 
 
 def test_a_new_role_of_a_jwt_mount_needs_no_redirect_address(vault, root):

@@ -110,6 +110,7 @@ nav:
           - The cluster:
               - Upgrade a cluster: guides/operate/upgrades.md
               - Roll back an upgrade: guides/operate/rollback.md
+              - Set up a cluster by hand: guides/operate/manual-setup.md
               - Add and remove nodes: guides/operate/members.md
               - Manage the systemd service: guides/operate/service.md
               - Tune workers and caches: guides/operate/workers.md

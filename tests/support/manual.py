@@ -14,9 +14,9 @@ from conclave.client.api import Client
 from conclave.client.settings import Settings
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
-_TUTORIAL = (DOCS / "tutorials/setup.md").read_text("utf-8")
-[(POLICY_NAME, POLICY)] = re.findall(r"policy write (admin) - <<'END'\n(.*?)^END", _TUTORIAL, re.DOTALL | re.MULTILINE)
-[USER] = re.findall(rf"auth/userpass/users/(\w+) token_policies={POLICY_NAME} password=-", _TUTORIAL)
+_SETUP = (DOCS / "guides/operate/manual-setup.md").read_text("utf-8")
+[(POLICY_NAME, POLICY)] = re.findall(r"policy write (admin) - <<'END'\n(.*?)^END", _SETUP, re.DOTALL | re.MULTILINE)
+[USER] = re.findall(rf"auth/userpass/users/(\w+) token_policies={POLICY_NAME} password=-", _SETUP)
 _BLOCK = re.compile(r"^ *```sh\n(.*?)^ *```$(?:\s*```text\n(.*?)^ *```$)?", re.DOTALL | re.MULTILINE)
 _COLOUR = re.compile(r"\x1b\[[\d;]*m")
 _issued: set[str] = set()

@@ -1,4 +1,4 @@
-"""The shell blocks of "Set up a production cluster", on three machines that are directories of this one.
+"""The shell blocks of "Set up a cluster by hand", on three machines that are directories of this one.
 
 Only this is replaced on the page:
 
@@ -36,7 +36,7 @@ from tests.support.terminal import Typed, converse
 pytestmark = pytest.mark.programs("curl", "openssl")
 
 ROOT = Path(__file__).resolve().parents[3]
-PAGE = "tutorials/setup.md"
+PAGE = "guides/operate/manual-setup.md"
 PASSWORD = "correct horse"
 SYSTEMCTL = """\
 [ "$1" = enable ] || exit 0

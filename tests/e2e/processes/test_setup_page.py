@@ -22,22 +22,19 @@ import signal
 import socket
 import ssl
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Protocol
 
 import pytest
 
+from tests.e2e.deploy.manual_page import follow
 from tests.support.buckets import Bucket
 from tests.support.harness import environment, free_ports, wait_until
-from tests.support.manual import blocks_of
 from tests.support.terminal import Typed, converse
 
 pytestmark = pytest.mark.programs("curl", "openssl")
 
 ROOT = Path(__file__).resolve().parents[3]
-PAGE = "guides/operate/manual-setup.md"
-PASSWORD = "correct horse"
 SYSTEMCTL = """\
 [ "$1" = enable ] || exit 0
 trap '' HUP  # the terminal may be gone before the server has a session of its own
@@ -49,13 +46,6 @@ SCP = """\
 number=$(expr "$2" : 'root@127.0.0.\\([123]\\):')
 cp "$1" "$(echo "${{2#*:}}" | sed "s#{root}#{directory}/$number#")"
 """
-
-
-class Reader(Protocol):
-    """Somebody at the terminal of one machine, who types what the page says."""
-
-    def type(self, block: str, typed: Typed) -> str:
-        """Type a block, and return what was shown; see `converse`."""
 
 
 class Machine:
@@ -120,41 +110,6 @@ def machines(tmp_path: Path, bucket: Bucket) -> Iterator[list[Machine]]:
     yield made
     for machine in made:
         machine.stop()
-
-
-def follow(machines: Sequence[Reader]) -> None:
-    """Do what the page says, on three machines, and compare the output of each block."""
-    first, *others = machines
-    blocks = iter(blocks_of(PAGE))
-
-    def on(chosen: Sequence[Reader], **typed: list[str]) -> str:
-        block = next(blocks)
-        outputs = [machine.type(block.commands, typed) for machine in chosen]
-        for output in outputs:
-            block.check(output)
-        return "".join(outputs)
-
-    on(machines)  # install
-    on([first])  # certificates
-    on(machines)  # the machine's number
-    on(machines)  # configuration
-    on(machines)  # start
-    on(machines)  # the client's settings
-    made = on([first])  # init
-    shares = re.findall(r"Unseal Key \d: (\S+)", made)
-    (root,) = re.findall(r"Initial Root Token: (\S+)", made)
-    on([first], Unseal=shares[:3])
-    on(others, Unseal=shares[1:4])
-    on([first], Token=[root])
-    on([first], New=[PASSWORD])
-    on([first], Password=[PASSWORD])
-    on([first])  # the application
-    on([first])  # backups
-    on([first], Key=shares[2:])
-    checked = on([first])
-
-    assert next(blocks, None) is None
-    assert root not in checked
 
 
 @pytest.mark.slow

@@ -42,7 +42,9 @@ DEBIAN = _FOR_MAKE_TEST | {
     },
     "busybox": ["usr/bin/busybox"],
     "containerd runc": ["usr/bin/containerd", "usr/bin/ctr", "usr/sbin/runc"],
+    "haproxy": ["usr/sbin/haproxy"],
     "iproute2": ["usr/bin/ip"],
+    "libnss3-tools": ["usr/bin/certutil"],
     "prometheus": ["usr/bin/prometheus", "usr/bin/promtool"],
     "rabbitmq-server": ["usr/lib/rabbitmq/bin/rabbitmq-server", "usr/bin/epmd"],
     "wine64 libwine libz-mingw-w64": ["usr/lib/wine/wine64", "usr/lib/wine/wineserver64"],
@@ -59,6 +61,8 @@ CONDA = {
     "seaweedfs=4.18": ["weed"],
     "actionlint": ["actionlint"],
     "docker-compose=5": ["docker-compose"],
+    "openjdk=21": ["java", "keytool"],
+    "python=3.13": ["python3.13"],
     "--platform=win-64 python=3.12": ["python.exe"],
 }
 """Packages of conda-forge, and their programs. Their versions matter, so installed programs are not used."""

@@ -4,6 +4,7 @@ They share a cluster, and each leaves it healthy, on the machines 1 to 3.
 """
 
 import re
+import signal
 from contextlib import ExitStack, closing
 
 import pytest
@@ -87,6 +88,7 @@ def laptop(operator, tmp_path):
         LAPTOP.check(type_there(LAPTOP.commands.replace("FINGERPRINT", operator.fingerprint)))
         yield type_there
     finally:
+        balancer.stop(signal.SIGKILL)
         balancer.remove()
 
 

@@ -97,6 +97,16 @@ def check_serves(operator, machine):
     assert machine.run("conclave kv get -field=value secret/first") == "kept"
 
 
+def replace(operator, old_number, new_number):
+    """Destroy a machine, follow the emergency page, and return the new machine."""
+    member, dead = operator.machines[1], operator.machines.pop(old_number)
+    dead.destroy()
+    operator.type(member, REMOVE.commands.replace("node-3", operator.names[dead.address]))
+    new = operator.install(new_number)
+    operator.add(member, [new], INVITE.commands.replace("10.0.0.3", new.address), JOIN)
+    return new
+
+
 class WithAnySeal:
     def test_a_healthy_cluster_with_backups_takes_at_most_ten_commands(self, operator):
         commands = operator.commands_of_tutorial
@@ -153,14 +163,7 @@ class WithAnySeal:
         check_serves(operator, emptied)
 
     def test_a_dead_machine_is_replaced(self, operator):
-        member = operator.machines[1]
-        operator.machines.pop(3).destroy()
-        new = operator.install(3)
-
-        operator.type(member, REMOVE.commands.replace("node-3", operator.names[new.address]))
-        operator.add(member, [new], INVITE.commands, JOIN)
-
-        check_serves(operator, new)
+        check_serves(operator, replace(operator, 3, 3))
 
     def test_a_laptop_trusts_a_lost_cluster_after_its_restore(self, operator, laptop):
         drill, restore = Sections("guides/emergencies/restore.md").blocks("Restore a lost cluster")
@@ -184,17 +187,22 @@ class TestWithKeyShares(WithAnySeal):
 
     @pytest.mark.usefixtures("laptop")
     @pytest.mark.parametrize("client", WRONG_NAME, ids=lambda client: client.__name__)
-    def test_a_client_accepts_the_nodes_and_the_shared_name_but_no_other(self, client, tmp_path):
-        hosts = ["10.0.0.1", "10.0.0.2", *["vault.example.com"] * 3, "other.example.com"]  # The nodes take turns.
+    def test_a_client_accepts_the_nodes_and_the_shared_name_but_no_other(self, operator, client, tmp_path):
+        hosts = [each.address for each in operator.machines.values()]
+        hosts += [*["vault.example.com"] * 3, "other.example.com"]  # The nodes take turns behind the name.
 
         *accepted, rejected = client(tmp_path, [f"https://{host}:8200" for host in hosts])
 
-        assert [each for each in accepted if "cluster_name" not in each] == []
+        assert ["cluster_name" in each for each in accepted] == [True] * 6, accepted
         assert WRONG_NAME[client] in rejected
 
 
 class TestWithTransitSeal(WithAnySeal):
     has_seal = True
+
+    def test_a_dead_machine_is_replaced_by_one_with_another_address(self, operator):
+        check_serves(operator, replace(operator, 3, 4))
+        check_serves(operator, replace(operator, 4, 3))
 
 
 class WithScp(Container):

@@ -20,8 +20,14 @@ import java.net.http.*;
 
 class Get {
     public static void main(String[] arguments) throws Exception {
-        var request = HttpRequest.newBuilder(URI.create(arguments[0])).build();
-        System.out.println(HttpClient.newHttpClient().send(request, HttpResponse.BodyHandlers.ofString()).body());
+        for (var address : arguments) {
+            var request = HttpRequest.newBuilder(URI.create(address)).build();
+            try (var client = HttpClient.newHttpClient()) {
+                System.out.println(client.send(request, HttpResponse.BodyHandlers.ofString()).body().strip());
+            } catch (java.io.IOException error) {
+                System.out.println(error);
+            }
+        }
     }
 }
 """
@@ -55,7 +61,7 @@ def java(home, addresses):
         "-Djavax.net.ssl.trustStore=trust",
         "-Djavax.net.ssl.trustStorePassword=public",
     ]
-    return [_run(home, "java", *options, "Get.java", each + PATH) for each in addresses]
+    return _run(home, "java", *options, "Get.java", *(each + PATH for each in addresses)).splitlines()
 
 
 def chromium(home, addresses):

@@ -6,6 +6,7 @@ import pytest
 
 from conclave.core.policy.language import CAPABILITIES
 from conclave.sdk.errors import PermissionDenied
+from conclave.setup import administrator
 from tests.clients import client
 from tests.support.fakes import data_of
 from tests.support.manual import DOCS, POLICY, shell_for
@@ -18,6 +19,10 @@ def logged_in():
         vault.write("sys/policies/acl/admin", {"policy": POLICY})
         vault.write("auth/token/roles/people", {"allowed_entity_aliases": ["alice"]})
         yield vault, vault.write("auth/token/create/people", {"policies": ["admin"], "entity_alias": "alice"}).auth
+
+
+def test_setup_writes_the_policy_with_which_the_guides_are_tested():
+    assert administrator.POLICY == POLICY
 
 
 def test_the_administrator_has_every_capability(logged_in):

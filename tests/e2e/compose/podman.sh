@@ -30,11 +30,11 @@ make_base_image() { # a BASE for the Dockerfile without a registry: Debian 12's 
     tar -C "$work/root" -c . | podman import - docker.io/library/python:3.11-slim >/dev/null
 }
 
-make_systemd_image() { # IMAGE: the base image with systemd
+make_systemd_image() { # IMAGE: the base image with systemd and logrotate
     make_base_image
-    podman image exists "$1" && return
+    case $(podman history --no-trunc "$1" 2>/dev/null) in *logrotate*) return ;; esac
     say "adding systemd to the base image"
-    printf 'FROM docker.io/library/python:3.11-slim\nRUN apt-get update -q && apt-get install -q -y --no-install-recommends systemd-sysv\n' |
+    printf 'FROM docker.io/library/python:3.11-slim\nRUN apt-get update -q && apt-get install -q -y --no-install-recommends systemd-sysv logrotate\n' |
         podman build -q --runtime runc --network=host --isolation=chroot -t "$1" -
 }
 

@@ -128,3 +128,12 @@ def test_a_secret_survives_an_upgrade_and_the_removal_of_the_package(debian: Cal
     debian("apt-get purge -y conclave; test ! -e /usr/lib/conclave; ! systemctl is-active conclave")
     debian(f"apt-get install -y --no-install-recommends /next.deb; {CONFIGURE}\n{restart}")
     assert debian(READ) == "1"
+
+
+def test_setup_makes_a_node_of_the_installed_package(debian):
+    debian("apt-get install -y --no-install-recommends /dist/*.deb")
+
+    debian("unset VAULT_ADDR; echo a-password | conclave setup -address=127.0.0.1 -admin=alice -password-file=-")
+
+    debian("unset VAULT_ADDR; conclave kv put secret/a value=1")
+    assert debian("systemctl show -p FragmentPath --value conclave").endswith("/lib/systemd/system/conclave.service")

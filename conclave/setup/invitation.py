@@ -155,11 +155,11 @@ def _serve(selector: selectors.BaseSelector) -> None:
 
 
 def _listen(host: str, port: int) -> socket.socket:
-    """Listen on all interfaces, unless the host is the loopback: it may be behind NAT, or resolve differently here."""
-    is_loopback = host in ("localhost", "::1") or host.startswith("127.")
-    is_dual = not is_loopback and socket.has_dualstack_ipv6()
+    """Listen where the server will: at an IP address, or on all interfaces for a name, which may resolve differently here."""
+    is_address = host == "localhost" or ":" in host or host.replace(".", "").isdigit()
+    is_dual = not is_address and socket.has_dualstack_ipv6()
     family = socket.AF_INET6 if is_dual or ":" in host else socket.AF_INET
     try:
-        return socket.create_server((host if is_loopback else "", port), family=family, dualstack_ipv6=is_dual)
+        return socket.create_server((host if is_address else "", port), family=family, dualstack_ipv6=is_dual)
     except (OSError, OverflowError) as error:
         raise CommandError(f"Cannot listen on port {port} of this machine: {error}") from error

@@ -4,20 +4,22 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Annotated, Any, Final
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, structs
 
 from conclave.client.invitations import SECRET_BYTES
+from conclave.cluster.errors import RemovalRejected
 from conclave.cluster.membership.roster import RUNNING_CONTACT_SECONDS_MAX
 from conclave.cluster.replica import Peer
 from conclave.config.addresses import join
+from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.local_node import LocalNode
 from conclave.core.state.view import StateView
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Response, Works, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.engine import Operation, Response, Works, operation
+from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.fields.marks import MULTILINE, NOT_SECRET, normalized
 from conclave.system.invitations import machine
 from conclave.system.invitations.records import Invited, add_invitation, find_invitation, use_invitation
@@ -30,6 +32,7 @@ TTL_SECONDS_MAX: Final = 3600
 CERTIFICATE_LIFETIME: Final = timedelta(days=1)
 """The node signs its own certificate as soon as it is unsealed."""
 BODY_BYTES_MAX: Final = 2048
+REMOVAL: Final = "sys/storage/raft/remove-peer"
 
 
 class Invite(Struct):
@@ -66,6 +69,8 @@ class InvitationOperations:
         ca, (replaced, others) = self._ca(ctx.view), self._members(invited)
         if replaced == self.node.node_id:
             raise InvalidRequest("this is the address of the active node; give that of the new machine")
+        if replaced and not permits(ctx, REMOVAL, Operation.UPDATE, {"server_id": replaced}):
+            raise PermissionDenied(f"permission denied: a member has this address, and replacing it needs {REMOVAL}")
         if replaced:
             ctx.warn(f"The machine at {join(host, port)} will replace the member {replaced}, which has this address.")
         for peer in others:
@@ -75,7 +80,7 @@ class InvitationOperations:
                     f"conclave operator raft remove-peer {peer.node_id}"
                 )
         secret = ctx.random(SECRET_BYTES).hex()
-        add_invitation(ctx.view, secret, invited)
+        add_invitation(ctx.view, secret, structs.replace(invited, replaces=replaced))
         data = {
             "address": join(host, port),
             "secret": secret,
@@ -103,6 +108,11 @@ class InvitationOperations:
         key = machine.parse_key(body.public_key)
         await machine.call_back(invited.host, invited.port, body.secret, body.public_key)
         seal = await ctx.in_thread(lambda: describe_seal(self.lifecycle.node.seal_blocks))
+        replaced, _ = self._members(invited)
+        if (
+            replaced and replaced == invited.replaces and not invited.key_hash
+        ):  # At a repeat, it may be the new machine.
+            await self._remove_replaced(replaced)
 
         def admit(view: StateView) -> Response:
             use_invitation(view, body.secret, body.public_key)
@@ -111,17 +121,23 @@ class InvitationOperations:
                 "ca_pem": ca.bundle if ca else "",
                 "certificate_pem": ca.active.issue(key, [invited.host], now, CERTIFICATE_LIFETIME) if ca else "",
             }
-            return Response(self._settings(view, invited) | tls | seal)
+            return Response(self._settings(view, invited) | {"node_id": replaced} | tls | seal)
 
         return await ctx.conclude(lambda step: admit(core_context(step).view))
 
+    async def _remove_replaced(self, node_id: str) -> None:
+        """Remove the member at the invited address. It is gone, because the new machine has responded at its ports."""
+        try:
+            await self.node.membership.remove(node_id)
+        except RemovalRejected as error:
+            raise InvalidRequest(f"the member {node_id} has this address: {error}") from error
+
     def _settings(self, view: StateView, invited: Invited) -> dict[str, Any]:
-        info, (replaced, others) = cluster_info_of(view), self._members(invited)
+        info, (_, others) = cluster_info_of(view), self._members(invited)
         alive = list(filter(_is_alive, others))
         return {
             "address": join(invited.host, invited.port),
             "cluster_name": info.name if info else "",
-            "node_id": replaced,
             "api_addresses": _urls(others),
             "required_addresses": [*_urls(alive), *(f"https://{peer.cluster_address}" for peer in alive)],
         }

@@ -20,6 +20,7 @@ class Invited(Struct, frozen=True, array_like=True):
     Attributes:
         end_ns, wall_end_ns: it expires by the cluster's time or by the wall clock, whichever is first.
         key_hash: of the public key that has used it.
+        replaces: the member that had the address when the invitation was created.
     """
 
     host: str
@@ -27,6 +28,7 @@ class Invited(Struct, frozen=True, array_like=True):
     end_ns: int
     wall_end_ns: int
     key_hash: bytes = b""
+    replaces: str = ""
 
     def has_expired(self, view: StateView) -> bool:
         return view.now_ns >= self.end_ns or view.wall_ns >= self.wall_end_ns

@@ -1,4 +1,4 @@
-"""A CA for TLS servers, and its certificates. They have the extensions that the strictest clients require. Pure but for new keys."""
+"""A CA for TLS servers, and its certificates, with the extensions that the strictest clients require."""
 
 import ipaddress
 import re

@@ -73,7 +73,7 @@ class Machine(ABC):
     def run_as_server(self, *words: str) -> subprocess.CompletedProcess[str]:
         """Run a command of Conclave with the server's user and environment."""
         user, group = self.owner()
-        ids = (
+        ids: dict[str, Any] = (
             {} if user == os.geteuid() else {"user": user, "group": group, "extra_groups": os.getgrouplist(NAME, group)}
         )
         return _run(*PROGRAM, *words, env=self.environment, cwd="/", **ids)

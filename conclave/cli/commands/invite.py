@@ -33,7 +33,8 @@ def invite(call: Call) -> int:
     """
     if call.client.settings.wrap_ttl:
         raise UsageError("An invitation cannot be wrapped; it already works only once")
-    found, warnings = {}, []
+    found = {}
+    warnings: list[str] = []
     for address in call.arguments:
         with doing(f"Error inviting {address}"):
             fields = {"address": address, "ttl": call.flags.text("ttl") or None}

@@ -16,8 +16,8 @@ from tests.support.programs import program
 from tests.support.terminal import converse
 
 pytestmark = pytest.mark.slow
-STEPS = ("Configured", "Started", "Initialised", "Unsealed", "Mounted", "Created the CA", "Handed over")
-STEPS += ("Created the administrator", "Tested", "Revoked")
+STEPS = ["Configured", "Started", "Initialised", "Unsealed", "Mounted", "Created the CA", "Handed over"]
+STEPS += ["Created the administrator", "Tested", "Revoked"]
 
 
 def at_terminal(box, confirmation):

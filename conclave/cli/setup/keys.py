@@ -90,5 +90,16 @@ class Handover:
             os.fsync(call.stdout.fileno())
         if self._holders:
             call.warn("To decrypt a share: echo SHARE | base64 -d | gpg -d")
-        if call.can_prompt and not call.agrees("Have you stored these keys? They are never shown again."):
+        if call.can_prompt and not self._are_stored():
             raise CommandError("Discard these keys. Repeat the command to get new ones.")
+
+    def _are_stored(self) -> bool:
+        """Ask twice, because a stray Enter, or Ctrl-C to copy, must not void keys that were just handed out."""
+        call = self._node.call
+        for consequence in ("They are never shown again.", "Any answer but y makes them invalid."):
+            try:
+                if call.agrees(f"Have you stored these keys? {consequence}"):
+                    return True
+            except KeyboardInterrupt:
+                call.warn("")
+        return False

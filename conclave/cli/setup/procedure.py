@@ -74,7 +74,10 @@ def _compare_flags(node: Node) -> None:
     if flags.text("address") and answers.address_of(flags.text("address")) != (progress.host, progress.port):
         raise CommandError(f"This node is already set up, at {progress.address}. Nothing is changed.")
     if flags.boolean("join") and not progress.admission:
-        raise CommandError(f"This node already has a cluster of its own, in {node.machine.data}. Nothing is changed.")
+        raise CommandError(f"This node already has a cluster of its own. Nothing is changed.\n{_how_to_empty(node)}")
+    for flag in ("join", "empty"):
+        if flags.boolean(flag) and progress.stage is Stage.MEMBER:
+            call.warn(f"Warning: -{flag} has no effect, because this node has a cluster's data.\n{_how_to_empty(node)}")
     if progress.stage is Stage.EMPTY and flags.text("admin"):
         raise CommandError("This node has a cluster that setup did not initialise. Nothing is changed.")
     if not set(answers.names_of(flags.strings("name"))) <= set(progress.names):
@@ -86,7 +89,15 @@ def _compare_flags(node: Node) -> None:
             call.warn(f"Warning: -{flag} has no effect now; the configuration is in {node.machine.config}.")
 
 
+def _how_to_empty(node: Node) -> str:
+    return f"To give up its data, stop the server, move the content of {node.machine.data} away, and repeat this."
+
+
 def _finish(node: Node) -> None:
+    if node.status().get("removed_from_cluster"):
+        raise CommandError(
+            "This node was removed from its cluster. It can join again only without its data, and with a new invitation."
+        )
     progress = node.progress
     unseal_command = node.command("operator unseal")
     is_unsealed = node.unseal()

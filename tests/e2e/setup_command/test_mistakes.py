@@ -1,8 +1,13 @@
 """Slips of an operator who runs `setup`."""
 
+import shutil
+
 import pytest
 
+from conclave.client.api import Client
+from conclave.client.settings import Settings
 from tests.e2e.setup_command.conftest import CONCLAVE, FOUND
+from tests.support.harness.clients import wait_until
 from tests.support.terminal import converse
 
 pytestmark = pytest.mark.slow
@@ -19,3 +24,30 @@ def test_ctrl_c_at_the_shown_keys_says_that_they_are_void(box):
 
     assert code == 1
     assert "Discard these keys" in shown
+
+
+def test_a_removed_node_is_told_to_give_up_its_data(box, new_box):
+    box.found()
+    other = new_box()
+    joined = box.add(other)
+    box.run("operator", "raft", "remove-peer", other.address.replace(":", "-"))
+    client = Client(Settings(joined["address"], ca_cert=joined["ca_cert"]))
+    wait_until(lambda: client.fetch("GET", "sys/seal-status")["removed_from_cluster"], "the removal", 60, 0.2)
+
+    said = other.refusal(*box.invite(other))
+
+    assert "was removed" in said
+    assert f"move the content of {other.machine.data}" in said
+
+
+def test_a_node_that_founded_by_mistake_is_told_how_to_join(box, new_box):
+    other = new_box()
+    box.found()
+    other.found()
+
+    assert f"move the content of {other.machine.data}" in other.refusal("-join")
+    other.machine.stop()
+    shutil.rmtree(other.machine.data)
+    box.add(other)
+
+    assert box.member_count() == 2

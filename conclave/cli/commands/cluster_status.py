@@ -15,6 +15,7 @@ from conclave.cli.output import show_document, show_field
 from conclave.cli.table import table
 from conclave.client.api import Client
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, Rejected, ServerError
+from conclave.client.settings import Settings
 from conclave.cluster.health import Check
 from conclave.status.facts import Replication, Status, status_of
 from conclave.status.judging import problems_of, verdict_of
@@ -42,7 +43,7 @@ def show_cluster(call: Call) -> int:
     elif not show_document(call, verdict):
         call.out("\n".join(_summary(status, verdict["state"])))
         for problem in problems_of(status, now_seconds):
-            call.out("\n".join(_lines(problem)))
+            call.out("\n".join(_lines(problem, settings)))
     return EXIT_SERVER if verdict["faults"] else EXIT_OK
 
 
@@ -116,13 +117,15 @@ def _until(moment: dt.datetime | None) -> str:
     return f", up to {moment:%Y-%m-%d %H:%M:%S %Z}" if moment else ""
 
 
-def _lines(problem: Problem) -> Iterator[str]:
+def _lines(problem: Problem, settings: Settings) -> Iterator[str]:
     if problem.is_fault:
         name = "" if problem.name in problem.title else f" ({problem.name})"  # The pages use it.
         yield f"\nFAULT: {problem.title}{name}\n  Cause: {problem.cause}"
     else:
         yield f"\nNotice: {problem.title}. {problem.cause}"
     if command := problem.command:
+        if settings.server and settings.ca_cert:  # -address drops the settings of a named server.
+            command = command.replace(" -address=", f" -ca-cert={shlex.quote(settings.ca_cert)} -address=")
         place = "" if command.startswith("conclave ") else f"    # on {shlex.join(problem.nodes) or 'that node'}"
         yield f"  Next:  {command}{place}"
     if problem.is_fault or problem.can_wait or command:

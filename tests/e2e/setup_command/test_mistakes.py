@@ -1,5 +1,8 @@
 """Slips of an operator who runs `setup`."""
 
+import json
+import re
+import shlex
 import shutil
 
 import pytest
@@ -51,3 +54,15 @@ def test_a_node_that_founded_by_mistake_is_told_how_to_join(box, new_box):
     box.add(other)
 
     assert box.member_count() == 2
+
+
+def test_the_unseal_command_that_the_status_proposes_works(box):
+    box.found("-key-shares=1")
+    box.machine.stop()
+    box.setup()
+    _, shown = converse([*CONCLAVE, "status", "-cluster"], {}, **box.options)
+    [share] = json.loads(box.keys.read_text())["unseal_keys_b64"]
+
+    box.run(*shlex.split(re.search("Next:  conclave (.*)", shown)[1]), "-", stdin=share)
+
+    assert not box.setup()["sealed"]

@@ -117,15 +117,24 @@ def _until(moment: dt.datetime | None) -> str:
     return f", up to {moment:%Y-%m-%d %H:%M:%S %Z}" if moment else ""
 
 
+def _for_named_server(command: str, settings: Settings) -> str:
+    """Keep what -address would drop: the login at a named server, or at least the CA for its other nodes."""
+    if not settings.server:
+        return command
+    words = shlex.split(command)
+    if (own := f"-address={settings.address}") in words:
+        return shlex.join(f"-server={settings.server}" if word == own else word for word in words)
+    ca = f" -ca-cert={shlex.quote(settings.ca_cert)}" if settings.ca_cert else ""
+    return command.replace(" -address=", f"{ca} -address=")
+
+
 def _lines(problem: Problem, settings: Settings) -> Iterator[str]:
     if problem.is_fault:
         name = "" if problem.name in problem.title else f" ({problem.name})"  # The pages use it.
         yield f"\nFAULT: {problem.title}{name}\n  Cause: {problem.cause}"
     else:
         yield f"\nNotice: {problem.title}. {problem.cause}"
-    if command := problem.command:
-        if settings.server and settings.ca_cert:  # -address drops the settings of a named server.
-            command = command.replace(" -address=", f" -ca-cert={shlex.quote(settings.ca_cert)} -address=")
+    if command := _for_named_server(problem.command, settings):
         place = "" if command.startswith("conclave ") else f"    # on {shlex.join(problem.nodes) or 'that node'}"
         yield f"  Next:  {command}{place}"
     if problem.is_fault or problem.can_wait or command:

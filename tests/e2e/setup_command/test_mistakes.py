@@ -66,3 +66,12 @@ def test_the_unseal_command_that_the_status_proposes_works(box):
     box.run(*shlex.split(re.search("Next:  conclave (.*)", shown)[1]), "-", stdin=share)
 
     assert not box.setup()["sealed"]
+
+
+def test_the_status_proposes_a_new_login_at_the_named_server(box):
+    box.found()
+    box.run("write", "-f", "auth/token/revoke-self")
+
+    _, shown = converse([*CONCLAVE, "status", "-cluster"], {}, **box.options)
+
+    assert "Next:  conclave login -server=local" in shown

@@ -9,6 +9,8 @@ from msgspec import Meta, Struct, structs
 from conclave.core.context.request_context import RequestContext
 from conclave.core.local_node import LocalNode
 from conclave.core.state.local_records import store_fixed
+from conclave.core.state.loss import require_no_stop
+from conclave.core.tokens.operation_tokens import OPERATION_TOKEN
 from conclave.crypto.server_certificates import Ca, server_name
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.engine import Context, Feature, Response, Works, operation
@@ -101,6 +103,8 @@ def _new_ca(ctx: RequestContext) -> Ca:
 
 
 def _store(ctx: RequestContext, record: ListenerCa) -> Response:
+    if ctx.token_record is not OPERATION_TOKEN:
+        require_no_stop(ctx.view)
     store_fixed(ctx.view, LISTENER_CA_KEY, record)
     return _shown(record)
 

@@ -73,6 +73,8 @@ def _can_wait(present: Issued, own_names: Sequence[str], now: datetime) -> bool:
     """Tell whether a certificate is at least as good as a new temporary one."""
     if now + LAST_MOMENT >= present.certificate.not_valid_after_utc:
         return False
+    if present.ca.not_valid_before_utc <= now < present.certificate.not_valid_before_utc:  # The clock was corrected.
+        return False
     if is_temporary(present.ca):
         return present.ca.not_valid_before_utc <= now and set(own_names) <= set(present.names)
     return not set(own_names).isdisjoint(present.names)

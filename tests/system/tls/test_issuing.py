@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from conclave.system.tls.issuing import LIFETIME, is_temporary, new_ca, renewed
+from conclave.system.tls.issuing import LIFETIME, as_pem, is_temporary, new_ca, renewed
 from conclave.system.tls.records import ListenerCa
 from tests.support.managed_tls import OWN, SHARED, verify
 
@@ -43,3 +43,12 @@ def test_a_sealed_node_keeps_its_certificate_until_it_expires():
 
 def test_a_sealed_node_at_a_new_address_gets_a_certificate_for_it():
     assert "10.0.0.9" in renewed(FIRST, None, ["10.0.0.9"], NOW).names
+
+
+def test_a_sealed_node_replaces_a_certificate_that_is_not_valid_yet():
+    ahead = renewed(None, RECORD, [OWN], NOW + 40 * DAY)
+
+    sealed = renewed(ahead, None, [OWN], NOW)
+
+    verify(sealed.certificate, as_pem([sealed.ca]), NOW)
+    assert renewed(sealed, None, [OWN], NOW) is sealed

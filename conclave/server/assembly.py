@@ -237,6 +237,7 @@ class Server:
             return
         self._renewal.end()
         self._warnings.managed = managed
+        self.lifecycle.node = structs.replace(self.lifecycle.node, is_tls_managed=managed is not None)
         self.node.provided.listener_cas = lambda: managed.bundle if managed else ""
         if managed:
             scope = self._renewal = self.vault.scope(Level.CREATED).child("listener certificate")

@@ -149,3 +149,21 @@ def test_clients_of_a_lost_cluster_trust_the_one_from_its_backup(tmp_path):
         cluster.unseal(new)
 
         wait_until(lambda: accepts(new, bundle), "it has the backup's CA")
+
+
+def test_invitations_follow_a_switch_by_a_reload(tmp_path):
+    own = Authority(tmp_path)
+    with Cluster(tmp_path, "a", tls=own, is_forked=True) as cluster:
+        cluster.form()
+        node, both = cluster.nodes[0], tmp_path / "both.pem"
+        both.write_text(own.file.read_text() + enable(cluster))
+        before = node.config.read_text()
+        invite = partial(cluster.insist, node, "POST", "sys/invitations", {"address": "127.0.0.2"})
+
+        manage(node)
+        node.tls.file = both
+        node.send(signal.SIGHUP)
+        wait_until(lambda: invite()["data"]["fingerprint"], "it pins the cluster's CA")
+        node.config.write_text(before)
+        node.send(signal.SIGHUP)
+        wait_until(lambda: not invite()["data"]["fingerprint"], "it no longer does")

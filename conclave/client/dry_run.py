@@ -86,6 +86,9 @@ _SUDO: Final = (
     "sys/storage/raft/snapshot-load",
     "sys/storage/raft/snapshot-load/",
     "sys/take-over",
+    "sys/tls/config",
+    "sys/tls/rotate",
+    "sys/tls/rotate/finish",
 )
 """Paths (with a trailing slash: everything below) that also need "sudo"; Vault's page "Root protected API endpoints"."""
 

@@ -11,12 +11,13 @@ from msgspec import structs
 
 from conclave.core.state.local_records import read_fixed, store_fixed
 from conclave.crypto.server_certificates import SKEW, Ca, new_key
+from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.system.invitations import machine
 from conclave.system.invitations.records import INVITATIONS_KEY, INVITATIONS_MAX
 from conclave.system.tls.records import LISTENER_CA_KEY, ListenerCa
 from conclave.testing.vault import data_of
-from tests.support.fakes import started_vault
+from tests.support.fakes import started_standby, started_vault
 from tests.support.loops import on_loop
 from tests.support.roles import demote
 
@@ -210,3 +211,34 @@ def test_an_address_has_one_spelling(text, address):
 def test_an_address_must_name_one_machine(text):
     with pytest.raises(InvalidRequest, match="one machine"):
         machine.parse_address(text)
+
+
+@pytest.mark.parametrize(
+    ("rule", "is_permitted"),
+    [
+        ('capabilities = ["read"]', False),
+        ('capabilities = ["update"]\ndenied_parameters = { server_id = ["MEMBER"] }', False),
+        ('capabilities = ["update"]', True),
+    ],
+)
+@on_loop
+async def test_inviting_a_members_address_needs_the_right_to_remove_it(rule, is_permitted):
+    async with inviting() as fake, started_standby(fake) as member:
+        policy = 'path "sys/invitations" { capabilities = ["update", "sudo"] }\n'
+        policy += f'path "sys/storage/raft/remove-peer" {{ {rule} }}'.replace("MEMBER", member.vault.node_id)
+        data_of(await fake.write("sys/policies/acl/p", {"policy": policy}))
+        token = (await fake.write("auth/token/create", {"policies": ["p"]})).auth.client_token
+
+        outcome = await fake.write("sys/invitations", {"address": "127.0.0.1:8201"}, token=token)
+
+        assert type(outcome) is (Response if is_permitted else PermissionDenied)
+
+
+@on_loop
+async def test_an_invitation_does_not_remove_a_member_that_has_joined_since():
+    async with inviting() as fake:
+        secret = await invite(fake, "127.0.0.1:8201")
+        async with started_standby(fake):
+            data_of(await accept(fake, secret))
+
+            assert len(fake.replica.peers()) == 2

@@ -3,8 +3,9 @@
 import pytest
 
 from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.system.tls.records import read_listener_ca
 from tests.support.fakes import data_of, on_loop, started_vault
-from tests.support.replication import paired
+from tests.support.replication import paired, sites
 from tests.system.snapshot_files import FORCE, restore, saved
 
 CONFIG = "sys/tls/config"
@@ -83,3 +84,19 @@ async def test_a_secondary_makes_and_replaces_a_ca_of_its_own(tmp_path):
             own = await secondary.write(path)
 
         assert await secondary.read(CONFIG) == own != await primary.read(CONFIG)
+
+
+@pytest.mark.parametrize("has_ca", [True, False])
+@on_loop
+async def test_pairing_leaves_the_ca_of_a_secondary_as_it_is(tmp_path, has_ca):
+    async with sites(tmp_path) as (primary, secondary):
+        await primary.write(CONFIG)
+        await primary.become_primary()
+        if has_ca:
+            await secondary.write(CONFIG)
+        own = read_listener_ca(secondary.fake.view())
+
+        for _ in range(2):
+            await secondary.follow(primary)
+
+            assert read_listener_ca(secondary.fake.view()) == own

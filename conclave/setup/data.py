@@ -61,6 +61,8 @@ def _shows_use(log: Path, since: float) -> bool:
 def set_aside(machine: Machine, progress: Progress) -> Path:
     """Move a stopped node's data into a new directory, and return that. The certificates of its CA are removed."""
     aside = machine.data / f"{_ASIDE}{progress.initialized_at:.3f}"
+    if aside.is_symlink():  # The server's user can write here, and this may run as root.
+        raise CommandError(f"{aside} is a link. Remove it, and repeat the command.")
     aside.mkdir(0o700, exist_ok=True)
     for name in ("node.pem", "ca.pem"):
         (machine.tls / name).unlink(missing_ok=True)

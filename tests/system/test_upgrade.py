@@ -179,7 +179,7 @@ async def test_an_upgrade_from_before_the_trials_finishes_when_the_last_node_is_
 
 def test_no_prepared_write_checks_a_feature_that_may_be_on_trial():
     """A prepared write assumes every feature. If one checks a new feature, give `PREPARED_WRITES` that version."""
-    only_on_the_leader = {Feature.DISPLACED_PASSWORDS, Feature.LONG_PASSWORDS}
+    only_on_the_leader = {Feature.DISPLACED_PASSWORDS, Feature.LONG_PASSWORDS, Feature.LISTENER_CA}
 
     assert {each for each in Feature if each.version > Feature.PREPARED_WRITES.version} <= only_on_the_leader
 

@@ -54,9 +54,13 @@ class Loss(Struct, array_like=True, frozen=True):
             return State.STOPPED
         return State.RECOVERED if self.is_recovered or self.lacks else None
 
+    def ends_at(self, time_ns: int) -> bool:
+        """Tell whether a state of this time has all the lost writes of an archive."""
+        return any(it.time_ns == time_ns for it in self.lacks.values())
+
     def restored_by(self, time_ns: int) -> list[str]:
         """Return the archives whose writes a state of this time has. It brings back no revocation of a secondary."""
-        is_an_end = any(it.time_ns == time_ns for it in self.lacks.values())
+        is_an_end = self.ends_at(time_ns)
         return [name for name, it in self.lacks.items() if is_an_end and it.time_ns <= time_ns and not it.revoked]
 
     def is_continued_by(self, time_ns: int, restored_ns: int) -> bool:

@@ -350,6 +350,8 @@ class Snapshots:
             copy.adopt(keyring)
             own = own_records(vault, store.writing(), keyring)
             own.setdefault(LISTENER_CA_KEY, None)  # The snapshot's may have been replaced, or be another cluster's.
+            if vault.role_gate.loss.ends_at(copy.time_ns):  # Then it is the newer one.
+                del own[LISTENER_CA_KEY]
             await keep_seals(vault, copy.view())
             setbacks = await self._compare(copy)
             note_restore(copy.view())

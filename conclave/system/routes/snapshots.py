@@ -143,7 +143,7 @@ class SnapshotOperations:
         async def permit(time_ns: int) -> None:
             """Anything but the lost writes could revive a token that gives them up."""
             loss = self.lifecycle.vault.role_gate.loss
-            if all(it.time_ns != time_ns for it in loss.lacks.values()):
+            if not loss.ends_at(time_ns):
                 for name in loss.lacks:
                     await self.archives.require_lasting_rights(core_context(ctx), name)
 

@@ -7,6 +7,7 @@ from conclave.core.standing import STOPPED
 from conclave.core.state.loss import Lack, Loss, store_loss
 from conclave.core.tokens.operation_tokens import add_operation_token
 from tests.support.fakes import data_of, on_loop, started_vault
+from tests.system.snapshot_files import restore, saved
 
 WRITES = {
     "sys/tls/config": {"names": ["other.example.com"]},
@@ -29,3 +30,18 @@ async def test_only_key_shares_change_the_ca_or_invite_during_a_stop(path):
 
         assert STOPPED in str(await fake.write(path, WRITES[path]))
         assert data_of(await fake.write(path, WRITES[path], token="of shares"))
+
+
+@on_loop
+async def test_the_lost_writes_bring_their_ca():
+    async with started_vault() as fake:
+        archived = data_of(await fake.write("sys/tls/config"))
+        time_ns, file = fake.overlay.now_ns, await saved(fake)
+        await fake.write("sys/tls/rotate")
+        await fake.write("sys/tls/rotate/finish")
+        store_loss(view := fake.view(), Loss({"main": Lack(time_ns, 1)}))
+        await fake.commit(view)
+
+        await restore(fake, file)
+
+        assert data_of(await fake.read("sys/tls/config")) == archived

@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -28,6 +29,7 @@ from conclave.core.state.view import AREA_AUDIT, StateView
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, RequestError
+from conclave.sdk.listing import names_in
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archive_settings import ArchiveSettings, read_archives
 from conclave.system.backup.archiving.service import Archives
@@ -99,8 +101,7 @@ class ReadinessOperations:
         return {
             "cluster_version": membership.cluster_version(),
             "consensus_id": membership.cluster_id,
-            "has_data": any(mount.engine_key not in BUILT_IN_TYPES for mount in view.router.one_of_each_engine())
-            or any(view.namespaces.descendants(view.namespace)),
+            "has_data": await _has_data(view),
             "nodes": {peer.node_id: {"healthy": peer.is_healthy} for peer in membership.peers()},
             "problems": problems,
             "sealed_namespaces": (await find_risks(self.node, is_lossless=True)).names(Kind.SEALED_NAMESPACES),
@@ -146,6 +147,19 @@ class ReadinessOperations:
         files = sorted(set(needed.audit_files) - {destination(*device) for device in devices.values()})
         unusable = [name for name in files if not await asyncio.to_thread(_is_writable, name)]
         return problems + [f"the active node cannot write the audit log {name!r}" for name in unusable]
+
+
+async def _has_data(view: StateView) -> bool:
+    """Tell whether there are namespaces or mounts, except as `conclave setup` leaves them: no secret, and one user."""
+    if any(view.namespaces.descendants(view.namespace)):
+        return True
+    mounts = list(islice((it for it in view.router.mounts if it.engine_key not in BUILT_IN_TYPES), 3))
+    if [mount.engine_key for mount in mounts] != ["userpass", "kv-v2"]:
+        return bool(mounts)
+    logins, secrets = (view.mount_storage(mount.uuid) for mount in mounts)
+    if secrets.exists("meta/") or secrets.exists("data/"):
+        return True
+    return len([name async for name in names_in(logins, "user")]) > 1
 
 
 async def _plugins_in_use(root: StateView) -> list[str]:

@@ -7,6 +7,7 @@ import shutil
 
 import pytest
 
+from conclave.cli.commands.cluster_status import _for_named_server
 from conclave.client.api import Client
 from conclave.client.settings import Settings
 from tests.e2e.setup_command.conftest import CONCLAVE, FOUND
@@ -75,3 +76,11 @@ def test_the_status_proposes_a_new_login_at_the_named_server(box):
     _, shown = converse([*CONCLAVE, "status", "-cluster"], {}, **box.options)
 
     assert "Next:  conclave login -server=local" in shown
+
+
+def test_a_proposed_command_for_another_node_names_the_ca():
+    settings = Settings("https://a:8200", ca_cert="/the node/ca.pem", server="local")
+
+    command = _for_named_server("conclave operator unseal -address=https://b:8200", settings)
+
+    assert command == "conclave operator unseal -ca-cert='/the node/ca.pem' -address=https://b:8200"

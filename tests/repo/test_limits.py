@@ -141,6 +141,7 @@ from conclave.sdk.databases import scram
 from conclave.sdk.fields import bodies, cidrs, metadata, role_templates, yaml_text
 from conclave.sdk.messages import REASON_CHARACTERS_MAX
 from conclave.sdk.root_credentials.schedule import REPLACED_MAX
+from conclave.setup.invitation import CLOCK_OFFSET_SECONDS_MAX
 from conclave.storage.barrier import sorted_names, tree
 from conclave.system import access
 from conclave.system import seals as seal_services
@@ -153,6 +154,8 @@ from conclave.system.external_keys import limits as holder_limits
 from conclave.system.external_keys import records as external_keys
 from conclave.system.importing import imports as snapshot_imports
 from conclave.system.importing import marker
+from conclave.system.invitations.operations import TTL_SECONDS_MAX as INVITATION_SECONDS_MAX
+from conclave.system.invitations.records import INVITATIONS_MAX
 from conclave.system.reports import survey
 from conclave.system.reports.operations import FINDINGS_MAX
 from conclave.system.reports.recording import BATCH_NOTES_MAX
@@ -195,6 +198,11 @@ FIGURES: dict[str, list[float]] = {
     "`sys/capabilities`": [PATHS_MAX],
     "path or lease id in a body": [targets.PATH_CHARACTERS_MAX, targets.PATH_SEGMENTS_MAX],
     "random bytes": [RANDOM_BYTES_MAX],
+    "[invitations](security.md#invitations)": [
+        INVITATIONS_MAX,
+        INVITATION_SECONDS_MAX // 3600,
+        CLOCK_OFFSET_SECONDS_MAX,
+    ],
     "snapshot for a node that is not initialised": [founding.UPLOAD_STEP_BYTES, founding.UPLOAD_STEP_SECONDS_MAX],
     "[archives and loaded snapshots](../guides/operate/backups.md)": [
         ARCHIVES_MAX,

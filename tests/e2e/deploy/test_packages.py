@@ -156,4 +156,5 @@ def test_the_installed_program_names_its_commit_and_brings_the_unit_and_an_examp
     assert shared == {
         "conclave.hcl": (ROOT / "deploy" / "conclave.hcl").read_bytes(),
         "conclave.service": (ROOT / "deploy" / "systemd" / "conclave.service").read_bytes(),
+        "logrotate": (ROOT / "deploy" / "debian" / "logrotate").read_bytes(),
     }

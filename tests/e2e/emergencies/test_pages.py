@@ -11,7 +11,7 @@ NAMES = sorted(page.stem for page in PAGES.glob("*.md"))
 NOT_RUN = {
     "audit-fails": ["chown"],  # There is no such user.
     "external-system-fails": ["events subscribe"],  # It never ends.
-    "node-lost": ["invite", "setup -join"],  # deploy/test_setup.py
+    "node-lost": ["login", "invite", "setup -join"],  # deploy/test_setup.py
     "restore": ["setup -empty"],  # deploy/test_setup.py
     "promote": ["export", "-init", "-nonce", "-decode", "list-peers", "promote -dr-token"],  # replication/test_guide.py
 }

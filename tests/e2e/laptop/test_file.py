@@ -20,6 +20,7 @@ NEED_THE_PACKAGE = {
     ),
     "cli.backup.fetching",
     "cli.commands.login",  # the clouds' methods
+    "cli.commands.setup",
     "cli.commands.snapshot",  # inspect and verify
     "cli.commands.status",  # -cluster
     "cli.commands.take_over",  # -config

@@ -92,6 +92,7 @@ SOURCES = {
         routes/ceremonies:_start_for_pgp policy/passwords:_below access/approle:secret_ids ui/csrf:token_for
         routes/tools:random_bytes routes/tools:random_bytes_of routes/tools:random_bytes_of
         routes/tools:random_bytes_of_size routes/tools:_random routes/tools:_random
+        invitations/operations:create_invitation
     """,
     "only in memory, or used once": """
         request/remembered:__init__
@@ -107,7 +108,9 @@ SOURCES = {
     """,
     "outside the state: in an HSM, or for a development server's listener": """
         seals/hsm:_encryption_key server/dev_certificates:certificates server/dev_certificates:_generate
-        server/dev_certificates:_generate
+    """,
+    "the listeners' CA, which clients trust: `operator tls rotate` replaces it": """
+        tls/issuing:new_ca tls/issuing:renewed
     """,
     "its callers are listed": """
         transport/certificates:new_private_key context/request_context:random context/node_context:random
@@ -173,8 +176,8 @@ def test_every_source_of_keys_is_accounted_for():
     )
     listed = Counter(" ".join(SOURCES.values()).split())
 
-    assert not found - listed, "these are new: see the top of this file"
-    assert not listed - found, "these are gone"
+    assert not found - listed, f"{found - listed} are new: see the top of this file"
+    assert not listed - found, f"{listed - found} are gone"
 
 
 @pytest.mark.parametrize(

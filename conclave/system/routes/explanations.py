@@ -29,7 +29,7 @@ from conclave.core.tokens.store import TokenRecord, Tokens
 from conclave.sdk.auth.token_fields import POLICIES_MAX
 from conclave.sdk.engine import Declaration, Later, Operation, Request, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, RequestError
-from conclave.system.access import Survey
+from conclave.system.access.survey import Survey
 
 OPERATIONS: Final = {"get": "read", "put": "update", "post": "update", "write": "update"}
 """Other names that clients have for operations."""

@@ -1,0 +1,61 @@
+"""Prints answers about access. What an answer lacks comes first, and a server's text cannot control the terminal."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from conclave.cli.command import FORMAT, Call
+from conclave.cli.output import record, show_document, show_warnings
+from conclave.cli.table import table
+from conclave.client.errors import Rejected, ServerError
+from conclave.client.responses import secret_of
+from conclave.formats.spreadsheet import csv_lines
+from conclave.formats.text import printable
+
+LIST_FORMAT: Final = FORMAT._replace(help="table, json, yaml or csv.")
+"""Its command also needs `own_formats=("csv",)`."""
+
+Rows = Sequence[Mapping[str, Any]]
+
+
+def ask(call: Call, method: str, path: str, fields: dict[str, Any]) -> dict[str, Any]:
+    """Return the data of an answer, and print the server's warnings."""
+    params, body = (fields, None) if method == "GET" else (None, fields)
+    try:
+        secret = secret_of(call.client.fetch(method, path, params=params, body=body))
+    except Rejected as error:
+        if "unsupported path" in " ".join(error.messages):
+            raise ServerError(f"this server has no {path}; it needs a newer Conclave") from None
+        raise
+    if not isinstance(secret.data, dict):
+        raise ServerError("data from server response is empty")
+    show_warnings(call, [printable(each) for each in secret.warnings or ()])
+    return secret.data
+
+
+def show_answer(call: Call, answer: Mapping[str, Any], columns: Sequence[str] = (), rows: Rows = ()) -> bool:
+    """Print an answer as JSON or YAML, or its rows as CSV. For a table, print only what it lacks, and return False."""
+    is_csv = call.flags.text("format").lower() == "csv"
+    incomplete = answer.get("incomplete") or []
+    if not is_csv and show_document(call, record(**{"incomplete": incomplete, **answer})):
+        return True
+    lines = "".join(f"Incomplete: {printable(each)}\n" for each in incomplete)
+    if lines:
+        (call.warn if is_csv else call.out)(lines)
+    if is_csv:
+        call.out(csv_lines([columns, *_cells(columns, rows)]), end="")
+    return is_csv
+
+
+def rows_table(columns: Sequence[str], rows: Rows) -> str:
+    """Return a table with these fields of each row."""
+    return table([name.replace("_", " ").title() for name in columns], _cells(columns, rows))
+
+
+def _cells(columns: Sequence[str], rows: Rows) -> list[list[str]]:
+    return [[_cell(row.get(name)) for name in columns] for row in rows]
+
+
+def _cell(value: object) -> str:
+    if isinstance(value, list):
+        return ", ".join(map(_cell, value))
+    return "" if value is None else printable(str(value))

@@ -1,0 +1,77 @@
+"""The request that a question means. People spell a kv path as for `kv get`, and a misspelt path must not look safe."""
+
+from contextlib import suppress
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.core.context.equivalents import judged
+from conclave.core.context.request_context import RequestContext
+from conclave.core.context.targets import check_path_length, located, match_of
+from conclave.core.policy.lint import may_be_kv_path
+from conclave.core.state.view import StateView
+from conclave.sdk.engine import Declaration, Operation
+from conclave.sdk.errors import InvalidRequest, RequestError
+
+OPERATIONS: Final = {"get": "read", "put": "update", "post": "update", "write": "update"}
+"""Other names that clients have for operations."""
+
+
+class Resolved(Struct, frozen=True):
+    """A request as policies see it."""
+
+    path: str  # from the namespace of the question
+    whole_path: str  # from the root namespace
+    operation: Operation
+    view: StateView  # of the namespace that serves it
+    declaration: Declaration | None = None
+    correction: str = ""  # a sentence, if the path was spelt as for `kv get`
+    problem: str = ""  # a sentence, if no route serves it
+
+
+def resolve(ctx: RequestContext, given: str, operation: str = "read") -> Resolved:
+    """Return the request for a path in the client's namespace or below it.
+
+    Raises:
+        InvalidRequest: the path is missing or too long, or the operation is unknown.
+    """
+    path, requested = _path(given), _operation(operation)
+    view, location = located(ctx.view, path)
+    mount, relative, correction = location.mount, location.relative_path, ""
+    if mount is None:
+        problem = f"The namespace of {path!r} is sealed." if view.is_sealed else f"Nothing is mounted at {path!r}."
+        return Resolved(path, ctx.view.namespace.path + path, requested, view, problem=problem)
+    if mount.engine_key == "kv-v2" and (relative.startswith("config/") or not may_be_kv_path(relative, is_open=False)):
+        start = path.removesuffix(relative).removesuffix("/") + "/"
+        relative = ("metadata/" if requested.is_listing else "data/") + relative
+        path = start + relative
+        correction = f"{start} is a kv-v2 mount, so policies see the API path: {path}"
+    exists = judged(ctx, path, requested, {})[2]  # It also waits for the engine.
+    usual = Operation.UPDATE if requested is Operation.CREATE else requested
+    with suppress(RequestError):  # Only a route that looks for the record can reject its name.
+        if requested is Operation.CREATE and exists is not None and exists() is None:
+            ctx.warn('at this path, every write counts as "update", even one that creates something')
+            requested = usual
+    engine = view.engine_of(mount)
+    match = match_of(engine, relative, usual) if engine else None
+    declared = match.declaration if match and match.declaration.operation is usual else None
+    if declared and mount.engine_key == "kv-v2" and declared.pattern == "{path...}":  # This route only rejects.
+        declared = None
+    problem = "" if declared else f"No route serves {requested.value!r} at {path!r}."
+    return Resolved(path, ctx.view.namespace.path + path, requested, view, declared, correction, problem)
+
+
+def _path(given: str) -> str:
+    path = given.strip().removeprefix("/").removeprefix("v1/")
+    if not path:
+        raise InvalidRequest("missing path")
+    check_path_length(path)
+    return path
+
+
+def _operation(name: str) -> Operation:
+    cleaned = name.strip().lower()
+    try:
+        return Operation(OPERATIONS.get(cleaned, cleaned))
+    except ValueError:
+        raise InvalidRequest(f"unknown operation {name!r}; there are {', '.join(Operation)}") from None

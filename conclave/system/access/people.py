@@ -1,0 +1,133 @@
+"""A person or an application: its logins, its entity, its tokens and its leases, found by a name that people know."""
+
+from collections.abc import AsyncIterator, Iterable
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.core.identity.entities import Entity, Identities
+from conclave.core.leases.store import LeaseRecord, leases_of
+from conclave.core.routing.namespaces import namespace_id_in
+from conclave.core.state.view import AREA_HELD, StateView
+from conclave.core.tokens.store import TokenRecord
+from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.engine import Operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.listing import all_paths
+from conclave.sdk.names import GENERATED_NAME
+from conclave.system.access.logins import Login, Logins, name_of
+from conclave.system.access.reader import PIECE, Reader
+
+SPELLINGS_SHOWN_MAX: Final = 20
+
+
+class Person(Struct, frozen=True):
+    """It has no entity before its first login, and if it is a role that many share."""
+
+    name: str
+    entity: Entity | None
+    logins: list[Login]
+
+    @property
+    def entity_ids(self) -> set[str]:
+        """The ids that its tokens and audit records can have."""
+        return {self.entity.id, *self.entity.merged_entity_ids} if self.entity else set()
+
+
+def display_name(view: StateView, entity: Entity) -> str:
+    """Return the name that an entity was given, or else its first login name. It checks no permission."""
+    for alias in Identities.of(view).aliases_of(entity) if GENERATED_NAME.fullmatch(entity.name) else ():
+        if (mount := view.router.auth_mounts.get(alias.mount_accessor)) and (name := name_of(mount, alias)):
+            return name
+    return entity.name
+
+
+def person_of(reader: Reader, logins: Logins, entity: Entity) -> Person:
+    """Return an entity with its logins."""
+    own = list(filter(None, map(logins.of, reader.identities.aliases_of(entity))))
+    names = (each.name for each in own if each.name and GENERATED_NAME.fullmatch(entity.name))
+    return Person(next(names, entity.name), entity, own)
+
+
+async def find_person(reader: Reader, name: str) -> Person:
+    """Return the one person with a name; see `find_people`.
+
+    Raises:
+        InvalidRequest: the name fits nobody, or several people.
+    """
+    if not name.strip():
+        raise InvalidRequest("missing name")
+    found = await find_people(reader, name.strip())
+    if not found:
+        raise InvalidRequest(f"there is no user, role or entity named {name!r} that your token may read")
+    if len(found) > 1:
+        spellings = sorted(_spelling(each, name.strip()) for each in found[:SPELLINGS_SHOWN_MAX])
+        raise InvalidRequest(f"the name {name!r} is ambiguous; use one of: {', '.join(spellings)}")
+    return found[0]
+
+
+async def find_people(reader: Reader, name: str) -> list[Person]:
+    """Return everybody with a login or role name, possibly after its mount; or with an entity's name or id."""
+    identities, logins = reader.identities, await Logins.read(reader)
+    if entity := reader.entity(name):  # Nobody can make an id ambiguous by choosing it as a name.
+        return [person_of(reader, logins, entity)]
+    ids = [named.id] if (named := identities.entity_named(name)) else []
+    async for mount in cooperatively(list(reader.view.router.auth_mounts.values()), PIECE):
+        for short in {name, name.removeprefix(mount.path), name.removeprefix(mount.path.removeprefix("auth/"))}:
+            if short and mount.type != "approle" and (alias := identities.alias_named(mount.accessor, short)):
+                ids.append(alias.entity_id)
+    found = []
+    async for login in cooperatively(logins, PIECE):
+        spellings = map(str.lower, (login.name, login.spelling, f"auth/{login.spelling}", login.path))
+        if login.kind in ("user", "role") and name.lower() in spellings:
+            if (alias := logins.alias_of(login)) and reader.entity(alias.entity_id):
+                ids.append(alias.entity_id)
+            else:
+                found.append(Person(login.name, None, [login]))
+    return found + [person_of(reader, logins, each) for each in map(reader.entity, dict.fromkeys(ids)) if each]
+
+
+def _spelling(person: Person, asked: str) -> str:
+    """Return a name that tells a person from the others who fit the asked one."""
+    if person.entity is None:
+        login = person.logins[0]
+        return login.spelling if login.alias_name and login.spelling != asked else login.path
+    return next((each.spelling for each in person.logins if each.name == asked), person.entity.id)
+
+
+async def tokens_of(reader: Reader, person: Person) -> AsyncIterator[TokenRecord]:
+    """Yield a person's valid tokens, and all that these have created: also orphans, and in the namespaces below."""
+    ids = person.entity_ids
+    roles = [each for each in person.logins if not each.alias_name]
+    if ids:
+        async for there in reader.downwards():
+            async for token in there.tokens():
+                if token.entity_id in ids or not ids.isdisjoint(token.creator_ids):
+                    yield token
+    elif roles:
+        async for token in reader.tokens():
+            if any(_is_from(reader.view, token, each) for each in roles):
+                yield token
+
+
+def _is_from(view: StateView, token: TokenRecord, role: Login) -> bool:
+    lease = leases_of(view).lookup(token.lease_id) if token.path.startswith(role.mount.path) else None
+    return lease is not None and role.name == (lease.role or (token.meta or {}).get("role", "")).lower()
+
+
+async def leases_held(reader: Reader, tokens: Iterable[TokenRecord]) -> AsyncIterator[LeaseRecord]:
+    """Yield the leases of secrets that end with these tokens."""
+    readers = {each.view.namespace.id: each async for each in reader.downwards()}
+    async for token in cooperatively(tokens, PIECE):
+        held = reader.view.above(token.namespace_id).area(AREA_HELD)
+        async for name in cooperatively(all_paths(held, token.name), PIECE):
+            lease_id = (held.get(f"{token.name}/{name}") or b"").decode()
+            there = readers.get(namespace_id_in(lease_id))
+            lease = leases_of(there.view).lookup(lease_id) if there else None
+            if there and lease and _may_see(there, lease):
+                yield lease
+
+
+def _may_see(reader: Reader, lease: LeaseRecord) -> bool:
+    may_list = reader.may("leases", f"sys/leases/lookup/{lease.path}/", Operation.LIST)
+    return may_list and reader.may("leases", "sys/leases/lookup", Operation.UPDATE, lease_id=lease.id)

@@ -1,0 +1,170 @@
+"""The records of a namespace that a client may see. Others influence no answer, but the answer says that it is incomplete."""
+
+import inspect
+from collections.abc import AsyncIterator, Iterable
+from typing import Any, Final
+
+from conclave.core.context.equivalents import permits
+from conclave.core.context.request_context import RequestContext
+from conclave.core.identity.entities import Entity, Identities
+from conclave.core.identity.groups import GroupHead
+from conclave.core.policy.rules import Policy
+from conclave.core.policy.store import PolicyStore
+from conclave.core.request.namespace_routing import check_open
+from conclave.core.routing.mounts import IDENTITY_PATH, Mount
+from conclave.core.seal.batch_keys import read_bounds
+from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS, StateView
+from conclave.core.tokens.store import ACCESSOR_DIRECTORIES, TokenRecord, Tokens, listed_accessor
+from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.engine import Operation
+from conclave.sdk.errors import NotFound, RequestError, UnsupportedOperation
+from conclave.sdk.listing import all_paths, names_in
+from conclave.sdk.names import ROOT
+
+PIECE: Final = 64
+"""Records examined before yielding to the event loop."""
+BATCH_TOKENS: Final = "Batch tokens have no record, so they are not listed. They keep their policies until they expire."
+
+
+class Reader:
+    """One namespace, during one request. Get it from `open`."""
+
+    def __init__(self, ctx: RequestContext, notes: set[str]) -> None:
+        self.ctx = ctx
+        self.view = ctx.view
+        self.identities = Identities.of(ctx.view)
+        self._notes = notes
+        self._policies: dict[str, Policy | None] = {}
+        self._reached: dict[str, list[GroupHead]] = {}
+        self._is_readable: dict[str, bool] = {}  # by the ids of groups
+
+    @classmethod
+    async def open(cls, ctx: RequestContext) -> "Reader":
+        """Return the reader of a request's namespace."""
+        return await cls(ctx, set()).at(ctx.view)
+
+    async def at(self, view: StateView) -> "Reader":
+        """Return the reader of another namespace. Both share `incomplete`."""
+        mounts = [view.router.locate(IDENTITY_PATH).mount, *view.router.auth_mounts.values()]
+        await view.load_engines(filter(None, mounts))  # for `permits`
+        return Reader(context_in(self.ctx, view), self._notes)
+
+    async def upwards(self) -> AsyncIterator["Reader"]:
+        """Yield itself and the namespaces above, whose policies reach into this one."""
+        assert self.ctx.token_record is not None, "a reader needs a token"
+        yield self
+        for view in map(self.view.above, reversed(self.view.namespace.ancestors)):
+            if view.namespace.is_within(self.ctx.token_record.namespace_id):
+                yield await self.at(view)
+            else:
+                self.note("Namespaces above that of your token can grant access, too. They are left out.")
+
+    async def downwards(self) -> AsyncIterator["Reader"]:
+        """Yield itself and the namespaces below, where its tokens can create tokens and leases."""
+        yield self
+        async for namespace in cooperatively(self.view.namespaces.descendants(self.view.namespace), PIECE):
+            view = self.view.within(namespace)
+            try:
+                check_open(view)
+            except RequestError:
+                self.note("Sealed and locked namespaces are left out.")
+            else:
+                yield await self.at(view)
+
+    @property
+    def incomplete(self) -> list[str]:
+        """What the answer lacks so far, in sentences."""
+        return sorted(self._notes)
+
+    def note(self, sentence: str) -> None:
+        """Add to `incomplete`."""
+        self._notes.add(sentence)
+
+    def may(self, kind: str, path: str, operation: Operation = Operation.READ, **fields: str) -> bool:
+        """Tell whether the client may send a request. If not, note that records of this kind ("groups") are left out."""
+        is_permitted = permits(self.ctx, path, operation, fields)
+        if not is_permitted:
+            self.note(f"This leaves out {kind} that your token may not list or read.")
+        return is_permitted
+
+    def policy(self, name: str) -> Policy | None:
+        """Return a policy; None if it is missing or hidden."""
+        if name not in self._policies:
+            is_shown = name == ROOT or self.may("policies", f"sys/policies/acl/{name}")
+            self._policies[name] = PolicyStore.of(self.view).load(name) if is_shown else None
+        return self._policies[name]
+
+    async def policies(self) -> AsyncIterator[Policy]:
+        """Yield the policies, without `root`."""
+        if self.may("policies", "sys/policies/acl/", Operation.LIST):
+            async for name in cooperatively(PolicyStore.of(self.view).names(), PIECE):
+                if name != ROOT and (policy := self.policy(name)):
+                    yield policy
+
+    def entity(self, entity_id: str) -> Entity | None:
+        """Return an entity, or the one that it was merged into; None if it is missing or hidden."""
+        entity = self.identities.resolve_entity(entity_id)
+        return entity if entity and self.may("entities", f"identity/entity/id/{entity.id}") else None
+
+    def ids(self, kind: str, plural: str) -> AsyncIterator[str]:
+        """Iterate over the id of each "entity" or "group"."""
+        may_list = self.may(plural, f"identity/{kind}/id/", Operation.LIST)
+        return cooperatively(all_paths(self.view.area(AREA_IDENTITY), kind) if may_list else (), PIECE)
+
+    async def groups(self, group_ids: Iterable[str]) -> list[GroupHead]:
+        """Return these groups and all their ancestors."""
+        found: dict[str, GroupHead] = {}
+        async for group_id in cooperatively(group_ids, PIECE):
+            if group_id not in self._reached:
+                reached = cooperatively(self.identities.groups.reached_from([group_id]), PIECE)
+                self._reached[group_id] = [each async for each in reached if self._may_read(each)]
+            found.update((each.id, each) for each in self._reached[group_id])
+        return list(found.values())
+
+    def _may_read(self, group: GroupHead) -> bool:
+        if group.id not in self._is_readable:
+            self._is_readable[group.id] = self.may("groups", f"identity/group/id/{group.id}")
+        return self._is_readable[group.id]
+
+    async def tokens(self) -> AsyncIterator[TokenRecord]:
+        """Yield the valid service tokens, also those of disabled entities."""
+        if not self.may("tokens", "auth/token/accessors/", Operation.LIST):
+            return
+        if any(until_ns > self.view.now_ns for until_ns in read_bounds(self.view).until_ns.values()):
+            self.note(BATCH_TOKENS)
+        storage, tokens = self.view.area(AREA_TOKENS), Tokens(self.view)
+        for directory in ACCESSOR_DIRECTORIES:
+            async for name in names_in(storage, directory):
+                token = tokens.lookup_accessor(listed_accessor(storage, name))
+                if token and self.may(
+                    "tokens", "auth/token/lookup-accessor", Operation.UPDATE, accessor=token.accessor
+                ):
+                    yield token
+
+    async def call(self, mount: Mount, path: str, requested: Operation, *, is_shown: bool = True) -> dict[str, Any]:
+        """Return the data of a read or a listing of an auth method; empty if it is missing or hidden.
+
+        Data that is not shown needs no permission.
+        """
+        engine = self.view.engine_of(mount)
+        if engine is None:
+            self.note("This node cannot load an auth method, so its users and roles are left out.")
+            return {}
+        try:
+            match = engine.match(path.removesuffix("/"), requested)
+            if match is None or match.declaration.writes:
+                return {}
+            if is_shown and not self.may("users and roles", mount.path + path, requested):
+                return {}
+            body = {"body": match.declaration.fields()} if match.declaration.fields else {}
+            handler = engine.handler_named(match.declaration.handler_name)
+            outcome = handler(self.ctx.for_mount(mount), **match.arguments, **body)
+            data = (await outcome if inspect.isawaitable(outcome) else outcome).data
+        except (NotFound, UnsupportedOperation):
+            return {}
+        return data if isinstance(data, dict) else {}
+
+
+def context_in(ctx: RequestContext, view: StateView) -> RequestContext:
+    """Return the context of a request in another namespace."""
+    return RequestContext(ctx.plan, ctx.request, view, ctx.token_record, ctx.runtime)

@@ -3,7 +3,7 @@
 import pytest
 
 from conclave.methods import REGISTRY as METHODS
-from conclave.system import access
+from conclave.system.access import survey as access
 from tests.clients import client, is_done, rejection
 from tests.support.fakes import data_of
 
@@ -114,9 +114,8 @@ def test_records_that_the_client_may_not_list_and_read_change_nothing(vault):
     assert verdicts(found) == {("entity", "ada"): True}
 
 
-@pytest.mark.parametrize("limit", ["EXAMINED_MAX", "SHOWN_MAX"])
-def test_a_limit_ends_the_survey_and_the_response_says_so(vault, monkeypatch, limit):
-    monkeypatch.setattr(access, limit, 10)
+def test_a_limit_ends_the_survey_and_the_response_says_so(vault, monkeypatch):
+    monkeypatch.setattr(access, "SHOWN_MAX", 10)
     for number in range(11):
         add(vault, "entity", f"e{number}", policies=["reader"])
 

@@ -73,6 +73,11 @@ def result_of(found: Explanation) -> str:
     return "conditional" if found.reason.startswith("a condition") else "deny"
 
 
+def rank_of(found: Explanation) -> int:
+    """Return a key that sorts the widest access first."""
+    return ("allow", "conditional", "approval", "deny").index(result_of(found))
+
+
 def denial(reason: str) -> Explanation:
     """Return a denial in which no rule has a part."""
     return Explanation(is_allowed=False, reason=reason, deciding=[], outranked=[])

@@ -1,6 +1,6 @@
 """Every way to hold policies in a namespace. A login counts together with its entity and its groups, as its tokens do."""
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -43,10 +43,7 @@ class Holder(Struct, frozen=True, gc=False):
     @property
     def policies(self) -> dict[str, list[str]]:
         """The sources of each policy."""
-        found: dict[str, list[str]] = {}
-        for name, source in sorted(set(self.grants)):
-            found.setdefault(name, []).append(source)
-        return found
+        return sources_of(self.grants)
 
     @property
     def is_disabled(self) -> bool:
@@ -62,6 +59,14 @@ class Holder(Struct, frozen=True, gc=False):
         told = {"role_name" if login.kind == "role" else "username": login.name}
         alias = Alias(_NOT_YET, login.alias_name, login.mount.accessor, _NOT_YET, 0, 0, told, login.alias_metadata)
         return TemplateEntity(Entity(_NOT_YET, _NOT_YET, 0, 0), lambda: [alias], list)
+
+
+def sources_of(grants: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
+    """Return the sources of each policy, sorted."""
+    found: dict[str, list[str]] = {}
+    for name, source in sorted(set(grants)):
+        found.setdefault(name, []).append(source)
+    return found
 
 
 async def holders(reader: Reader) -> AsyncIterator[Holder]:

@@ -41,7 +41,7 @@ def resolve(ctx: RequestContext, given: str, operation: str = "read") -> Resolve
     if mount is None:
         problem = f"The namespace of {path!r} is sealed." if view.is_sealed else f"Nothing is mounted at {path!r}."
         return Resolved(path, ctx.view.namespace.path + path, requested, view, problem=problem)
-    if mount.engine_key == "kv-v2" and (relative.startswith("config/") or not may_be_kv_path(relative, is_open=False)):
+    if mount.engine_key == "kv-v2" and _is_name_of_secret(relative, requested):
         start = path.removesuffix(relative).removesuffix("/") + "/"
         relative = ("metadata/" if requested.is_listing else "data/") + relative
         path = start + relative
@@ -59,6 +59,13 @@ def resolve(ctx: RequestContext, given: str, operation: str = "read") -> Resolve
         declared = None
     problem = "" if declared else f"No route serves {requested.value!r} at {path!r}."
     return Resolved(path, ctx.view.namespace.path + path, requested, view, declared, correction, problem)
+
+
+def _is_name_of_secret(relative: str, requested: Operation) -> bool:
+    """Whether a path in a kv-v2 mount is no API path. A folder may have the name of a route that cannot be meant."""
+    is_write = requested in (Operation.CREATE, Operation.UPDATE)
+    folders = ("config/",) if is_write else ("config/", "delete/", "destroy/", "undelete/")
+    return relative.startswith(folders) or not may_be_kv_path(relative, is_open=False)
 
 
 def _path(given: str) -> str:

@@ -73,9 +73,9 @@ async def find_people(reader: Reader, name: str) -> list[Person]:
         return [person_of(reader, logins, entity)]
     ids = [named.id] if (named := identities.entity_named(name)) else []
     async for mount in cooperatively(list(reader.view.router.auth_mounts.values()), PIECE):
-        for short in {name, name.removeprefix(mount.path), name.removeprefix(mount.path.removeprefix("auth/"))}:
-            if short and mount.type != "approle" and (alias := identities.alias_named(mount.accessor, short)):
-                ids.append(alias.entity_id)
+        shorts = {name, name.removeprefix(mount.path), name.removeprefix(mount.path.removeprefix("auth/"))} - {""}
+        aliases = (identities.alias_named(mount.accessor, each) for each in shorts if mount.type != "approle")
+        ids += [each.entity_id for each in aliases if each]
     found = []
     async for login in cooperatively(logins, PIECE):
         spellings = map(str.lower, (login.name, login.spelling, f"auth/{login.spelling}", login.path))
@@ -84,7 +84,17 @@ async def find_people(reader: Reader, name: str) -> list[Person]:
                 ids.append(alias.entity_id)
             else:
                 found.append(Person(login.name, None, [login]))
-    return found + [person_of(reader, logins, each) for each in map(reader.entity, dict.fromkeys(ids)) if each]
+    found += [person_of(reader, logins, each) for each in map(reader.entity, dict.fromkeys(ids)) if each]
+    return found or [each async for each in _with_former_login(reader, logins, name)]
+
+
+async def _with_former_login(reader: Reader, logins: Logins, name: str) -> AsyncIterator[Person]:
+    """Search all entities, because no index has the name of a deleted AppRole, whose tokens may still be valid."""
+    async for entity_id in reader.ids("entity", "entities"):
+        if entity := reader.entity(entity_id):
+            person = person_of(reader, logins, entity)
+            if any(name in (each.name, each.spelling) for each in person.logins):
+                yield person
 
 
 def _spelling(person: Person, asked: str) -> str:

@@ -23,6 +23,7 @@ from conclave.sdk.names import ROOT
 
 PIECE: Final = 64
 """Records examined before yielding to the event loop."""
+NOT_LOADED: Final = "This node cannot load an auth method, so its users and roles are left out."
 BATCH_TOKENS: Final = "Batch tokens have no record, so they are not listed. They keep their policies until they expire."
 
 
@@ -148,7 +149,7 @@ class Reader:
         """
         engine = self.view.engine_of(mount)
         if engine is None:
-            self.note("This node cannot load an auth method, so its users and roles are left out.")
+            self.note(NOT_LOADED)
             return {}
         try:
             match = engine.match(path.removesuffix("/"), requested)

@@ -1,0 +1,90 @@
+"""Who can make a request, and what one person holds. It needs `sys/access`, which Vault and OpenBao do not have."""
+
+from typing import Any, Final
+
+from conclave.cli.answers import LIST_FORMAT, ask, rows_table, show_answer
+from conclave.cli.command import Call, command, doing
+from conclave.cli.flags import Flag
+from conclave.client.errors import EXIT_OK
+from conclave.formats.text import printable
+
+ACCESSORS_SHOWN_MAX: Final = 2
+_HOLDERS: Final = ("name", "kind", "login", "namespace", "access", "through", "accessors")
+_SECTIONS: Final = {
+    "logins": ("login", "type", "usable", "policies"),
+    "groups": ("name", "type", "direct"),
+    "policies": ("name", "sources"),
+    "tokens": ("accessor", "relation", "namespace", "policies", "expire_time"),
+    "leases": ("lease_id", "expire_time"),
+}
+_HELD: Final = (
+    "section",
+    "name",
+    "type",
+    "usable",
+    "direct",
+    "sources",
+    "relation",
+    "namespace",
+    "policies",
+    "expire_time",
+)
+
+
+@command(
+    "access who [options] PATH",
+    Flag("operation", "read (the default), create, update, patch, delete, list or scan."),
+    LIST_FORMAT,
+    arguments=(1, 1),
+    own_formats=("csv",),
+    has_trailing_flags=True,
+)
+def who(call: Call) -> int:
+    """List who can read a path, and through which group, role and policy.
+
+    $ conclave access who secret/payments/api
+    $ conclave access who -operation=update -format=csv secret/payments/api
+    """
+    fields = {"operation": call.flags.text("operation") or "read", "path": call.argument(0)}
+    with doing("Error listing who has access"):
+        answer = ask(call, "GET", "sys/access/who", fields)
+    rows = [each | {"through": list(map(_through, each["through"]))} for each in answer["holders"]]
+    if not show_answer(call, answer, (*_HOLDERS, "entity_id", "path"), rows):
+        for accessors in (each["accessors"] for each in rows if len(each["accessors"]) > ACCESSORS_SHOWN_MAX):
+            accessors[1:] = [f"{len(accessors) - 1} more"]
+        call.out(_table(_HOLDERS, rows) if rows else "No holders were found.")
+    return EXIT_OK
+
+
+def _through(grant: dict[str, Any]) -> str:
+    return f"{grant['policy']} ({', '.join(grant['sources'])})"
+
+
+@command("access show [options] NAME", LIST_FORMAT, arguments=(1, 1), own_formats=("csv",), has_trailing_flags=True)
+def show(call: Call) -> int:
+    """Show the logins, groups, policies, tokens and leases of a person or an application.
+
+    NAME is a login or role name, possibly after its mount, or an entity's name or id.
+
+    $ conclave access show alice
+    $ conclave access show approle/shop
+    """
+    with doing("Error showing access"):
+        answer = ask(call, "GET", "sys/access/show", {"name": call.argument(0)})
+    rows = [
+        each | {"section": section, "name": each[columns[0]]}
+        for section, columns in _SECTIONS.items()
+        for each in answer[section]
+    ]
+    if not show_answer(call, answer, _HELD, rows):
+        entity = f" (entity {answer['entity_id']})" if answer["entity_id"] else ""
+        state = " is disabled: every login and request is denied" if answer["disabled"] else ""
+        call.out(printable(answer["name"] + entity + state))
+        for section, columns in _SECTIONS.items():
+            content = "\n" + _table(columns, answer[section]) if answer[section] else " none"
+            call.out(f"\n{section.title()}:{content}")
+    return EXIT_OK
+
+
+def _table(columns: tuple[str, ...], rows: list[dict[str, Any]]) -> str:
+    return rows_table([name for name in columns if any(row[name] not in ("", []) for row in rows)], rows)

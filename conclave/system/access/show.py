@@ -1,0 +1,75 @@
+"""The response of `sys/access/show`: a person's logins, groups, policies, tokens and leases."""
+
+from typing import Any
+
+from conclave.core.routing.mounts import TOKEN_PATH
+from conclave.core.tokens.store import TokenRecord
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.cooperative import cooperatively
+from conclave.system.access.holders import holders_of, sources_of
+from conclave.system.access.logins import Login
+from conclave.system.access.people import Person, leases_held, tokens_of
+from conclave.system.access.reader import PIECE, Reader
+
+
+async def described(reader: Reader, person: Person) -> dict[str, Any]:
+    """Return the data of the response."""
+    entity, holders = person.entity, await holders_of(reader, person)
+    for caveat in filter(None, (each.caveat for each in holders)):
+        reader.note(caveat)
+    sources = sources_of(grant for each in holders for grant in each.grants)
+    records, tokens = [each async for each in tokens_of(reader, person)], []
+    async for record in cooperatively(records, PIECE):
+        tokens.append(token := _token(reader, person, record))
+        for name in record.policies if token["relation"] != "created" else ():
+            sources.setdefault(name, ["token"])
+    leases = [
+        {"lease_id": each.id, "expire_time": _time(reader, each.end_ns(reader.view))}
+        async for each in leases_held(reader, records)
+    ]
+    direct = set(reader.identities.direct_group_ids(entity.id)) if entity else set()
+    groups = sorted(holders[0].groups, key=lambda each: each.name)
+    return {
+        "incomplete": reader.incomplete,
+        "name": person.name,
+        "entity_id": entity.id if entity else "",
+        "entity_name": entity.name if entity else "",
+        "disabled": holders[0].is_disabled,
+        "logins": list(map(_login, person.logins)),
+        "groups": [
+            {"name": each.name, "id": each.id, "type": each.type, "direct": each.id in direct} for each in groups
+        ],
+        "policies": [{"name": name, "sources": sources[name]} for name in sorted(sources)],
+        "tokens": tokens,
+        "leases": leases,
+    }
+
+
+def _login(login: Login) -> dict[str, Any]:
+    return {
+        "login": login.spelling,
+        "kind": login.kind,
+        "type": login.mount.type,
+        "path": login.path,
+        "usable": login.is_usable,
+        "policies": list(sources_of(login.grants)),
+    }
+
+
+def _token(reader: Reader, person: Person, token: TokenRecord) -> dict[str, Any]:
+    made = "child" if token.entity_id in person.entity_ids else "created"
+    timed = token.by_wall_clock(reader.view)
+    return {
+        "accessor": token.accessor,
+        "display_name": token.display_name,
+        "path": token.path,
+        "namespace": reader.view.above(token.namespace_id).namespace.path,
+        "policies": token.policies,
+        "relation": made if token.path.startswith(TOKEN_PATH) else "login",
+        "issue_time": _time(reader, timed.created_ns),
+        "expire_time": _time(reader, timed.expires_ns),
+    }
+
+
+def _time(reader: Reader, time_ns: int) -> str | None:
+    return rfc3339(reader.ctx.to_wall(time_ns, reader.ctx.now_ns)) if time_ns else None

@@ -13,6 +13,7 @@ COMMON: Final = ("read", "write", "delete", "list", "login", "run", "server", "s
 """The commands that help lists first."""
 
 GROUPS: Final = {
+    "access": "Show who has access, and revoke it",
     "approval": "List, approve and deny requests that need approvals",
     "audit": "Manage audit devices, and verify their logs",
     "auth": "Manage auth methods",
@@ -44,6 +45,8 @@ GROUPS: Final = {
 """Groups of commands, with a description of each."""
 
 REGISTRY: Final = {
+    "access show": _AT + "access:show",
+    "access who": _AT + "access:who",
     "agent": _AT + "agent:agent",
     "agent generate-config": _AT + "agent_config:generate_config",
     "approval approve": _AT + "approvals:approve",

@@ -78,6 +78,7 @@ EXAMPLES: Final[dict[str, dict[str, Any]]] = {
     },
     "sys/": {
         "policies/acl/example": {"policy": POLICY},
+        "access/who": {"path": "example", "operation": "read"},
         "policies/access": {"path": "example", "operation": "read"},
         "namespaces/example": {},
         "mounts/secrets": {"type": "kv"},

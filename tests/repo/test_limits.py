@@ -143,8 +143,8 @@ from conclave.sdk.messages import REASON_CHARACTERS_MAX
 from conclave.sdk.root_credentials.schedule import REPLACED_MAX
 from conclave.setup.invitation import CLOCK_OFFSET_SECONDS_MAX
 from conclave.storage.barrier import sorted_names, tree
-from conclave.system import access
 from conclave.system import seals as seal_services
+from conclave.system.access import survey as access
 from conclave.system.backup import founding
 from conclave.system.backup.recovery import loaded
 from conclave.system.events import filters, hub, selection, subscriber
@@ -161,8 +161,8 @@ from conclave.system.reports.operations import FINDINGS_MAX
 from conclave.system.reports.recording import BATCH_NOTES_MAX
 from conclave.system.routes import namespaces as namespace_routes
 from conclave.system.routes import search
+from conclave.system.routes.access import SURVEYED_PATH_CHARACTERS_MAX
 from conclave.system.routes.archives import ARCHIVES_MAX
-from conclave.system.routes.explanations import SURVEYED_PATH_CHARACTERS_MAX
 from conclave.system.routes.policies import PATHS_MAX
 from conclave.system.routes.primaries import SECONDARIES_MAX
 from conclave.system.routes.tools import RANDOM_BYTES_MAX
@@ -222,7 +222,7 @@ FIGURES: dict[str, list[float]] = {
     "seal of a plugin": [seal_services.START_SECONDS_MAX, seals.CALL_SECONDS_MAX, seals.STORED_BYTES_MAX],
     "policy": [language.POLICY_BYTES_MAX, language.RULES_MAX, policy_store.NAME_CHARACTERS_MAX],
     "all policies of a token": [policy_store.TOKEN_RULES_MAX, policy_store.RULE_CHARACTERS],
-    "`sys/policies/access`": [access.EXAMINED_MAX, access.SHOWN_MAX, access.SHOWN_MAX, SURVEYED_PATH_CHARACTERS_MAX],
+    "`sys/policies/access`": [access.SHOWN_MAX, access.SHOWN_MAX, SURVEYED_PATH_CHARACTERS_MAX],
     "token, role or user": [token_fields.POLICIES_MAX, cidrs.CIDRS_MAX],
     "metadata of a token": [tokens.NAMES_MAX],
     "list in a token role": [token_roles.NAMES_MAX],

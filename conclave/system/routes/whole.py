@@ -8,6 +8,7 @@ from conclave.system.external_keys.operations import ExternalKeyOperations
 from conclave.system.invitations.operations import InvitationOperations
 from conclave.system.reports.operations import ReportOperations
 from conclave.system.routes.absent import AbsentOperations
+from conclave.system.routes.access import AccessOperations
 from conclave.system.routes.activity import ActivityOperations
 from conclave.system.routes.archives import ArchiveOperations
 from conclave.system.routes.audit import AuditOperations
@@ -60,6 +61,7 @@ from conclave.system.webhooks.operations import WebhookOperations
 
 TOPICS: Final = (
     AbsentOperations,
+    AccessOperations,
     ActivityOperations,
     ArchiveOperations,
     AuditOperations,

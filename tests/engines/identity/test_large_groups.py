@@ -277,11 +277,11 @@ def test_a_survey_authorizes_a_group_once_for_all_members(vault: Client, monkeyp
     vault.write(GROUP, {"policies": ["g"], "member_entity_ids": people(vault, 8)})
     paths: list[str] = []
 
-    def permits(_ctx: Any, path: str, _operation: Any) -> bool:
+    def permits(_ctx: Any, path: str, *_request: Any) -> bool:
         paths.append(path)
         return True
 
-    monkeypatch.setattr("conclave.system.access.permits", permits)
+    monkeypatch.setattr("conclave.system.access.reader.permits", permits)
 
     assert len(data_of(vault.write("sys/policies/access", {"path": "a", "operation": "read"}))["holders"]) == 9
     assert sum(path.startswith("identity/group/id/") for path in paths) <= 3
@@ -293,16 +293,16 @@ def test_a_survey_takes_a_step_for_each_auth_mount(vault: Client, monkeypatch: p
         vault.write(f"sys/auth/{name}", {"type": "userpass"})
     order: list[str] = []
 
-    def permits(_ctx: Any, path: str, _operation: Any) -> bool:
-        if path in ("auth/a/config", "auth/b/config"):
+    def permits(_ctx: Any, path: str, *_request: Any) -> bool:
+        if path in ("auth/a/users/", "auth/b/users/"):
             order.append(path)
             asyncio.get_running_loop().call_soon(order.append, "others")
         return not path.startswith("auth/")
 
-    monkeypatch.setattr("conclave.system.access.permits", permits)
+    monkeypatch.setattr("conclave.system.access.reader.permits", permits)
     vault.write("sys/policies/access", {"path": "a", "operation": "read"})
 
-    assert order[:3] == ["auth/a/config", "others", "auth/b/config"]
+    assert order[:3] == ["auth/a/users/", "others", "auth/b/users/"]
 
 
 @pytest.mark.parametrize("names", ["a", "abcdefghijklmno"])

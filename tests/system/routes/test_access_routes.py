@@ -237,3 +237,19 @@ def test_an_explanation_names_the_api_path_and_unknown_policies(vault):
         "There is no such policy: 'raeder'.",
     ]
     assert found["reason"].startswith("there is no such policy")
+
+
+@pytest.mark.parametrize(
+    ("requested", "path", "meant"),
+    [
+        ("read", "secret/a/db", "secret/data/a/db"),
+        ("list", "secret/a/", "secret/metadata/a/"),
+        ("list", "secret", "secret/metadata/"),
+        ("read", "secret/data/a", ""),
+        ("read", "old/a", ""),
+    ],
+)
+def test_an_explanation_names_the_api_path_of_a_versioned_secret(vault, requested, path, meant):
+    vault.write("sys/mounts/old", {"type": "kv"})
+
+    assert "".join(explain(vault, operation=requested, path=path)["mistakes"]).rpartition("the API path: ")[2] == meant

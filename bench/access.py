@@ -1,6 +1,7 @@
 """Measures how `access who` grows with the entities, and how long it stalls other clients, in CPU time of the node.
 
-Each entity has an AppRole and a live token. All can read one path, and one in a hundred another. The caller is no root token.
+Every tenth entity has an AppRole and a live token. All can read one path, and one in a hundred another. The caller is an
+administrator, whose policies are checked for each record.
 """
 
 import argparse
@@ -11,6 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
+from bench.comparisons.running import say
 from bench.harness.clusters import ONE_WORKER, Cluster, temporary_cluster
 from bench.harness.processes import cpu_seconds_of
 from bench.reporting import results
@@ -38,10 +40,13 @@ def _prepare(cluster: Cluster) -> str:
 def _fill(node: Node, token: str, numbers: range, writer: int) -> None:
     with closing(Connection(node, token)) as connection:
         for number in numbers[writer::WRITERS]:
+            policies = ["shared", f"team-{number % TEAMS}"]
+            if number % 10:
+                connection.milliseconds("POST", "identity/entity", {"policies": policies})
+                continue
             login = {"role_id": f"id-{number}"}
-            role = {**login, "bind_secret_id": False, "token_bound_cidrs": ["127.0.0.0/8"]}
-            policies = {"token_policies": ["shared", f"team-{number % TEAMS}"]}
-            connection.milliseconds("POST", f"auth/approle/role/app-{number}", role | policies)
+            role = {**login, "bind_secret_id": False, "token_bound_cidrs": ["127.0.0.0/8"], "token_policies": policies}
+            connection.milliseconds("POST", f"auth/approle/role/app-{number}", role)
             connection.milliseconds("POST", "auth/approle/login", login)
 
 
@@ -73,6 +78,7 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
                 list(threads.map(partial(_fill, node, cluster.token, numbers), range(WRITERS)))
             for share, path in PATHS.items():
                 seconds, longest_ms = _ask(node, token, path)
+                say(f"{numbers.stop} entities, {share}: {seconds:.2f} s, {longest_ms:.0f} ms")
                 rows.append((numbers.stop, share, seconds, seconds / first.setdefault(share, seconds), longest_ms))
     return {"tables": [Table(("entities", "holders", "CPU, s", "ratio", "longest step, ms"), rows)]}
 

@@ -126,6 +126,7 @@ class _Request(Struct, omit_defaults=True, gc=False):
     snapshot_id: str | None = None
     recover_source_path: str | None = None  # from the root namespace
     approval_reason: str | None = None
+    approved: bool | None = None
 
 
 class _Response(Struct, omit_defaults=True, gc=False):
@@ -441,6 +442,8 @@ def _request(subject: Subject, style: Style, token: ShownToken, hashed: Hashed |
         shown.recover_source_path = access.source_namespace + access.source_path or None
     if request.approval_reason:
         shown.approval_reason = redacted(request.approval_reason)
+    if request.approval:
+        shown.approved = True
     if headers := request.headers:
         shown.headers = {}
         for name in sorted(headers):

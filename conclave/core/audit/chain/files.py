@@ -16,6 +16,7 @@ from conclave.formats.text import TextError, encoding_of
 LINE_BYTES_MAX: Final = 256 << 20
 """Limit of a line: far above the record of the largest request."""
 _PIECE_BYTES: Final = 1 << 16
+_BLOCK_BYTES: Final = 1 << 18
 _HEAD_BYTES: Final = 4
 _GZIP: Final = b"\x1f\x8b"
 _OTHER_COMPRESSIONS: Final = {b"BZh": "bzip2", b"\xfd7zX": "xz", b"\x28\xb5\x2f\xfd": "zstd", b"PK\x03\x04": "zip"}
@@ -62,8 +63,15 @@ class LogFile:
         Raises:
             TextError: the input cannot be read.
         """
+        return self._checked(self._lines())
+
+    def blocks(self) -> Iterator[bytes]:
+        """Yield many whole lines at a time, in UTF-8 and with line feeds; raises like `lines`."""
+        return self._checked(self._blocks())
+
+    def _checked(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
         try:
-            yield from self._lines()
+            yield from pieces
         except (EOFError, zlib.error, gzip.BadGzipFile) as error:
             raise TextError(self.name, f"the gzip data is damaged or incomplete: {error}") from None
         except OSError as error:
@@ -92,6 +100,24 @@ class LogFile:
                 line = line.rstrip(b"\r\n") + b"\n"
             if line:
                 yield line
+
+    def _blocks(self) -> Iterator[bytes]:
+        source = self._decompressed()
+        encoding = encoding_of(source.head)[1]
+        pieces: Iterator[bytes] = iter(lambda: source.read(_BLOCK_BYTES) or b"", b"")
+        if encoding != "utf-8":
+            pieces = (text.encode() for text in codecs.iterdecode(pieces, encoding, "replace"))
+        rest = bytearray()
+        for read in pieces:
+            piece = read.replace(b"\r", b"\n")
+            if end := piece.rfind(b"\n") + 1:
+                yield b"".join((rest, memoryview(piece)[:end]))
+                rest.clear()
+            rest += piece[end:]
+            if len(rest) > LINE_BYTES_MAX:
+                raise TextError(self.name, f"a line is longer than {LINE_BYTES_MAX >> 20} MiB")
+        if rest:
+            yield bytes(rest)
 
     def _decompressed(self) -> _Peeked:
         source = _Peeked(self._stream, _size_of(self._stream))

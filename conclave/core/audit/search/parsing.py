@@ -1,0 +1,192 @@
+"""Reads the few fields of an audit record that a search needs, and tells what they mean. Pure.
+
+Source: `audit/records.py`, and logs of Vault and OpenBao.
+"""
+
+import re
+from contextlib import suppress
+from itertools import islice
+from typing import Any, Final
+
+from msgspec import Raw, Struct, json
+
+from conclave.core.audit.search.query import SUCCESSES, Outcome, Row
+from conclave.formats.timestamps import parse_rfc3339
+
+_STARTS_MAX: Final = 8
+_START: Final = re.compile(r'\{\s*"(?:time|type|auth|request)"')
+_KV_TYPES: Final = ("kv", "generic", "cubbyhole", "ns_cubbyhole")
+_KV_SECTION: Final = re.compile(r"/(data|metadata|detailed-metadata|delete|undelete|destroy|rotate)/")
+_ISSUING: Final = re.compile(r"/(issue|sign|sign-verbatim|sign-intermediate)(/|$)")
+_DENIAL: Final = re.compile(r"permission ?denied|invalid token", re.IGNORECASE)
+_HELD: Final = "this request needs an approval"
+
+
+class _Policy(Struct, frozen=True):
+    namespace_id: str = ""
+
+
+class _Results(Struct, frozen=True):
+    granting_policies: tuple[_Policy, ...] | None = None
+
+
+class _Auth(Struct, frozen=True):
+    accessor: str = ""
+    display_name: str = ""
+    entity_id: str = ""
+    policies: tuple[str, ...] | None = None
+    metadata: dict[str, str] | None = None
+    policy_results: _Results = _Results()
+
+
+class _Namespace(Struct, frozen=True):
+    path: str = ""
+
+
+class _Request(Struct, frozen=True):
+    id: str = ""
+    operation: str = ""
+    path: str = ""
+    namespace: _Namespace = _Namespace()
+    mount_point: str = ""
+    mount_type: str = ""
+    remote_address: str = ""
+    approved: bool = False
+
+
+class _Data(Struct, frozen=True):
+    """A secret may have the same keys, with any values."""
+
+    data: Raw = Raw()
+    metadata: Any = None
+    error: Any = None
+    http_status_code: Any = None
+    secret_id_accessor: Any = ""
+    serial_number: Any = ""
+
+
+class _Wrapping(Struct, frozen=True):
+    wrapped_accessor: str = ""
+
+
+class _Response(Struct, frozen=True):
+    auth: _Auth | None = None
+    data: _Data | list[Raw] | str | None = None
+    wrap_info: _Wrapping | None = None
+    warnings: tuple[str, ...] | None = None
+
+
+class Record(Struct):
+    """One line of a log."""
+
+    type: str
+    request: _Request
+    time: str = ""  # Vault's test record has none
+    auth: _Auth = _Auth()
+    response: _Response = _Response()
+    error: str | None = None
+
+    @property
+    def time_ns(self) -> int:
+        """Its time; 0 if it has no valid one."""
+        try:
+            return min(max(parse_rfc3339(self.time), 0), 1 << 63)
+        except ValueError:
+            return 0
+
+    def paths(self) -> list[str]:
+        """Return its path from the root namespace, and as for `kv get`. This needs no mount, which may be gone."""
+        request, namespace = self.request, self.request.namespace.path
+        paths = [namespace + request.path]
+        if request.mount_type in ("kv", ""):
+            mount = request.mount_point
+            mount = mount if request.path.startswith(mount) else mount.removeprefix(namespace)
+            found = _KV_SECTION.match(request.path, len(mount) - 1) if mount else _KV_SECTION.search(request.path)
+            if found and (found[1] == "data" or request.operation != "read"):
+                paths.append(f"{namespace}{request.path[: found.start()]}/{request.path[found.end() :]}")
+        return paths
+
+    def names(self) -> list[str]:
+        """Return the names of its login, the most exact one first. A child token's creator can claim any, so it has none."""
+        shown, metadata = self.auth.display_name, self.auth.metadata or {}
+        if shown.partition("-")[0] == "token":
+            return []
+        if name := metadata.get("username" if shown.endswith(f"-{metadata.get('username')}") else "role_name"):
+            mount = shown.removesuffix(f"-{name}")
+        elif shown:
+            return [shown, shown.partition("-")[2], metadata.get("role", "")]
+        else:
+            name, mount = metadata.get("username"), ""
+        mount = mount or self.request.mount_point.removeprefix("auth/").rstrip("/")  # the login itself
+        return [f"{mount}/{name}", name] if name else []
+
+    def row(self) -> Row:
+        request, auth = self.request, self.auth
+        data = self.response.data if isinstance(self.response.data, _Data) else _Data()
+        version = data.metadata.get("version") if isinstance(data.metadata, dict) else 0
+        version = version if type(version) is int and 0 < version < 1 << 63 else 0
+        outcome = self._outcome(data, version)
+        is_write = outcome in SUCCESSES and request.operation in ("create", "update")
+        created, handle = self._credential(data) if is_write else ("", "")
+        granting = (auth.policy_results.granting_policies or (_Policy(),))[-1]
+        return Row(
+            time_ns=self.time_ns,
+            request_id=request.id,
+            namespace=request.namespace.path,
+            path=request.path,
+            operation=request.operation,
+            outcome=outcome,
+            entity_id=auth.entity_id,
+            name=next(iter(self.names()), ""),
+            display_name=auth.display_name,
+            policies=auth.policies or (),
+            token_namespace_id="" if granting.namespace_id == "root" else granting.namespace_id,
+            mount_type=request.mount_type,
+            remote_address=request.remote_address,
+            version=version,
+            created=created,
+            handle=handle,
+        )
+
+    def _outcome(self, data: _Data, version: int) -> Outcome:
+        request, response = self.request, self.response
+        is_kv_read = request.mount_type in _KV_TYPES and request.operation in ("read", "list", "scan")
+        if self.error or (data.error and request.operation != "read"):
+            return Outcome.DENIED if _DENIAL.search(self.error or "") else Outcome.FAILED
+        if self.type != "response":
+            return Outcome.UNKNOWN
+        if response.wrap_info is not None:
+            if any(each.startswith(_HELD) for each in response.warnings or ()):
+                return Outcome.HELD
+            return Outcome.APPROVED if request.approved else Outcome.WRAPPED
+        is_deleted = data.http_status_code == 404 or (version and data.data == Raw(b"null"))
+        if is_kv_read and (response.data is None or is_deleted):
+            return Outcome.NOT_FOUND
+        return Outcome.APPROVED if request.approved else Outcome.OK
+
+    def _credential(self, data: _Data) -> tuple[str, str]:
+        path, response = self.request.path, self.response
+        wrapped = response.wrap_info.wrapped_accessor if response.wrap_info else ""
+        if path.startswith("auth/token/create"):
+            return "token", response.auth.accessor if response.auth else wrapped
+        if path.startswith("auth/") and path.rstrip("/").endswith(("/secret-id", "/custom-secret-id")):
+            return "secret-id", str(data.secret_id_accessor or wrapped)
+        is_issued = data.serial_number or response.wrap_info
+        if is_issued and self.request.mount_type in ("pki", "ssh") and _ISSUING.search(path):
+            return "certificate", str(data.serial_number)
+        return "", ""
+
+
+_decode: Final = json.Decoder(Record).decode
+
+
+def record_of(line: bytes) -> Record | None:
+    """Return the record at the end of a line, after any prefix or syslog header; None if there is none."""
+    try:
+        return _decode(line[line.find(b"{") :])
+    except (ValueError, RecursionError):
+        text = line.decode(errors="replace")
+    for start in islice(_START.finditer(text), _STARTS_MAX):
+        with suppress(ValueError, RecursionError):
+            return _decode(text[start.start() :])
+    return None

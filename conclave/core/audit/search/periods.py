@@ -1,0 +1,70 @@
+"""Finds the periods that the rotated files of a log lack. Pure.
+
+A chain proves a gap, and so does a missing number in the files' names. Otherwise only a long silence suggests one.
+"""
+
+import re
+from collections.abc import Iterable, Iterator
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from conclave.core.audit.chain.links import Link
+from conclave.formats.durations import NANOSECONDS
+from conclave.formats.timestamps import rfc3339
+
+SILENCE_NS_MAX: Final = 20 * 3600 * NANOSECONDS
+"""Between two files: somewhat less than a daily file covers."""
+ROTATION: Final = r"(?:[._-](?:\d[\dT_.:-]*|old|bak))?"
+COMPRESSION: Final = r"(?:\.(?:gz|bz2|xz|zst|zip|lz4))?"
+_SUFFIX: Final = re.compile(rf"{ROTATION}{COMPRESSION}$")
+_NUMBER: Final = re.compile(rf"(?:\.(\d{{1,4}}))?{COMPRESSION}")
+
+
+class Edge(NamedTuple):
+    """The first or last record of a file."""
+
+    time_ns: int
+    link: Link | None
+    is_test: bool
+
+
+class Period(NamedTuple):
+    """What one file covers."""
+
+    name: str
+    first: Edge
+    last: Edge
+
+
+def gaps(periods: Iterable[Period], names: Iterable[str], since_ns: int) -> Iterator[str]:
+    """Describe each gap after a time. `names` includes the empty files."""
+    logs: dict[str, list[Period]] = {}
+    for period in sorted(periods, key=lambda each: each.first.time_ns):
+        logs.setdefault(_place(period.name)[0], []).append(period)
+    places = set(map(_place, names))
+    for log, files in logs.items():
+        if (link := files[0].first.link) and link.number > 1 and files[0].first.time_ns > since_ns:
+            yield f"lacks records before {to_second(files[0].first.time_ns)}"
+        for older, newer in pairwise(files):
+            if newer.first.time_ns <= since_ns:
+                continue
+            between = f"between {to_second(older.last.time_ns)} and {to_second(newer.first.time_ns)}"
+            end, start = older.last.link, newer.first.link
+            if end and start and (end.log, end.node) == (start.log, start.node):
+                if (start.previous_run or (start.run, start.number - 1)) > (end.run, end.number):
+                    yield f"lacks records {between}"
+            elif any((log, each) not in places for each in range(_place(newer.name)[1] + 1, _place(older.name)[1])):
+                yield f"lacks a file {between}"
+            elif newer.first.time_ns - older.last.time_ns > SILENCE_NS_MAX:
+                yield f"has no records {between}; a file may be missing"
+
+
+def to_second(time_ns: int) -> str:
+    return rfc3339(time_ns - time_ns % NANOSECONDS)
+
+
+def _place(name: str) -> tuple[str, int]:
+    """Return ("audit.log", 2) for "audit.log.2.gz"."""
+    log = _SUFFIX.sub("", name)
+    numbered = _NUMBER.fullmatch(name, len(log))
+    return log, int(numbered[1] or 0) if numbered else 0

@@ -1,0 +1,83 @@
+"""The child process that searches a node's file devices: a `Task` on stdin, and a `Found` on stdout.
+
+A thread would take the interpreter's lock from the event loop. No sentence has the name of a file.
+"""
+
+import os
+import re
+import sys
+import time
+from pathlib import Path
+from typing import Final
+
+from msgspec import Struct, msgpack
+
+from conclave.core.audit.chain.files import LogFile
+from conclave.core.audit.search.periods import COMPRESSION, ROTATION
+from conclave.core.audit.search.query import Found, Query, Rows
+from conclave.core.audit.search.scanner import Scanner
+
+NICENESS: Final = 10
+"""Leaves the search about a tenth of a busy core."""
+
+
+class Task(Struct, frozen=True):
+    """The search of one node."""
+
+    query: Query
+    node_id: str
+    files: dict[str, str]  # by the paths of their devices
+    deadline: float  # of `time.monotonic`, which processes share
+
+
+def search_devices(task: Task) -> Found:
+    """Search every device, because a record may be in only one of them."""
+    rows, incomplete, starts = Rows(task.query), [], []
+    for device, file in task.files.items():
+        scanner = Scanner(task.query, f"The log of device {device} on node {task.node_id}", task.deadline)
+        try:
+            _scan_files(scanner, Path(file), task.query.since_ns)
+        except TimeoutError:
+            scanner.note("was not searched to its end in time; choose a shorter period, or search its files")
+        except OSError as error:
+            scanner.note(f"cannot be read: {error.strerror}")
+        part = scanner.found()
+        for row in part.rows:
+            row.node = task.node_id
+            rows.add(row, is_copy=True)
+        incomplete += part.incomplete
+        if part.first_ns:
+            starts.append((part.first_ns, part.enabled_ns))
+    found = rows.found(incomplete)
+    found.first_ns, found.enabled_ns = min(starts, default=(0, 0))
+    return found
+
+
+def _scan_files(scanner: Scanner, current: Path, since_ns: int) -> None:
+    files = _rotations(current)
+    if current not in files:
+        scanner.note("is not a regular file, or was moved")
+    for file in sorted(files, key=lambda each: -each.stat().st_mtime_ns):
+        try:
+            with file.open("rb") as stream:
+                status = os.fstat(stream.fileno())
+                scanner.scan(LogFile(file.name, stream), "one file")
+        except (PermissionError, FileNotFoundError) as error:
+            scanner.note(f"cannot be read in one file: {error.strerror}")
+            continue
+        if status.st_size and status.st_mtime_ns < since_ns:  # One earlier file shows that the period is covered.
+            break
+    if _rotations(current) != files:
+        scanner.note("was rotated during the search; search again")
+
+
+def _rotations(current: Path) -> dict[Path, int]:
+    """Return the inodes of a file and of its rotations, such as audit.log.2.gz and audit-20270301.log."""
+    name = re.compile(re.escape(current.stem) + ROTATION + re.escape(current.suffix) + ROTATION + COMPRESSION)
+    files = (each for each in current.parent.iterdir() if name.fullmatch(each.name))
+    return {each: each.stat().st_ino for each in files if each.is_file()}
+
+
+if __name__ == "__main__":
+    os.nice(NICENESS)
+    sys.stdout.buffer.write(msgpack.encode(search_devices(msgpack.decode(sys.stdin.buffer.read(), type=Task))))

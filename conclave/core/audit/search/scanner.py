@@ -1,0 +1,138 @@
+"""Searches the files of an audit log in one pass.
+
+Parsing costs far more than reading, so only lines with the query's words are parsed. A record about `secret/shop/db` has
+`secret`, `shop` and `db`, wherever its namespace ends and `data/` is inserted. Each block is searched for the word that
+is rarest at its start. JSON can spell a word with escapes, so every line with a backslash is parsed, too.
+"""
+
+import math
+import time
+from collections.abc import Iterable, Iterator
+from typing import Final, TypeAlias
+
+from conclave.core.audit.chain.files import LogFile
+from conclave.core.audit.chain.links import link_of
+from conclave.core.audit.search.parsing import Record, record_of
+from conclave.core.audit.search.periods import Edge, Period, gaps
+from conclave.core.audit.search.query import Found, Grouping, Outcome, Query, Rows
+from conclave.formats.text import TextError
+
+Words: TypeAlias = tuple[bytes, ...]
+"""A line must have one of them."""
+
+_SAMPLE_BYTES: Final = 1 << 14
+_WORDS_MAX: Final = 16
+"""Each word needs a pass over the block, so more are slower than parsing."""
+
+
+class Scanner:
+    """One search of one log.
+
+    Args:
+        subject: starts each sentence about the log, such as "The log".
+        deadline: a value of `time.monotonic`.
+    """
+
+    def __init__(self, query: Query, subject: str, deadline: float = math.inf) -> None:
+        self._query, self._subject, self._deadline = query, subject, deadline
+        self._who = frozenset(query.who) - {""}
+        self._display_names = {each.replace("/", "-") for each in self._who}
+        self._required = _required_words(query)
+        self._rows = Rows(query)
+        self._periods: list[Period] = []
+        self._names: list[str] = []
+        self._incomplete: dict[str, None] = {}
+
+    def scan(self, file: LogFile, label: str) -> None:
+        """Search a file, which sentences call `label`. Raises `TimeoutError` after the deadline."""
+        self._names.append(file.name)
+        first, last, previous = None, b"", b""
+        try:
+            for block in file.blocks():
+                if time.monotonic() > self._deadline:
+                    raise TimeoutError
+                first, last, previous = first or _edge(block.split(b"\n")), block, last
+                for line in _candidates(block, self._required):
+                    if record := record_of(line):
+                        self._take(record)
+                    elif first and line.strip():
+                        self.note(f"has damaged records in {label}")
+        except TextError as error:
+            self.note(f"cannot be read in {label}: {error.problem}")
+        if first:
+            self._periods.append(Period(file.name, first, _edge(reversed((previous + last).split(b"\n"))) or first))
+        elif last.strip():
+            self.note(f"has no records in {label}; each must be one line of JSON")
+
+    def note(self, fault: str) -> None:
+        """Add a reason why the result is incomplete."""
+        self._incomplete[f"{self._subject} {fault}."] = None
+
+    def found(self) -> Found:
+        for gap in gaps(self._periods, self._names, self._query.since_ns):
+            self.note(gap)
+        found = self._rows.found(self._incomplete)
+        if first := min((each.first for each in self._periods), key=lambda edge: edge.time_ns, default=None):
+            found.first_ns, found.enabled_ns = first.time_ns, first.time_ns if first.is_test else 0
+        return found
+
+    def _take(self, record: Record) -> None:
+        query, auth = self._query, record.auth
+        if query.operations and record.request.operation not in query.operations:
+            return
+        if query.policy and query.policy not in (auth.policies or ()):
+            return
+        if query.paths and not any(_fits(wanted, path) for path in record.paths() for wanted in query.paths):
+            return
+        is_named = not query.who or auth.entity_id in self._who or auth.display_name in self._display_names
+        if not is_named and self._who.isdisjoint(record.names()):
+            return
+        row = record.row()
+        if row.time_ns >= query.since_ns and (not query.outcomes or row.outcome in query.outcomes):
+            self._rows.add(row)
+
+
+def _fits(wanted: str, path: str) -> bool:
+    return path.startswith(wanted[:-1]) if wanted.endswith("*") else path.rstrip("/") == wanted.rstrip("/")
+
+
+def _required_words(query: Query) -> list[Words]:
+    segments = [set(path.removesuffix("*").split("/")) for path in query.paths] or [set()]
+    required = [[each] for each in sorted(set.intersection(*segments))]
+    required += [[query.policy], [f'"{each}"' for each in query.operations]]
+    if len(query.who) <= _WORDS_MAX:
+        required.append([each.rpartition("/")[2] for each in query.who])
+    elif query.grouping is Grouping.PEOPLE:  # The creation of a child token has the name of its parent.
+        required.append(["auth/token/create"])
+    if query.outcomes == (Outcome.DENIED,):
+        required.append(['"error"'])
+    if query.grouping not in (Grouping.NONE, Grouping.PEOPLE):
+        required.append(['"response"'])
+    return [tuple(each.encode(errors="replace") for each in words) for words in required if words and all(words)]
+
+
+def _candidates(block: bytes, required: list[Words]) -> Iterator[bytes]:
+    if not required:
+        yield from block.split(b"\n")
+        return
+    rarest = min(required, key=lambda words: sum(block.count(each, 0, _SAMPLE_BYTES) + 1 / len(each) for each in words))
+    lines: dict[int, int] = {}
+    for word in (*rarest, b"\\"):
+        end = 0
+        while (at := block.find(word, end)) >= 0:
+            end = block.find(b"\n", at) + 1 or len(block)
+            lines[block.rfind(b"\n", 0, at) + 1] = end
+    for start, end in lines.items():
+        line = block[start:end]
+        if b"\\" in line or all(any(map(line.__contains__, words)) for words in required):
+            yield line
+
+
+def _edge(lines: Iterable[bytes]) -> Edge | None:
+    is_test = False
+    for line in lines:
+        if record := record_of(line):
+            is_test |= record.request.path == "sys/audit/test"
+            if record.time_ns:
+                return Edge(record.time_ns, link_of(line + b"\n"), is_test)
+    return None

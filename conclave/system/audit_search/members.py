@@ -1,0 +1,168 @@
+"""Has every member search its own file devices, and combines the results.
+
+A message names no file: each member takes the devices from its own state. The barrier encrypts both directions, so a
+sealed member can neither ask nor respond.
+"""
+
+import asyncio
+import hashlib
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from subprocess import PIPE
+from typing import Final
+from weakref import WeakKeyDictionary
+
+from msgspec import MsgspecError, msgpack
+
+from conclave.cluster.errors import ClusterError, NotLeader
+from conclave.cluster.replica import Peer
+from conclave.core.audit.broker import AuditDevice, AuditTable
+from conclave.core.audit.chain.table import CheckpointTable
+from conclave.core.audit.file_device import DISCARD, STANDARD_STREAMS
+from conclave.core.audit.hashing import hasher
+from conclave.core.audit.options import destination, is_jsonx
+from conclave.core.audit.search import process
+from conclave.core.audit.search.periods import to_second
+from conclave.core.audit.search.query import Found, Query, Rows
+from conclave.core.context.equivalents import permits
+from conclave.core.context.request_context import RequestContext
+from conclave.core.local_node import LocalNode
+from conclave.core.state.view import AREA_AUDIT, StateView
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.engine import Operation
+from conclave.sdk.errors import RequestError
+from conclave.storage.errors import StorageError
+from conclave.system.audit_search import SEARCH_PREFIX
+
+SECONDS_MAX: Final = 40.0
+"""Of a search. Clients wait for 60 seconds."""
+SEARCHES_MAX: Final = 2
+"""On one node at a time; others wait."""
+SETUP_NS_MAX: Final = 3600 * NANOSECONDS
+"""A log that begins this soon after its cluster or its device counts as whole: a node logs only when it has clients."""
+NOT_PERMITTED: Final = "The audit log was not searched: that needs sudo on sys/audit-search, in the root namespace."
+_GRACE_SECONDS: Final = 3.0
+_SILENT_SECONDS_MAX: Final = 5.0
+_FIRST_PROTOCOL: Final = 8
+_LOCATION: Final = hashlib.sha256(SEARCH_PREFIX).digest()
+_turns: Final[WeakKeyDictionary[LocalNode, asyncio.Semaphore]] = WeakKeyDictionary()
+
+
+async def search_cluster(node: LocalNode, ctx: RequestContext, query: Query, seconds: float = SECONDS_MAX) -> Found:
+    """Search the logs of all members, if the client may use `sys/audit-search`. Every obstacle is in `incomplete`."""
+    if not _may_search(ctx):
+        return Found(incomplete=[NOT_PERMITTED])
+    return await search_members(node, query, seconds)
+
+
+def _may_search(ctx: RequestContext) -> bool:
+    if ctx.view.namespace.id:  # Its policies must not open the log of the whole cluster.
+        return bool(ctx.token_record and ctx.token_record.is_root and not ctx.token_record.namespace_id)
+    return permits(ctx, "sys/audit-search", Operation.READ, sudo=True)
+
+
+async def search_members(node: LocalNode, query: Query, seconds: float) -> Found:
+    """Do the same as `search_cluster` for a request that is already authorized."""
+    devices = _devices(node.reading())
+    incomplete = [
+        f"Device {each.path} was not searched: it writes no file of JSON." for each in devices if not _file(each)
+    ]
+    if not any(map(_file, devices)):
+        return Found(incomplete=incomplete or ["No audit device is enabled, so there is no log to search."])
+    others = {peer.node_id: peer for peer in node.membership.peers() if peer.node_id != node.node_id}
+    asked = (_ask(node, peer, query, seconds) for peer in others.values())
+    results = await asyncio.gather(_search_here(node, query, seconds), *asked)
+    parts, rows = dict(zip([node.node_id, *others], results, strict=True)), Rows(query)
+    for part in parts.values():
+        incomplete += part.incomplete
+        for row in part.rows:
+            rows.add(row)
+        await asyncio.sleep(0)
+    return rows.found([*incomplete, *_unlogged(node, parts, query.since_ns)])
+
+
+def is_logged_as(view: StateView) -> Callable[[str], set[str]]:
+    """Return a function that gives each form of an accessor or serial number that `Row.handle` may have."""
+    hashers = [hasher(each.key) for each in _devices(view)]
+    return lambda value: {value, *(hide(value) for hide in hashers)}
+
+
+async def serve_search(node: LocalNode, message: bytes) -> bytes:
+    """Handle another member's message; raises `NotLeader` if this member cannot read it."""
+    try:
+        plain = node.reading().barrier.decrypt_record(_LOCATION, message.removeprefix(SEARCH_PREFIX))
+        found = await _search_here(node, *msgpack.decode(plain, type=tuple[Query, float]))
+        return node.reading().barrier.encrypt_record(_LOCATION, msgpack.encode(found))
+    except (RequestError, StorageError, MsgspecError) as error:
+        raise NotLeader("this node is sealed, or not up to date") from error
+
+
+async def _ask(node: LocalNode, peer: Peer, query: Query, seconds: float) -> Found:
+    if peer.last_contact_seconds is not None and peer.last_contact_seconds > _SILENT_SECONDS_MAX:
+        return _skipped(peer.node_id, "did not respond")
+    if peer.protocol is not None and peer.protocol < _FIRST_PROTOCOL:
+        return _skipped(peer.node_id, "runs an older version")
+    message = SEARCH_PREFIX + node.reading().barrier.encrypt_record(_LOCATION, msgpack.encode((query, seconds)))
+    try:
+        response = await node.peers.call_member(peer.node_id, message, timeout_seconds=seconds + 2 * _GRACE_SECONDS)
+        return msgpack.decode(node.reading().barrier.decrypt_record(_LOCATION, response), type=Found)
+    except (ClusterError, StorageError, MsgspecError):
+        return _skipped(peer.node_id, "is sealed" if peer.is_sealed else "did not respond")
+
+
+async def _search_here(node: LocalNode, query: Query, seconds: float) -> Found:
+    files = {each.path: file for each in _devices(node.reading()) if (file := _file(each))}
+    task = process.Task(query, node.node_id, files, time.monotonic() + seconds)
+    try:
+        async with asyncio.timeout(seconds + _GRACE_SECONDS), _turns.setdefault(node, asyncio.Semaphore(SEARCHES_MAX)):
+            return msgpack.decode(await _run(msgpack.encode(task)), type=Found)
+    except TimeoutError:
+        return _skipped(node.node_id, "is too busy")
+    except (OSError, MsgspecError):
+        return _skipped(node.node_id, "could not run the search")
+
+
+async def _run(task: bytes) -> bytes:
+    child = await asyncio.create_subprocess_exec(sys.executable, "-P", "-m", process.__name__, stdin=PIPE, stdout=PIPE)
+    try:
+        return (await child.communicate(task))[0]
+    finally:
+        with suppress(ProcessLookupError):
+            child.kill()
+
+
+def _skipped(node_id: str, obstacle: str) -> Found:
+    return Found(incomplete=[f"Node {node_id} {obstacle}, so its log was not searched."])
+
+
+def _unlogged(node: LocalNode, parts: dict[str, Found], since_ns: int) -> Iterator[str]:
+    """Describe the time before each member's log, and the logs of former members."""
+    view, expected_ns = node.reading(), since_ns
+    oldest = min((each for each in parts.values() if each.first_ns), key=lambda each: each.first_ns, default=Found())
+    if oldest.enabled_ns > since_ns:
+        expected_ns = oldest.enabled_ns + SETUP_NS_MAX
+        if since_ns or oldest.enabled_ns > _founded_ns(view) + SETUP_NS_MAX:
+            yield f"There is no log before {to_second(oldest.enabled_ns)}, when the audit device was enabled."
+    for name, part in sorted(parts.items()):
+        if part.first_ns > expected_ns:
+            yield f"There is no log before {to_second(part.first_ns)} of node {name}, or of a node that it replaced."
+        elif not part.first_ns and not part.incomplete and node.store.wall_ns() > expected_ns:
+            yield f"The log of node {name} is empty."
+    logged = {each.node_id for each in CheckpointTable(view).all() if each.time_ns >= since_ns}
+    for name in sorted(logged - parts.keys()):
+        yield f"Node {name} is no longer a member, so its log was not searched."
+
+
+def _founded_ns(view: StateView) -> int:
+    return view.now_ns
+
+
+def _devices(view: StateView) -> list[AuditDevice]:
+    return AuditTable(view.root.area(AREA_AUDIT)).all()
+
+
+def _file(device: AuditDevice) -> str:
+    file = destination(device.type, device.options)
+    return "" if device.type != "file" or file in (DISCARD, *STANDARD_STREAMS) or is_jsonx(device.options) else file

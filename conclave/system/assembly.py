@@ -39,6 +39,7 @@ from conclave.storage.errors import StorageError
 from conclave.storage.snapshot.stream import Pairs
 from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.store import StateStore
+from conclave.system.audit_search import SEARCH_PREFIX
 from conclave.system.background.approval_history import trim_approval_history
 from conclave.system.background.declared_audit import DeclaredAudit
 from conclave.system.background.gauges import Gauges
@@ -302,6 +303,10 @@ class VaultNode(Services):
             from conclave.system.backup.archiving.trial import serve_trial  # noqa: PLC0415  (on demand)
 
             return await serve_trial(self.vault, self.archives.allowed_paths, body)
+        if body.startswith(SEARCH_PREFIX):
+            from conclave.system.audit_search.members import serve_search  # noqa: PLC0415  (on demand)
+
+            return await serve_search(self.vault, body)
         if body.startswith(SEAL_PREFIX):
             return await confirm_seal(self.lifecycle.seals, body)
         return await self.lifecycle.root_key_rotation.serve(body, requester)

@@ -15,7 +15,7 @@ COMMON: Final = ("read", "write", "delete", "list", "login", "run", "server", "s
 GROUPS: Final = {
     "access": "Show who has access, and revoke it",
     "approval": "List, approve and deny requests that need approvals",
-    "audit": "Manage audit devices, and verify their logs",
+    "audit": "Manage audit devices, and search and verify their logs",
     "auth": "Manage auth methods",
     "backup": "Set up, check, test and restore continuous backups",
     "events": "Follow the changes in the vault",
@@ -57,6 +57,7 @@ REGISTRY: Final = {
     "audit disable": _AT + "audit:disable",
     "audit enable": _AT + "audit:enable",
     "audit list": _AT + "audit:list_devices",
+    "audit search": _AT + "audit:search",
     "audit verify": _AT + "audit:verify",
     "auth disable": _AT + "auth:disable",
     "auth enable": _AT + "auth:enable",

@@ -12,6 +12,7 @@ from conclave.system.routes.access import AccessOperations
 from conclave.system.routes.activity import ActivityOperations
 from conclave.system.routes.archives import ArchiveOperations
 from conclave.system.routes.audit import AuditOperations
+from conclave.system.routes.audit_search import AuditSearchOperations
 from conclave.system.routes.billing import BillingOperations
 from conclave.system.routes.ceremonies import CeremonyOperations
 from conclave.system.routes.clock import ClockOperations
@@ -65,6 +66,7 @@ TOPICS: Final = (
     ActivityOperations,
     ArchiveOperations,
     AuditOperations,
+    AuditSearchOperations,
     BillingOperations,
     CapabilityOperations,
     CeremonyOperations,

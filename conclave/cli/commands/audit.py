@@ -1,7 +1,9 @@
-"""Audit devices: enable, disable, list; and the verification of their logs."""
+"""Audit devices: enable, disable, list; and the search and verification of their logs."""
 
 from functools import partial
+from typing import Any, Final
 
+from conclave.cli.answers import LIST_FORMAT, ask, rows_table, show_answer
 from conclave.cli.command import ANY_NUMBER, FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.hints.absence import missing_mount, noting_absence
@@ -9,6 +11,9 @@ from conclave.cli.output import change, show_document
 from conclave.cli.table import table
 from conclave.cli.values import parse_params
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, UsageError
+
+REQUESTS_SHOWN: Final = 1000
+_IN_TABLE: Final = ("time", "who", "operation", "path", "outcome", "remote_address")
 
 
 @command(
@@ -102,3 +107,45 @@ def verify(call: Call) -> int:
     from conclave.cli.audit_verification import verify_files
 
     return verify_files(call)
+
+
+@command(
+    "audit search [options] [FILE...]",
+    LIST_FORMAT,
+    Flag("path", 'Only this API path, or a path as for "kv get". A last "*" or "/" matches everything below.'),
+    Flag("who", "Only this login or role name, MOUNT/NAME, or entity. Child tokens count for their person."),
+    Flag("since", "Only after this age or time, such as 7d or 2027-03-01T14:30:00Z."),
+    Flag("operation", "Only this operation, such as read."),
+    Flag("denied", "Only denied requests.", Kind.BOOLEAN),
+    Flag("limit", f"How many of the newest requests to show; by default {REQUESTS_SHOWN}.", Kind.COUNT),
+    arguments=(0, ANY_NUMBER),
+    own_formats=("csv",),
+    has_trailing_flags=True,
+)
+def search(call: Call) -> int:
+    """Find requests in the audit log, newest first.
+
+    Without files, every node searches its own file devices; that needs sudo. Files need no server, and may be from Vault
+    or OpenBao. Give those of all nodes and all rotations, plain or gzip; "-" reads stdin.
+
+    $ conclave audit search -path=secret/shop/db -operation=read -since=7d
+    $ conclave audit search -who=alice -denied /var/log/conclave/audit.log*
+    """
+    flags, who = call.flags, call.flags.text("who").strip()
+    fields: dict[str, Any] = {name: flags.text(name) for name in ("path", "since", "operation")}
+    fields |= {"denied": flags.boolean("denied"), "limit": flags.integer("limit") or REQUESTS_SHOWN}
+    if namespace := (flags.text("namespace") if call.arguments else call.client.settings.namespace).strip("/ "):
+        raise UsageError(f'The audit log belongs to the root namespace. Use -namespace=/ -path="{namespace}/...".')
+    if call.arguments:
+        from conclave.cli.audit_files import search_files
+
+        answer = search_files(call, fields, who)
+    else:
+        given = {name: str(value) for name, value in (fields | {"who": who}).items() if value}
+        with doing("Error searching the audit log"):
+            answer = ask(call, "GET", "sys/audit-search", given)
+    rows = answer["requests"]
+    if not show_answer(call, answer, (*_IN_TABLE, "version", "node", "entity_id", "request_id"), rows):
+        short = [row | {"time": row["time"][:19] + "Z"} for row in rows]
+        call.out(rows_table(_IN_TABLE, short) if rows else "No requests found.")
+    return EXIT_OK

@@ -29,6 +29,7 @@ from conclave.core.audit.search.query import Found, Query, Rows
 from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext
 from conclave.core.local_node import LocalNode
+from conclave.core.state import versions
 from conclave.core.state.view import AREA_AUDIT, StateView
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.engine import Operation
@@ -58,9 +59,10 @@ async def search_cluster(node: LocalNode, ctx: RequestContext, query: Query, sec
 
 
 def _may_search(ctx: RequestContext) -> bool:
-    if ctx.view.namespace.id:  # Its policies must not open the log of the whole cluster.
-        return bool(ctx.token_record and ctx.token_record.is_root and not ctx.token_record.namespace_id)
-    return permits(ctx, "sys/audit-search", Operation.READ, sudo=True)
+    if ctx.token_record is None or ctx.token_record.namespace_id:
+        return False
+    at_root = RequestContext(ctx.plan, ctx.request, ctx.view.root, ctx.token_record, ctx.runtime)
+    return permits(at_root, "sys/audit-search", Operation.READ, sudo=True)
 
 
 async def search_members(node: LocalNode, query: Query, seconds: float) -> Found:
@@ -141,10 +143,12 @@ def _unlogged(node: LocalNode, parts: dict[str, Found], since_ns: int) -> Iterat
     """Describe the time before each member's log, and the logs of former members."""
     view, expected_ns = node.reading(), since_ns
     oldest = min((each for each in parts.values() if each.first_ns), key=lambda each: each.first_ns, default=Found())
-    if oldest.enabled_ns > since_ns:
-        expected_ns = oldest.enabled_ns + SETUP_NS_MAX
-        if since_ns or oldest.enabled_ns > _founded_ns(view) + SETUP_NS_MAX:
-            yield f"There is no log before {to_second(oldest.enabled_ns)}, when the audit device was enabled."
+    founded_ns = min((each.installed_ns for each in versions.history(view)), default=view.now_ns) - view.ahead_ns
+    is_from_setup = oldest.first_ns <= founded_ns + SETUP_NS_MAX
+    if oldest.first_ns > since_ns and (oldest.enabled_ns or is_from_setup):
+        expected_ns = oldest.first_ns + SETUP_NS_MAX
+        if since_ns or not is_from_setup:
+            yield f"There is no log before {to_second(oldest.first_ns)}."
     for name, part in sorted(parts.items()):
         if part.first_ns > expected_ns:
             yield f"There is no log before {to_second(part.first_ns)} of node {name}, or of a node that it replaced."
@@ -153,10 +157,6 @@ def _unlogged(node: LocalNode, parts: dict[str, Found], since_ns: int) -> Iterat
     logged = {each.node_id for each in CheckpointTable(view).all() if each.time_ns >= since_ns}
     for name in sorted(logged - parts.keys()):
         yield f"Node {name} is no longer a member, so its log was not searched."
-
-
-def _founded_ns(view: StateView) -> int:
-    return view.now_ns
 
 
 def _devices(view: StateView) -> list[AuditDevice]:

@@ -1,0 +1,69 @@
+"""`conclave audit search` with files. It needs no server: the log itself tells which login an entity has."""
+
+import shutil
+import tempfile
+import time
+from collections.abc import Mapping
+from contextlib import ExitStack, nullcontext
+from functools import partial
+from pathlib import Path
+from typing import IO, Any
+
+from msgspec.structs import replace
+
+from conclave.cli.command import Call
+from conclave.client.errors import CommandError, UsageError
+from conclave.core.audit.chain.files import LogFile
+from conclave.core.audit.search.periods import to_second
+from conclave.core.audit.search.query import ROWS_MAX, Found, Grouping, Query, person_in, query_of
+from conclave.core.audit.search.scanner import Scanner
+
+
+def search_files(call: Call, fields: dict[str, Any], who: str) -> dict[str, Any]:
+    """Return the same data as `sys/audit-search`."""
+    with ExitStack() as stack:
+        try:
+            query = query_of(**fields, now_ns=time.time_ns())
+            search = partial(_search, {name: _copy(call, name, stack) for name in dict.fromkeys(call.arguments)})
+            people = search(Query(who=(who,), grouping=Grouping.PEOPLE)) if who else Found()
+            found = search(replace(query, who=(person_in(people, who),)) if who else query)
+        except ValueError as error:
+            raise UsageError(str(error)) from None
+        names = _names(people) | _names(found)
+        if unnamed := {row.entity_id for row in found.rows} - {"", *names}:
+            names |= _names(search(Query(who=tuple(unnamed), grouping=Grouping.PEOPLE, limit=ROWS_MAX)))
+    if not found.first_ns:
+        found.incomplete.append("The files have no audit records.")
+    elif 0 < query.since_ns < found.first_ns:
+        found.incomplete.append(f"The files have no records before {to_second(found.first_ns)}.")
+    return {"incomplete": found.incomplete, "requests": [row.shown(names.get(row.entity_id)) for row in found.rows]}
+
+
+def _copy(call: Call, name: str, stack: ExitStack) -> IO[bytes] | None:
+    """Copy a pipe to a private file without a name, because a search may need several passes."""
+    try:
+        if name != "-" and Path(name).is_file():
+            return None
+        copy = stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115  (the stack closes it)
+        with nullcontext(call.stdin.buffer) if name == "-" else Path(name).open("rb") as pipe:
+            shutil.copyfileobj(pipe, copy)
+        copy.flush()
+    except OSError as error:
+        raise CommandError(f"Error reading {name}: {error.strerror}") from None
+    return copy
+
+
+def _search(copies: Mapping[str, IO[bytes] | None], query: Query) -> Found:
+    scanner = Scanner(query, "The log")
+    for name, copy in copies.items():
+        try:
+            with nullcontext(copy) if copy else Path(name).open("rb") as stream:
+                stream.seek(0)
+                scanner.scan(LogFile(name, stream), "stdin" if name == "-" else name)
+        except OSError as error:
+            scanner.note(f"cannot be read in {name}: {error.strerror}")
+    return scanner.found()
+
+
+def _names(found: Found) -> dict[str, str]:
+    return {row.entity_id: row.name for row in found.rows if row.entity_id and row.name}

@@ -1,0 +1,50 @@
+"""sys/audit-search: who sent which requests, according to the audit logs of all members."""
+
+from dataclasses import dataclass
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from conclave.core.audit.search.query import ROWS, query_of
+from conclave.core.context.request_context import RequestContext
+from conclave.core.local_node import LocalNode
+from conclave.sdk.engine import Response, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.hints import hints
+
+
+class AuditSearch(Struct):
+    """A request must fit every field that is set."""
+
+    path: Annotated[str, Meta(description="An API path, or one as for `kv get`. A last `*` matches any rest.")] = ""
+    who: Annotated[str, Meta(description="A login or role name, `MOUNT/NAME`, or an entity's name or id.")] = ""
+    since: Annotated[str, Meta(description="An age, such as `7d`, or a time in RFC 3339.")] = ""
+    operation: Annotated[str, Meta(description="Such as `read`, `list` or `update`.")] = ""
+    denied: Annotated[bool, Meta(description="Only denied requests.")] = False
+    limit: Annotated[int, Meta(description="How many of the newest requests to return; at most 10,000.")] = ROWS
+
+
+@dataclass
+class AuditSearchOperations:
+    """The part of `sys/` that reads audit logs."""
+
+    node: LocalNode
+
+    @operation("audit-search", read=AuditSearch, sudo=True)
+    @hints(title="Search the audit log")
+    async def search_audit(self, ctx: RequestContext, body: AuditSearch) -> Response:
+        """Search the file devices of every member. `incomplete` says what could not be searched."""
+        from conclave.system.access.past_requests import past_requests  # noqa: PLC0415  (on demand)
+
+        try:
+            query = query_of(
+                path=body.path,
+                since=body.since,
+                operation=body.operation,
+                denied=body.denied,
+                limit=body.limit,
+                now_ns=ctx.wall_ns,
+            )
+        except ValueError as error:
+            raise InvalidRequest(str(error)) from None
+        return Response(await past_requests(self.node, ctx, query, body.who.strip()))

@@ -1,7 +1,5 @@
 """Answers an audit search with today's names. People and mounts that are gone are found by what the log says of them."""
 
-from typing import Any
-
 from msgspec.structs import replace
 
 from conclave.core.audit.search.query import Found, Grouping, Query, Row, person_in
@@ -11,6 +9,7 @@ from conclave.core.identity.entities import Identities
 from conclave.core.local_node import LocalNode
 from conclave.core.state.view import StateView
 from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest
 from conclave.system.access.paths import resolve
 from conclave.system.access.people import Person, display_name, find_people, find_person
@@ -18,14 +17,15 @@ from conclave.system.access.reader import PIECE, Reader
 from conclave.system.audit_search.members import SECONDS_MAX, search_members
 
 
-async def past_requests(node: LocalNode, ctx: RequestContext, query: Query, name: str) -> dict[str, Any]:
-    """Return the data of `sys/audit-search`; raises `InvalidRequest` if the name fits nobody, or several people."""
+async def past_requests(node: LocalNode, ctx: RequestContext, query: Query, name: str) -> Response:
+    """Serve `sys/audit-search`; raises `InvalidRequest` if the name fits nobody, or several people."""
     problems = [_problem(ctx, path, query) for path in query.paths]
     found = await (_of_name(node, ctx, query, name) if name else search_members(node, query, SECONDS_MAX))
     logged = {row.entity_id: row.name for row in found.rows if row.entity_id and row.name}
     view = node.reading()
     rows = [row.shown(_name(view, row) or logged.get(row.entity_id)) async for row in cooperatively(found.rows, PIECE)]
-    return {"incomplete": [*(each for each in problems if each and not rows), *found.incomplete], "requests": rows}
+    mistakes = [] if rows else list(filter(None, problems))
+    return Response({"incomplete": mistakes + found.incomplete, "requests": rows})
 
 
 def _problem(ctx: RequestContext, path: str, query: Query) -> str:

@@ -8,7 +8,7 @@ from msgspec import Meta, Struct
 from conclave.core.audit.search.query import ROWS, query_of
 from conclave.core.context.request_context import RequestContext
 from conclave.core.local_node import LocalNode
-from conclave.sdk.engine import Response, operation
+from conclave.sdk.engine import Later, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.hints import hints
 
@@ -32,7 +32,7 @@ class AuditSearchOperations:
 
     @operation("audit-search", read=AuditSearch, sudo=True)
     @hints(title="Search the audit log")
-    async def search_audit(self, ctx: RequestContext, body: AuditSearch) -> Response:
+    def search_audit(self, ctx: RequestContext, body: AuditSearch) -> Later:
         """Search the file devices of every member. `incomplete` says what could not be searched."""
         from conclave.system.access.past_requests import past_requests  # noqa: PLC0415  (on demand)
 
@@ -47,4 +47,4 @@ class AuditSearchOperations:
             )
         except ValueError as error:
             raise InvalidRequest(str(error)) from None
-        return Response(await past_requests(self.node, ctx, query, body.who.strip()))
+        return past_requests(self.node, ctx, query, body.who.strip())

@@ -6,7 +6,6 @@ A thread would take the interpreter's lock from the event loop. No sentence has 
 import os
 import re
 import sys
-import time
 from pathlib import Path
 from typing import Final
 

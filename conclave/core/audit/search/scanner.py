@@ -134,5 +134,5 @@ def _edge(lines: Iterable[bytes]) -> Edge | None:
         if record := record_of(line):
             is_test |= record.request.path == "sys/audit/test"
             if record.time_ns:
-                return Edge(record.time_ns, link_of(line + b"\n"), is_test)
+                return Edge(record.time_ns, link_of(line), is_test)
     return None

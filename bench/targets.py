@@ -69,6 +69,12 @@ BENCHMARKS: Final = {
     "variants": Benchmark(
         "the fleet's CPU at other sizes, in namespaces, and while rights change", ["bench.fleet.variants"], ()
     ),
+    "audit-search": Benchmark(
+        "a search of 1 GB of audit logs, beside jq and beside the fleet",
+        ["bench.fleet.audit_search"],
+        ("jq",),
+        is_recorded=False,
+    ),
     "headline": Benchmark("single operations, beside both", ["bench.comparisons.headline"], _PEERS, _SOME),
     "distance": Benchmark(
         "the same with 1 ms between the nodes", ["bench.comparisons.distance"], (*_PEERS, "ip"), _SOME

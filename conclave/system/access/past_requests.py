@@ -19,7 +19,7 @@ from conclave.system.audit_search.members import SECONDS_MAX, search_members
 
 async def past_requests(node: LocalNode, ctx: RequestContext, query: Query, name: str) -> Response:
     """Serve `sys/audit-search`; raises `InvalidRequest` if the name fits nobody, or several people."""
-    problems = [_problem(ctx, path, query) for path in query.paths]
+    problems = [await _problem(ctx, path, query) for path in query.paths]
     found = await (_of_name(node, ctx, query, name) if name else search_members(node, query, SECONDS_MAX))
     logged = {row.entity_id: row.name for row in found.rows if row.entity_id and row.name}
     view = node.reading()
@@ -28,10 +28,11 @@ async def past_requests(node: LocalNode, ctx: RequestContext, query: Query, name
     return Response({"incomplete": mistakes + found.incomplete, "requests": rows})
 
 
-def _problem(ctx: RequestContext, path: str, query: Query) -> str:
+async def _problem(ctx: RequestContext, path: str, query: Query) -> str:
     """Say why a path may be a mistake."""
+    view, location = located(ctx.view, path)
+    await view.load_engines([location.mount] if location.mount else [])
     if path.endswith("*"):
-        location = located(ctx.view, path)[1]
         return "" if location.mount or location.path == "*" else resolve(ctx, path).problem
     problems = [resolve(ctx, path, each).problem for each in query.operations or ("read", "update", "list", "delete")]
     return problems[0] if all(problems) else ""

@@ -13,6 +13,7 @@ from msgspec import Raw, Struct, json
 from conclave.core.audit.search.query import SUCCESSES, Outcome, Row
 from conclave.formats.timestamps import parse_rfc3339
 
+TEST_PATH: Final = "sys/audit/test"
 _STARTS_MAX: Final = 8
 _START: Final = re.compile(r'\{\s*"(?:time|type|auth|request)"')
 _KV_TYPES: Final = ("kv", "generic", "cubbyhole", "ns_cubbyhole")
@@ -93,6 +94,11 @@ class Record(Struct):
             return min(max(parse_rfc3339(self.time), 0), 1 << 63)
         except ValueError:
             return 0
+
+    @property
+    def is_test(self) -> bool:
+        """Whether the server wrote it to try a new device."""
+        return self.request.path == TEST_PATH and not self.request.mount_type and not self.request.remote_address
 
     def paths(self) -> list[str]:
         """Return its path from the root namespace, and as for `kv get`. This needs no mount, which may be gone."""

@@ -12,14 +12,15 @@ from typing import Final, TypeAlias
 
 from conclave.core.audit.chain.files import LogFile
 from conclave.core.audit.chain.links import link_of
-from conclave.core.audit.search.parsing import Record, record_of
-from conclave.core.audit.search.periods import Edge, Period, gaps
+from conclave.core.audit.search.parsing import TEST_PATH, Record, record_of
+from conclave.core.audit.search.periods import Edge, Period, gaps, to_second
 from conclave.core.audit.search.query import Found, Grouping, Outcome, Query, Rows
 from conclave.formats.text import TextError
 
 Words: TypeAlias = tuple[bytes, ...]
 """A line must have one of them."""
 
+_TEST: Final = TEST_PATH.encode()
 _SAMPLE_BYTES: Final = 1 << 14
 _WORDS_MAX: Final = 16
 """Each word needs a pass over the block, so more are slower than parsing."""
@@ -40,6 +41,7 @@ class Scanner:
         self._required = _required_words(query)
         self._rows = Rows(query)
         self._periods: list[Period] = []
+        self._enabled_ns = 0
         self._names: list[str] = []
         self._incomplete: dict[str, None] = {}
 
@@ -71,13 +73,19 @@ class Scanner:
     def found(self) -> Found:
         for gap in gaps(self._periods, self._names, self._query.since_ns):
             self.note(gap)
+        first = min((each.first for each in self._periods), key=lambda edge: edge.time_ns, default=None)
+        if first and self._enabled_ns > max(first.time_ns, self._query.since_ns):
+            self.note(f"may lack records before {to_second(self._enabled_ns)}, when its device was enabled again")
         found = self._rows.found(self._incomplete)
-        if first := min((each.first for each in self._periods), key=lambda edge: edge.time_ns, default=None):
+        if first:
             found.first_ns, found.enabled_ns = first.time_ns, first.time_ns if first.is_test else 0
         return found
 
     def _take(self, record: Record) -> None:
         query, auth = self._query, record.auth
+        if record.is_test:
+            self._enabled_ns = max(self._enabled_ns, record.time_ns)
+            return
         if query.operations and record.request.operation not in query.operations:
             return
         if query.policy and query.policy not in (auth.policies or ()):
@@ -117,14 +125,14 @@ def _candidates(block: bytes, required: list[Words]) -> Iterator[bytes]:
         return
     rarest = min(required, key=lambda words: sum(block.count(each, 0, _SAMPLE_BYTES) + 1 / len(each) for each in words))
     lines: dict[int, int] = {}
-    for word in (*rarest, b"\\"):
+    for word in (*rarest, b"\\", _TEST):
         end = 0
         while (at := block.find(word, end)) >= 0:
             end = block.find(b"\n", at) + 1 or len(block)
             lines[block.rfind(b"\n", 0, at) + 1] = end
     for start, end in lines.items():
         line = block[start:end]
-        if b"\\" in line or all(any(map(line.__contains__, words)) for words in required):
+        if b"\\" in line or _TEST in line or all(any(map(line.__contains__, words)) for words in required):
             yield line
 
 
@@ -132,7 +140,7 @@ def _edge(lines: Iterable[bytes]) -> Edge | None:
     is_test = False
     for line in lines:
         if record := record_of(line):
-            is_test |= record.request.path == "sys/audit/test"
+            is_test |= record.is_test
             if record.time_ns:
                 return Edge(record.time_ns, link_of(line), is_test)
     return None

@@ -6,7 +6,7 @@ from contextlib import contextmanager, suppress
 import pytest
 
 from conclave.client.api import Client
-from conclave.client.errors import Rejected
+from conclave.client.errors import Held, Rejected
 from conclave.client.settings import Settings
 from tests.agent.stand import BAO
 from tests.support.approvals import Office
@@ -119,7 +119,9 @@ def test_a_namespace_goes_before_a_name_and_a_path(shell, root):
 def test_a_held_read_differs_from_its_approved_run(shell, root):
     office = Office(root.settings.address, root.settings.token)
     carol = root.replaced(token=office.carol)
-    held = carol.without_approvals().read(office.secret).wrap_info
+    with pytest.raises(Held) as raised:
+        carol.read(office.secret)
+    held = raised.value.response["wrap_info"]
     office.decide(held["accessor"])
     carol.unwrap({"token": held["token"]})
 

@@ -37,12 +37,17 @@ class _Peeked(io.RawIOBase):
     @override
     def readinto(self, buffer: Buffer) -> int:
         target = memoryview(buffer)
-        piece, self._unread = self._unread[: len(target)], self._unread[len(target) :]
-        if not piece:
-            piece = self._stream.read(len(target) if self._left is None else min(len(target), self._left))
-            self._left = None if self._left is None else self._left - len(piece)
+        piece = self.take(len(target))
         target[: len(piece)] = piece
         return len(piece)
+
+    def take(self, size: int) -> bytes:
+        """Do the same as `read`, without its copies."""
+        piece, self._unread = self._unread[:size], self._unread[size:]
+        if not piece:
+            piece = self._stream.read(size if self._left is None else min(size, self._left))
+            self._left = None if self._left is None else self._left - len(piece)
+        return piece
 
 
 class LogFile:
@@ -104,7 +109,7 @@ class LogFile:
     def _blocks(self) -> Iterator[bytes]:
         source = self._decompressed()
         encoding = encoding_of(source.head)[1]
-        pieces: Iterator[bytes] = iter(lambda: source.read(_BLOCK_BYTES) or b"", b"")
+        pieces: Iterator[bytes] = iter(lambda: source.take(_BLOCK_BYTES), b"")
         if encoding != "utf-8":
             pieces = (text.encode() for text in codecs.iterdecode(pieces, encoding, "replace"))
         rest = bytearray()

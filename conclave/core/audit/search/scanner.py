@@ -1,13 +1,15 @@
 """Searches the files of an audit log in one pass.
 
 Parsing costs far more than reading, so only lines with the query's words are parsed. A record about `secret/shop/db` has
-`secret`, `shop` and `db`, wherever its namespace ends and `data/` is inserted. Each block is searched for the word that
-is rarest at its start. JSON can spell a word with escapes, so every line with a backslash is parsed, too.
+`secret/`, `shop/` and `db`, wherever its namespace ends and `data/` is inserted. Blocks are searched for the word that is
+rarest in a recent sample. JSON can spell a word with escapes, so every line with a backslash is parsed, too.
 """
 
 import math
+import re
 import time
 from collections.abc import Iterable, Iterator
+from functools import partial
 from typing import Final, TypeAlias
 
 from conclave.core.audit.chain.files import LogFile
@@ -20,8 +22,10 @@ from conclave.formats.text import TextError
 Words: TypeAlias = tuple[bytes, ...]
 """A line must have one of them."""
 
-_TEST: Final = TEST_PATH.encode()
-_SAMPLE_BYTES: Final = 1 << 14
+_TEST: Final = b'"operation":"update","namespace":{"id":"root"},"path":"%b' % TEST_PATH.encode()
+"""In the test record of a new device. A longer word is found faster."""
+_SAMPLE_BYTES: Final = 1 << 16
+_SAMPLE_BLOCKS: Final = 64
 _WORDS_MAX: Final = 16
 """Each word needs a pass over the block, so more are slower than parsing."""
 
@@ -50,9 +54,11 @@ class Scanner:
         self._names.append(file.name)
         first, last, previous = None, b"", b""
         try:
-            for block in file.blocks():
+            for number, block in enumerate(file.blocks()):
                 if time.monotonic() > self._deadline:
                     raise TimeoutError
+                if number % _SAMPLE_BLOCKS == 0:
+                    self._required.sort(key=partial(_cost, block[:_SAMPLE_BYTES]))
                 first, last, previous = first or _edge(block.split(b"\n")), block, last
                 for line in _candidates(block, self._required):
                     if record := record_of(line):
@@ -105,7 +111,7 @@ def _fits(wanted: str, path: str) -> bool:
 
 
 def _required_words(query: Query) -> list[Words]:
-    segments = [set(path.removesuffix("*").split("/")) for path in query.paths] or [set()]
+    segments = [set(re.findall("[^/]+/?", path.rstrip("*/"))) for path in query.paths] or [set()]
     required = [[each] for each in sorted(set.intersection(*segments))]
     required += [[query.policy], [f'"{each}"' for each in query.operations]]
     if len(query.who) <= _WORDS_MAX:
@@ -119,13 +125,16 @@ def _required_words(query: Query) -> list[Words]:
     return [tuple(each.encode(errors="replace") for each in words) for words in required if words and all(words)]
 
 
+def _cost(sample: bytes, words: Words) -> float:
+    return sum(sample.count(each) + 1 / len(each) for each in words)
+
+
 def _candidates(block: bytes, required: list[Words]) -> Iterator[bytes]:
     if not required:
         yield from block.split(b"\n")
         return
-    rarest = min(required, key=lambda words: sum(block.count(each, 0, _SAMPLE_BYTES) + 1 / len(each) for each in words))
     lines: dict[int, int] = {}
-    for word in (*rarest, b"\\", _TEST):
+    for word in (*required[0], b"\\", _TEST):
         end = 0
         while (at := block.find(word, end)) >= 0:
             end = block.find(b"\n", at) + 1 or len(block)

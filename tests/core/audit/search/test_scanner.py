@@ -7,11 +7,14 @@ import math
 
 import pytest
 
+from conclave.core.audit.broker import TEST_PATH
 from conclave.core.audit.chain.files import LogFile
+from conclave.core.audit.records import Style, Subject, request_record
 from conclave.core.audit.search.process import Task, search_devices
 from conclave.core.audit.search.query import Grouping, Query, person_in, query_of
 from conclave.core.audit.search.scanner import Scanner
 from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import Operation, Request
 
 ALICE = {"display_name": "userpass-alice", "entity_id": "e1", "metadata": {"username": "alice"}, "policies": ["shop"]}
 
@@ -100,7 +103,6 @@ def test_a_cut_result_has_the_newest_requests_and_says_so():
         ({"log": logged(90_000), "log-19700101": logged(1)}, "a file may be missing"),
         ({"log": logged(9, chain=5), "log-19700101": logged(1, chain=1)}, "lacks records between"),
         ({"log": logged(9, chain=5)}, "lacks records before"),
-        ({"log": logged(1) + logged(2, "sys/audit/test", mount_type="")}, "enabled again"),
         ({"log": gzip.compress(logged(1))[:-9]}, "cannot be read"),
         ({"log": logged(1)[:-9]}, "damaged records"),
         ({"log": b"<json:object>\n"}, "has no records"),
@@ -110,6 +112,13 @@ def test_what_a_log_lacks_is_named(files, words):
     (sentence,) = search(files).incomplete
 
     assert words in sentence
+
+
+def test_a_device_that_was_enabled_again_may_have_missed_requests():
+    subject = Subject(Request("id", Operation.UPDATE, TEST_PATH), Operation.UPDATE)
+    log = logged(1) + request_record(subject, 5 * 10**9, Style(str, str))
+
+    assert "enabled again" in search(log, paths=("secret/db",)).incomplete[0]
 
 
 def test_a_chain_shows_that_a_silence_is_no_gap():

@@ -42,6 +42,7 @@ from conclave.sdk.engine import (
     Lease,
     MountContext,
     MountInfo,
+    Operation,
     Request,
     Resource,
     Response,
@@ -275,6 +276,19 @@ class RequestContext(FeatureGates, MountContext):
         acl = self.acl if self.judged_acl is None else self.judged_acl()
         branches = () if acl is None else acl.branches(self.plan.location.mount_path + folder)
         return [name for each in branches for name in (*each.names, *(f"{stem}*" for stem in each.stems))]
+
+    @override
+    def login_path(self) -> str:
+        record, mount = self.token_record, self.plan.location.mount_path
+        if record is None or record.namespace_id != self.view.namespace.id or not record.path.startswith(mount):
+            return ""
+        return record.path.removeprefix(mount)
+
+    @override
+    def is_write_guarded(self, path: str, fields: Mapping[str, str]) -> bool:
+        from conclave.core.context.equivalents import permits  # noqa: PLC0415  (it creates contexts)
+
+        return not permits(self, self.plan.location.mount_path + path, Operation.UPDATE, fields, is_granted=True)
 
     @override
     def identify(self, name: str, *other_names: str) -> None:

@@ -112,12 +112,12 @@ class _Failures(Struct, array_like=True, frozen=True, gc=False):
 
 
 def is_lockable(context: RequestContext) -> bool:
-    """Tell whether a request may be a login whose failures are counted."""
-    return not context.plan.is_authenticated and context.engine.has_lockout
+    """Tell whether a request may be a login whose failures are counted, or checks an account's password again."""
+    return (not context.plan.is_authenticated or bool(context.account_names)) and context.engine.has_lockout
 
 
 def names_of(context: RequestContext, login: Login | None = None) -> list[str]:
-    """Return the names whose lockouts apply to a request; failures count for the first. Only logins have any."""
+    """Return the names whose lockouts apply to a request; failures count for the first."""
     if not is_lockable(context):
         return []
     names = [*context.account_names, context.engine.login_alias(context, context.location.relative_path)]

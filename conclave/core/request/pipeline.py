@@ -201,7 +201,7 @@ class Pipeline:
             raise plan.rejection()
         assert plan.engine is not None, "a plan without an engine has a rejection"
         assert plan.declaration is not None, "a plan without a handler has a rejection"
-        if not plan.is_authenticated:
+        if plan.engine.has_lockout:
             context.check_lockout = self.lockouts.check
         if may_lock := not plan.is_authenticated and self.lockouts.may_lock(context):
             self.lockouts.check(context)

@@ -49,7 +49,7 @@ from conclave.sdk.crypto import (
 )
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.restores import Compared, Loss
-from conclave.sdk.errors import InvalidReference
+from conclave.sdk.errors import OTHER_ROUTE, InvalidReference, permission_denied
 
 _NOBODYS_HASH: Final = "$2b$12$DAjfAmn97xC7ZV44h7wlLeR5f9rW5iX6FOXnbQUj.eLKfVvr1PmUy"
 """The hash for unknown users. It has the highest cost, and every failed login takes as long as a comparison with it."""
@@ -86,6 +86,11 @@ class Password(Struct):
     password_hash: Annotated[str, Meta(description="A bcrypt hash instead of the password."), confidential()] = ""
 
 
+class PasswordChange(Struct):
+    current_password: Annotated[str, Meta(description="The password until now."), confidential()] = ""
+    password: Annotated[str, Meta(description="The new password."), confidential()] = ""
+
+
 class Policies(Struct):
     token_policies: Annotated[list[str] | None, Meta(description="The policies."), POLICY_NAMES] = None
     policies: Annotated[list[str] | None, older_name_of("token_policies")] = None
@@ -107,7 +112,7 @@ class Userpass(Engine):
     names_ignore_case = True
     preparable = frozenset({"renewal"})
     importer = "conclave.methods.userpass.importing:UserpassImporter"
-    unlisted = ("users/{username}/policies",)
+    unlisted = ("users/{username}/policies", "change-password")
 
     exists = exists_in(USERS)
 
@@ -184,6 +189,26 @@ class Userpass(Engine):
 
         return write
 
+    @operation("change-password", update=PasswordChange, is_granted=True)
+    async def change_own_password(self, ctx: MountContext, body: PasswordChange) -> Step:
+        """Change the password of the user whose login has created the token. A wrong one counts as a failed login."""
+        name = self.login_alias(ctx, ctx.login_path())
+        _check_own_change(ctx, name, body.password)
+        if not body.current_password or not body.password:
+            raise InvalidRequest("must provide current_password and password")
+        hashed = await _hashed(ctx, body.password, "")  # first, so that a right guess takes no longer than a wrong one
+        user = await _authenticated(ctx, name, body.current_password)
+        check_origin(ctx, user.parameters)
+
+        def write(step: MountContext) -> Response:
+            _check_own_change(step, name, body.password)
+            if USERS.get(step, name) != user:  # deleted or changed during the comparison
+                raise InvalidCredentials(_REJECTED)
+            step.storage.put(USERS.path(name), msgspec.structs.replace(user, password_hash=hashed))
+            return Response()
+
+        return write
+
     @operation("users/{username}/policies", update=Policies)
     def set_policies(self, ctx: Context, username: str, body: Policies) -> Response:
         """Change a user's policies."""
@@ -191,6 +216,15 @@ class Userpass(Engine):
         sent = TokenFields(token_policies=body.token_policies, policies=body.policies)
         ctx.storage.put(USERS.path(username), _changed(user, sent))
         return Response()
+
+
+def _check_own_change(ctx: MountContext, name: str, password: str) -> None:
+    """Deny the change for a token without a user, under a guard on the user's password, or during a lockout."""
+    if not name:  # Any token gets here, so the words must not tell this mount from a missing one.
+        raise permission_denied()
+    if ctx.is_write_guarded(f"users/{name}/password", {"password": password}):
+        raise permission_denied(OTHER_ROUTE)
+    ctx.identify(name)
 
 
 async def _authenticated(ctx: MountContext, name: str, password: str) -> User:

@@ -196,10 +196,17 @@ class MountContext(Context, Protocol):
         With these, `Engine.other_names` can leave out names that no rule tells apart.
         """
 
+    def login_path(self) -> str:
+        """Return the path in this mount that has created the client's token, such as "login/ada"; else ""."""
+
+    def is_write_guarded(self, path: str, fields: Mapping[str, str]) -> bool:
+        """Tell whether a `deny`, an approval or a condition in the client's policies withholds a write in this mount."""
+
     def identify(self, name: str, *other_names: str) -> None:
         """Tell the lockout which account a login is for, if possible before the password is checked.
 
         Failures then count for `name` instead of the result of `Engine.login_alias`. All names have the form of that result.
+        An operation with a token counts its failures only after this call. It must repeat the call in its last step.
 
         Raises:
             PermissionDenied: one of the account's names is locked.

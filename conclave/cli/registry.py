@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 _AT: Final = "conclave.cli.commands."
 
-COMMON: Final = ("read", "write", "delete", "list", "login", "run", "server", "status", "unwrap")
+COMMON: Final = ("login", "whoami", "logout", "kv", "run", "read", "write", "delete", "list", "status", "server")
 """The commands that help lists first."""
 
 GROUPS: Final = {
@@ -69,6 +69,7 @@ REGISTRY: Final = {
     "backup enable": _AT + "backup:enable",
     "backup restore": _AT + "backup:restore",
     "backup status": _AT + "backup:status",
+    "change-password": _AT + "account:change_password",
     "completion": _AT + "completion:completion",
     "debug": _AT + "debug:debug",
     "delete": _AT + "generic:delete",
@@ -105,6 +106,7 @@ REGISTRY: Final = {
     "lease revoke": _AT + "lease:revoke",
     "list": _AT + "generic:list_names",
     "login": _AT + "login:login",
+    "logout": _AT + "account:logout",
     "monitor": _AT + "monitor:monitor",
     "monitoring alerts": _AT + "monitoring:alerts",
     "monitoring dashboard": _AT + "monitoring:dashboard",
@@ -213,6 +215,7 @@ REGISTRY: Final = {
     "unwrap": _AT + "generic:unwrap",
     "version": _AT + "version:version",
     "version-history": _AT + "status:version_history",
+    "whoami": _AT + "account:whoami",
     "write": _AT + "generic:write",
 }
 """The full name of each command, and the place of its declaration as "module:attribute"."""

@@ -5,12 +5,16 @@ are a JSON object, whose entries are added; `@name=b` is the key "@name". A repe
 """
 
 from collections.abc import Callable, Sequence
-from typing import IO, Any
+from typing import IO, Any, Final
 
 from conclave.cli import reading
 from conclave.client.errors import UsageError
 from conclave.formats.documents import parse_json
 from conclave.formats.text import TextError, without_last_commas
+
+_NOT_JSON: Final = (
+    "This must be JSON. `conclave kv import` reads a .env file, and KEY=@FILE stores a file as one value."
+)
 
 
 def parse_data(words: Sequence[str], stdin: IO[str], warn: Callable[[str], None]) -> dict[str, Any]:
@@ -57,7 +61,13 @@ def _joined(before: Any, value: Any) -> list[Any]:
 
 
 def _object(name: str, stdin: IO[str]) -> dict[str, Any]:
-    value = parse_json(without_last_commas(reading.document(name, stdin)))
+    text = reading.document(name, stdin)
+    try:
+        value = parse_json(without_last_commas(text))
+    except ValueError as error:
+        if text.lstrip()[:1] in ("{", "[", ""):
+            raise
+        raise ValueError(f"{error}\n{_NOT_JSON}") from error
     if not isinstance(value, dict):
         raise ValueError("it must be a JSON object")  # noqa: TRY004 -- a rejected input, reported by the caller
     return value

@@ -79,7 +79,11 @@ class TokenStore:
         self._remove_files(but=kept)
 
     def erase(self) -> None:
-        """Forget the token of a named server."""
+        """Forget the token."""
+        if self.file:
+            self.file.unlink(missing_ok=True)
+        elif not self._directory:
+            self._ask("erase")
         is_with_helper = self._helper and any(file.suffix != _SUFFIX for file in self._files())
         if is_with_helper and set(self._marks_of(self._ask("get"))) & set(self._files()):
             self._ask("erase")

@@ -34,10 +34,15 @@ _KV_ROUTES: Final = (
     "undelete",
 )
 _LOGIN: Final = re.compile(r"(auth/.+?/)(login|oidc/auth_url)(/.*)?")
+_NEEDS_OBJECT: Final = re.compile(r""""(\w+)": '' expected type 'map\[string]interface""")
 _UNKNOWN_TYPE: Final = re.compile(r"plugin not found in the catalog: (\S+)$")
 _EXPIRED: Final = (
     "\nIf this machine's clock is right, the certificate of the server or of its CA has expired. "
     "An operator must renew it (tls_cert_file), and reload the server (SIGHUP)."
+)
+_REFUSED: Final = (
+    "\nThe token cannot be used now. Ask an administrator whether your account is disabled. "
+    "Otherwise, the token is bound to other addresses, or belongs to another or a sealed namespace."
 )
 _EXPLAIN: Final = "An administrator can find the rule with `conclave policy explain`."
 _PLAIN_DENIAL: Final = re.compile(r"(permission denied|invalid token|missing client token)$|preflight capability")
@@ -120,14 +125,27 @@ def _after_rejection(error: Rejected, attempt: Attempt) -> str:
         return _unknown_namespace(settings)
     if attempt.path.startswith(("sys/auth/", "sys/mounts/")) and (found := _UNKNOWN_TYPE.search(cause)):
         return _unknown_type(settings, "auth" if attempt.path.startswith("sys/auth/") else "secret", found[1])
-    if " in duration " in cause or "invalid duration" in cause:
-        return DURATION_ADVICE
     if "no handler for route" in cause:
         return mount_advice(settings, attempt.path)
     if cause.endswith(("unsupported path", "unsupported operation")):
         with suppress(CommandError):
             if mount := Probe(settings).mount_of(attempt.path):
                 return f"\n{_command(settings, 'path-help', mount)} lists the paths of this mount."
+    return _after_wrong_field(cause, attempt)
+
+
+def _after_wrong_field(cause: str, attempt: Attempt) -> str:
+    if " in duration " in cause or "invalid duration" in cause:
+        return DURATION_ADVICE
+    if found := _NEEDS_OBJECT.search(cause):
+        return (
+            f"\nK=V cannot express an object. Give {_command(attempt.settings, 'write', attempt.path, '-')} the fields "
+            f'as JSON on standard input: {{"{found[1]}": {{"KEY": "VALUE"}}}}'
+        )
+    if "not applicable to seal type" in cause:
+        if "recovery_" in cause:
+            return "\nThis server has no automatic unseal. Use -key-shares and -key-threshold."
+        return "\nThis server unseals itself, so it has recovery keys. Use -recovery-shares and -recovery-threshold."
     return ""
 
 
@@ -150,7 +168,10 @@ def _unknown_type(settings: Settings, kind: str, typed: str) -> str:
 def _after_denial(attempt: Attempt) -> str:
     settings, path = attempt.settings, attempt.path
     if login := _LOGIN.fullmatch(path):
-        return f"\nCheck the credentials, and that {settings.destination} has this auth method at {login[1]}."
+        return (
+            f"\nCheck the credentials, and that {settings.destination} has this auth method at {login[1]}. "
+            "If both are right, ask an administrator whether the account is locked or disabled."
+        )
     log_in = f"Log in with {_command(settings, 'login')}; add -method=userpass, ldap or oidc to use an account."
     if not settings.token:
         return f"\nYou have no token for {settings.destination}. {log_in}"
@@ -159,13 +180,23 @@ def _after_denial(attempt: Attempt) -> str:
         _ = probe.mounts
     except CommandError as error:
         if isinstance(error, Rejected) and error.status == HTTPStatus.FORBIDDEN:
+            if "invalid token" not in error.cause and probe.is_conclave():  # OpenBao has the same words for all causes.
+                return _REFUSED
             name, token = variable(os.environ, "BAO_TOKEN", "VAULT_TOKEN")
             if token == settings.token:  # It would hide the token of the next login.
                 log_in = f"It comes from {name}; unset that. {log_in}"
             return f"\nThe token has expired, or is not valid at {settings.destination}. {log_in}"
     if path.startswith(_PREFLIGHT):
         return _unmounted(probe, path.removeprefix(_PREFLIGHT).lstrip("/"))
-    return _missing_capability(probe, attempt) + _unmounted(probe, path)
+    if path.startswith("auth/") and path.endswith("/change-password"):
+        return (
+            "\nThis needs the token of your own login. A policy can deny it, and wrong passwords lock it for a while."
+        )
+    missing = _missing_capability(probe, attempt)
+    own = probe.password_path() if path.startswith("auth/") else ""
+    if own and path.startswith(own.removesuffix("change-password")):
+        return f"{missing}\nTo change your own password, use {_command(settings, 'change-password')}."
+    return missing + _unmounted(probe, path)
 
 
 def _unmounted(probe: Probe, path: str) -> str:

@@ -52,6 +52,20 @@ class Probe:
         is_unlimited: bool | None = data.get("conclave_unlimited_uses")
         return is_unlimited
 
+    def is_conclave(self) -> bool:
+        """Tell whether the server is known to be Conclave. This needs no token."""
+        with suppress(CommandError):
+            status = self.client.replaced(token="", namespace="").fetch("GET", "sys/seal-status")
+            return "+conclave" in str(status.get("version"))
+        return False
+
+    def password_path(self) -> str:
+        """Return the path at which the token's user can change their password; "" if none is known."""
+        with suppress(CommandError):
+            if self.has_unlimited_uses is not None:  # Other servers would count a use.
+                return str(self.client.fetch("GET", "sys/internal/ui/token")["data"].get("password_path", ""))
+        return ""
+
     def names(self, path: str) -> list[str]:
         """List a path. This spends a use."""
         listed = self.client.list_names(path)

@@ -143,3 +143,21 @@ def test_a_script_gets_only_the_words_of_vault(served):
 
     assert served("read", "tow/web").err == "No value found at tow/web\n"
     assert served("kv", "delete", "two/absent").err == ""
+
+
+def test_a_dotenv_file_in_place_of_json_leads_to_the_import(served):
+    assert "conclave kv import" in served("kv", "put", "two/x", "-", stdin="A=b\n").err
+
+
+def test_a_pair_in_place_of_an_object_leads_to_json(served):
+    served("auth", "enable", "jwt")
+
+    assert 'standard input: {"bound_claims": {' in served("write", "auth/jwt/role/x", "bound_claims=repository=a/b").err
+
+
+@pytest.mark.parametrize(("sent", "flag"), [("secret_shares", "-recovery-shares"), ("recovery_shares", "-key-shares")])
+def test_shares_for_another_kind_of_seal_lead_to_the_right_flags(shell, server, sent, flag):
+    server.respond("GET /v1/sys/seal-status", body={})
+    server.respond("PUT /v1/sys/init", 400, {"errors": [f"parameters {sent} not applicable to seal type x"]})
+
+    assert f"Use {flag}" in shell("operator", "init", "-key-shares=5", "-key-threshold=3").err

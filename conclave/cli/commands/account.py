@@ -1,0 +1,142 @@
+"""`whoami`, `logout` and `change-password`: the commands about one's own login."""
+
+from contextlib import suppress
+from http import HTTPStatus
+from typing import Any, Final
+
+from conclave.cli import reading
+from conclave.cli.command import OUTPUT_FLAGS, YES, Call, command, doing
+from conclave.cli.flags import Flag, Kind
+from conclave.cli.output import show_document, show_secret, show_written
+from conclave.cli.settings import bulk_settings
+from conclave.client.errors import EXIT_OK, CommandError, Rejected, UsageError
+from conclave.client.responses import Secret
+from conclave.client.stored_token import ForeignToken, TokenStore
+from conclave.formats.text import unseen_in, variable
+
+_LOOKUP: Final = "auth/token/lookup-self"
+_ROOT: Final = (
+    "This is a root token, and maybe the only one. Its child tokens and leases end with it.",
+    "A new one needs `conclave operator generate-root`, and the key shares.",
+)
+
+
+@command("whoami [options]", *OUTPUT_FLAGS)
+def whoami(call: Call) -> int:
+    """Print who you are logged in as, where, and with which policies.
+
+    Unlike `token lookup`, it never prints the token.
+    """
+    with doing("Error looking up token"):
+        found = call.client.replaced(wrap_ttl="").needing_results().fetch("GET", _LOOKUP)["data"]
+    meta, settings = found.get("meta") or {}, call.client.settings
+    shown = {
+        "name": meta.get("username") or meta.get("role_name") or found.get("display_name", ""),
+        "login": found.get("path", ""),
+        "server": settings.server or settings.shown_address,
+        "namespace": found.get("namespace_path") or "root",
+        "policies": sorted({*(found.get("policies") or ()), *(found.get("identity_policies") or ())}),
+        "expires": found.get("expire_time") or "never",
+        "token_source": _token_variable(call) or ("stored login" if settings.token else "agent"),
+    }
+    return (
+        EXIT_OK
+        if not call.flags.text("field") and show_document(call, shown)
+        else show_secret(call, Secret(data=shown))
+    )
+
+
+@command("logout [options]", Flag("no-revoke", "Only forget the token; this needs no server.", Kind.BOOLEAN), YES)
+def logout(call: Call) -> int:
+    """Revoke your token, and forget it.
+
+    Its child tokens and leases end, too. It asks before it revokes a root token, or forgets a token that may stay valid.
+    """
+    settings = bulk_settings(call.client.settings)
+    if not settings.token:
+        call.out(f"You are not logged in at {settings.destination}.")
+        return EXIT_OK
+    store, name = TokenStore(call.environment, settings), _token_variable(call)
+    stored = ""
+    with suppress(ForeignToken):
+        stored = store.read() if name else settings.token
+    with doing("Error logging out; the token is kept (-no-revoke forgets it)"):
+        call.out(_revoke(call))
+    if stored == settings.token:
+        store.erase()
+        call.out("Removed the stored token.")
+    elif stored:
+        call.warn(f"Another token is stored. To end that login, repeat this command without {name}.")
+    if name:
+        call.warn(f"The token comes from {name}. Run `unset {name}`.")
+    return EXIT_OK
+
+
+def _revoke(call: Call) -> str:
+    """Revoke the token if that is wanted and possible, and return the result in words."""
+    client = call.client.needing_results()
+    if not call.flags.boolean("no-revoke"):
+        found = _read_if_permitted(call, _LOOKUP)
+        if found.get("type") == "batch":
+            return f"A batch token cannot be revoked. It expires at {found.get('expire_time')}."
+        call.confirm(_ROOT if "root" in (found.get("policies") or ()) else ())
+        try:
+            client.write("auth/token/revoke-self")
+        except Rejected as error:
+            if error.status != HTTPStatus.FORBIDDEN:
+                raise
+            if "invalid token" in error.cause:
+                return f"The token has expired, or is not valid at {client.settings.destination}."
+            call.warn("The server refuses to revoke the token.")
+        else:
+            return f"Revoked your token at {client.settings.destination}."
+    call.confirm(["The token may stay valid, and this may be its only copy."])
+    return "The token is not revoked."
+
+
+@command("change-password [options] [-]", arguments=(0, 1))
+def change_password(call: Call) -> int:
+    """Change your own password, after a login with userpass.
+
+    It prompts for the current and the new password; "-" reads them from two lines of stdin. It needs no policy. A wrong
+    password counts as a failed login. Your tokens stay valid.
+    """
+    if call.argument(0) not in ("", "-"):
+        raise UsageError('This command prompts for the passwords. Its only argument is "-", to read them from stdin.')
+    bulk_settings(call.client.settings)
+    with doing("Error changing the password"):
+        found = _read_if_permitted(call, "sys/internal/ui/token")
+        if "password_path" not in found:
+            call.client.read(_LOOKUP)  # An invalid token gets its usual error.
+            raise CommandError(
+                "This needs a token from `conclave login -method=userpass`, and a server that offers the change.\n"
+                "With a policy for it, use `conclave write auth/MOUNT/users/NAME/password password=-`."
+            )
+        client = call.client.replaced(namespace=found["namespace_path"])
+        return show_written(call, client.write(found["password_path"], _passwords(call)), "Your password is changed.")
+
+
+def _passwords(call: Call) -> dict[str, str]:
+    if call.arguments:
+        current, _, new = reading.text("-", call.stdin).replace("\r\n", "\n").rstrip("\n").partition("\n")
+    else:
+        current = call.prompt_hidden("Current password (will be hidden): ")
+        new = call.prompt_hidden("New password: ")
+        if new != call.prompt_hidden("Repeat it: "):
+            raise CommandError("The new passwords differ. Nothing is changed.")
+    if problem := "has several lines" if "\n" in new else unseen_in(new):
+        raise CommandError(f"The new password {problem}. Nothing is changed.")
+    return {"current_password": current, "password": new}
+
+
+def _read_if_permitted(call: Call, path: str) -> dict[str, Any]:
+    try:
+        return dict(call.client.without_approvals().fetch("GET", path)["data"])
+    except Rejected as error:
+        if error.status not in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
+            raise
+        return {}
+
+
+def _token_variable(call: Call) -> str:
+    return "" if call.client.settings.server else variable(call.environment, "BAO_TOKEN", "VAULT_TOKEN")[0]

@@ -110,7 +110,13 @@ def sentence(text: str) -> str:
     return text if not text or text.endswith((".", "?", "!")) else f"{text}."
 
 
+def breakable(text: str) -> Markup:
+    """Let a line break after the slashes within a path, so that it need not break within a name. Tags stay."""
+    return Markup("/<wbr>").join(map(Markup, re.split(r"/(?=\w)(?![^<]*>)", Markup.escape(text))))
+
+
 FILTERS: Final[dict[str, Any]] = {
+    "breakable": breakable,
     "duration": duration,
     "help_text": help_text,
     "known_as": known_as,

@@ -96,7 +96,7 @@ class Person(httpx.Client):
 
 def text_of(response):
     """Return the words of a page's main part."""
-    main = response.text.partition("<main")[2].partition(">")[2]
+    main = response.text.partition("<main")[2].partition(">")[2].replace("<wbr>", "")
     return " ".join(unescape(re.sub(r"<[^>]*>", " ", main)).split())
 
 

@@ -10,12 +10,20 @@ from starlette.responses import Response
 from conclave.api.ui import held_requests, navigation
 from conclave.api.ui.client import PAGE_NAMES, Permissions
 from conclave.api.ui.context import PageContext
+from conclave.api.ui.mounts import Mount
+from conclave.api.ui.pages.kv.rules import starting_point
+from conclave.api.ui.pages.kv.store import VERSIONED
 from conclave.api.ui.routing import page
+from conclave.api.ui.rules import granted_below
+from conclave.core.policy.rule_index import rule_below
 from conclave.formats.text import printable
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.errors import RequestError
 
 REQUESTS_MAX: Final = 5
 """Of each kind; the inbox has all."""
+FOLDERS_MAX: Final = 12
+"""The page of each mount has all."""
 RECENT_MAX: Final = 6
 RECENT_BYTES_MAX: Final = 700
 """All cookies of a response must fit into a proxy's buffer, which is often 4 KiB."""
@@ -59,9 +67,11 @@ async def home(ctx: PageContext) -> Response:
         ["sys/mounts", *(step.written_path for step in (_ENGINE, _LOGIN, _TEAM, _BACKUPS))]
     )
     can_list, can_enable = permissions.allows("sys/mounts", "read"), permissions.allows("sys/mounts/new", "update")
+    shown = sorted(mounts[:PAGE_NAMES], key=lambda mount: mount.kind == "cubbyhole")
     return ctx.render(
         "home.html",
-        engines=[(mount, navigation.icon_of(mount)) for mount in mounts[:PAGE_NAMES]],
+        engines=[(mount, navigation.icon_of(mount)) for mount in shown],
+        folders=await _own_folders(ctx, shown),
         next_after=mounts[PAGE_NAMES - 1].path if len(mounts) > PAGE_NAMES else "",
         recent=[] if ctx.query.get("after") else await _rows(ctx),
         can_list=can_list,
@@ -71,6 +81,19 @@ async def home(ctx: PageContext) -> Response:
         printable=printable,
         steps=_first_steps(ctx, permissions) if can_enable and permissions.is_known else [],
     )
+
+
+async def _own_folders(ctx: PageContext, mounts: list[Mount]) -> list[tuple[str, str]]:
+    """Return the names and API paths of the first folders and secrets that the token's policies name for reading."""
+    stores = [mount for mount in mounts if mount.kind in ("kv", VERSIONED)]
+    rules = await granted_below(ctx, "") if stores else {}
+    found = {}
+    async for rule in cooperatively([rule for rule in rules if "read" in rules[rule]], PAGE_NAMES):
+        for mount in (each for each in stores if rule.startswith(each.path)):
+            data, metadata = ("data/", "metadata/") if mount.kind == VERSIONED else ("", "")
+            if name := starting_point(rule_below(rule, mount.path + data) or ""):
+                found[mount.path + name] = mount.path + (metadata if name.endswith("/") else data) + name
+    return sorted(found.items())[:FOLDERS_MAX]
 
 
 async def _requests(ctx: PageContext) -> list[dict[str, Any]]:

@@ -141,6 +141,26 @@ def test_people_change_their_own_password_if_a_policy_allows_it(site, person):
     assert site.status("POST", f"auth/{mount}/login/ada", {"password": "tr0ub4dor"}) == 200
 
 
+def test_without_a_policy_a_change_needs_the_current_password(site, person):
+    visitor, new = person(), {"password": "tr0ub4dor", "repeated": "tr0ub4dor"}
+    mount, _ = log_in(site, visitor)
+
+    wrong, right = (visitor.submit("sys/account", "password", current_password=each, **new) for each in ("x", PASSWORD))
+
+    assert "This is not your current password" in text_of(wrong)
+    assert "Your password is changed" in text_of(right)
+    assert site.status("POST", f"auth/{mount}/login/ada", {"password": "tr0ub4dor"}) == 200
+
+
+def test_the_start_page_leads_to_a_members_own_folder(site, person):
+    visitor, kv = person(), site.name("kv")
+    site.write(f"sys/mounts/{kv}", type="kv-v2")
+    log_in(site, visitor, f'path "{kv}/data/shop/*" {{ capabilities = ["read"] }}')
+
+    assert f"Your folders and secrets {kv}/shop/ All engines {kv}/" in text_of(visitor.get(""))
+    assert f"{kv}/<wbr>shop/" in visitor.get(f"{kv}/metadata/shop/").text
+
+
 def test_a_failure_page_does_not_send_a_password_back(person):
     response = person().submit("sys/account", "password", password="tr0ub4dor", repeated="tr0ub4dor")
 

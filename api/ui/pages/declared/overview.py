@@ -11,6 +11,17 @@ from conclave.api.ui.pages.declared.places import Link, Place, listed_path
 from conclave.sdk.errors import RequestError
 
 NAMES_SHOWN_MAX: Final = 5
+_PURPOSES: Final = {
+    "audit": "Record each request. Declare them in the configuration of each node.",
+    "config/auditing/request-headers": "The HTTP headers that audit records include.",
+    "config/ui/headers": "Further HTTP headers for these pages.",
+    "events/webhooks": "Tell other systems about changes.",
+    "external-keys/configs": "Keys that stay in an HSM or a key service.",
+    "policies/password": "Rules for generated passwords.",
+    "quotas/lease-count": "Limit the number of leases and tokens.",
+    "quotas/rate-limit": "Limit the rate of requests.",
+}
+"""What the lists of `sys/` are for. The others show the summary of their route."""
 
 
 class Preview(NamedTuple):
@@ -32,7 +43,9 @@ async def overview_page(place: Place) -> Response:
     paths = [*map(listed_path, collections), *(each.pattern for each in settings), *operations.values()]
     paths += [f"{path}/" for path in operations.values()]
     await place.load_permissions(paths)
-    listings = {each: await _first_names(place, each) for each in collections}
+    is_system = place.ctx.mount.path == "sys/"  # It has many lists, and most stay empty.
+    described = [each for each in collections if is_system and place.allows_list(each)]
+    listings = {each: await _first_names(place, each) for each in collections if each not in described}
     for each, listing in listings.items():
         paths += lists.needed_paths(each, listing or Listing([], {}, ""))
     await place.load_permissions(paths)
@@ -41,6 +54,10 @@ async def overview_page(place: Place) -> Response:
         "overview",
         title=place.title,
         trail=place.trail()[:-1],
+        described=sorted(
+            Link(each.title, place.url(each.list_path), _PURPOSES.get(each.path, each.listing.declared.summary))
+            for each in described
+        ),
         previews=sorted((each for each in previews if each.address or each.new_address), key=_rank),
         settings=sorted(
             Link(each.title(), place.url(each.pattern), each.pattern)

@@ -17,6 +17,7 @@ PATH: Final = "sys/account"
 _RENEW: Final = "auth/token/renew-self"
 _METHODS: Final = "identity/mfa/method/totp/"
 _GENERATE: Final = "identity/mfa/method/totp/generate"
+_REFUSED: Final = "a policy forbids this change, or wrong passwords have locked your account. Ask an administrator"
 _LOGIN: Final = re.compile(r"(auth/.+)/login/([^/]+)")
 
 
@@ -43,16 +44,23 @@ async def renew_token(ctx: PageContext) -> Response:
 @action(PATH, "password")
 async def change_password(ctx: PageContext) -> Response:
     api, password = _client(ctx), ctx.form.get("password", "")
-    path = await _password_path(api, await api.read("auth/token/lookup-self"))
+    path, needs_current = await _password_route(api, await api.try_read("auth/token/lookup-self") or {})
     if not path:
         raise InvalidRequest("your token does not come from a login with userpass")
     if not password or password != ctx.form.get("repeated"):
         return await _render(ctx, {"password": "type the same new password twice"})
     if unseen := unseen_in(password):
         return await _render(ctx, {"password": f"this password {unseen}"})
+    current = {"current_password": ctx.form.get("current_password", "")} if needs_current else {}
     try:
-        reply = await api.write(path, {"password": password})
+        reply = await api.write(path, {"password": password, **current})
+    except PermissionDenied:
+        if not needs_current:
+            raise
+        return await _render(ctx, {"current_password": _REFUSED})
     except InvalidRequest as error:
+        if "invalid username or password" in filters.message(error):
+            return await _render(ctx, {"current_password": "this is not your current password"})
         return await _render(ctx, {"password": filters.message(error)})
     return ctx.redirect(ctx.url(PATH), "Your password is changed.", reply.warnings)
 
@@ -82,8 +90,8 @@ async def _render(
     api = _client(ctx)
     found = await api.try_read("auth/token/lookup-self") or {}
     found.pop("id", None)
-    password_path = await _password_path(api, found)
-    permissions = await api.permissions(filter(None, (_RENEW, _GENERATE, _METHODS, password_path)))
+    password_path, needs_current = await _password_route(api, found)
+    permissions = await api.permissions([_RENEW, _GENERATE, _METHODS])
     can_enroll = bool(found.get("entity_id")) and permissions.allows(_GENERATE, "update")
     return ctx.render(
         "login/token.html",
@@ -92,7 +100,8 @@ async def _render(
         found=found,
         ttl_seconds=found.get("ttl") if found else (await api.read(session.LIMITS_PATH))["ttl"],
         can_renew=found.get("renewable") and permissions.allows(_RENEW, "update"),
-        can_change_password=password_path and permissions.allows(password_path, "update"),
+        can_change_password=bool(password_path),
+        needs_current=needs_current,
         can_enroll=can_enroll,
         methods=await _methods(api) if can_enroll and permissions.allows(_METHODS, "list") else None,
         authenticator=authenticator,
@@ -100,11 +109,18 @@ async def _render(
     )
 
 
-async def _password_path(api: ApiClient, found: dict[str, Any]) -> str:
-    """Return the path of the password, if the token comes from a userpass method that it has access to; else ""."""
-    login = _LOGIN.fullmatch(found.get("path", ""))
-    mount = await api.try_read(f"sys/internal/ui/mounts/{login[1]}") if login else None
-    return f"{login[1]}/users/{login[2].lower()}/password" if login and mount and mount["type"] == "userpass" else ""
+async def _password_route(api: ApiClient, found: dict[str, Any]) -> tuple[str, bool]:
+    """Return the path that changes the user's password, or "", and whether it needs the current one.
+
+    A route that a policy grants comes first, because only that one can wait for an approval.
+    """
+    own = (await api.read(session.LIMITS_PATH)).get("password_path", "")
+    if own and (login := _LOGIN.fullmatch(found.get("path", ""))):
+        granted = f"{login[1]}/users/{login[2].lower()}/password"
+        permissions = await api.permissions([granted])
+        if permissions.is_known and permissions.allows(granted, "update"):
+            return granted, False
+    return own, True
 
 
 async def _methods(api: ApiClient) -> dict[str, str] | None:

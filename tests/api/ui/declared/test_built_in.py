@@ -205,13 +205,21 @@ def test_a_redacted_address_is_never_written_back(outside):  # noqa: F811  (fixt
     assert "stands for a secret" in text_of(rejected)
 
 
+def test_settings_describes_its_lists_and_offers_no_new_audit_device():
+    with client() as vault, signed_in(vault) as person:
+        shown = text_of(person.get("sys/"))
+
+    assert "Audit devices Record each request." in shown
+    assert ("New audit device" in shown, "None yet" in shown) == (False, False)
+
+
 def test_an_audit_device_is_added_shown_and_removed(tmp_path):
     options = f'{{"file_path": "{tmp_path}/audit.log"}}'
     with client() as vault, signed_in(vault) as person:
         fields = {"item-name": "main", "type": "file", "options": options}
 
         created = submit(person, person.get("sys/audit/?view=new"), fields)
-        listed = person.get("sys/")
+        listed = person.get("sys/audit/")
         person.submit("sys/audit/main", "delete-record")
 
         assert f"{tmp_path}/audit.log" in text_of(created)

@@ -25,7 +25,14 @@ def follow(person, page, part):
 def test_the_parent_leads_to_a_table_with_missing_keys_first_and_no_value(root):
     page = follow(root, root.get("apps/metadata/shop/"), "view=subfolders")
 
-    parts = ["Missing keys 1", "dev/ prod/ test/", "tls A Missing A", "Different values 1", "flag A B A", "same A A A"]
+    parts = [
+        "Missing keys 1",
+        "dev/ prod/ test/",
+        "tls Same Missing Same",
+        "Different values 1",
+        "flag Value A Value B Value A",
+        "same Same Same Same",
+    ]
     assert sorted(parts, key=text_of(page).index) == parts
     assert VALUE not in page.text
 
@@ -43,7 +50,7 @@ def test_a_folder_is_compared_with_one_in_another_mount(vault, root):
 
     page = root.get("apps/data/shop/dev/?view=compare&with=old/one")
 
-    assert "x/<b> ? Copy here Open <i> Missing A" in text_of(page)
+    assert "x/<b> ? Copy here Open <i> Missing Present" in text_of(page)
     assert "Copy old/one/x/<b> ?" in text_of(follow(root, page, "view=copy&to=apps/shop/dev/x/"))
 
 
@@ -64,8 +71,8 @@ def test_deleted_and_empty_secrets_count_unless_no_folder_has_them(vault, root):
 
     shown = text_of(root.get(ALL))
 
-    assert "db Open Open Deleted flag A B Missing" in shown
-    assert "Whole secret A Missing Missing" in shown
+    assert "db Open Open Deleted flag Value A Value B Missing" in shown
+    assert "Whole secret Present Missing Missing" in shown
     assert "gone" not in shown
 
 
@@ -78,15 +85,15 @@ def test_an_unreadable_secret_is_neither_missing_nor_equal(limited, rule):
     shown = text_of(limited(f"{OUTSIDE_PROD}\n{rule}").get(f"{ALL}&with=apps/shop/dev&with=apps/shop/prod"))
 
     assert "Not compared 3" in shown
-    assert "tls A No access" in shown
+    assert "tls Present No access" in shown
     assert "missing" not in shown.lower()
 
 
 def test_subkeys_show_what_is_missing_but_not_what_is_equal(limited):
     shown = text_of(limited(OUTSIDE_PROD + policy("apps", {"subkeys/*": "read"})).get(ALL))
 
-    assert "tls A Missing A" in shown
-    assert "flag A Present A same A Present A" in shown
+    assert "tls Same Missing Same" in shown
+    assert "flag Same Present Same same Same Present Same" in shown
 
 
 def test_folders_and_copies_are_offered_only_with_their_rights(vault, limited):
@@ -106,7 +113,7 @@ def test_the_next_page_keeps_all_folders(vault, root, monkeypatch, limit):
     first = root.get("apps/data/shop/dev/?view=compare&with=apps/shop/test&with=apps/shop/prod")
 
     assert "covers db to db" in text_of(first)
-    assert "password Missing A Missing" in text_of(follow(root, first, "after="))
+    assert "password Missing Present Missing" in text_of(follow(root, first, "after="))
 
 
 def test_a_secret_with_too_many_keys_keeps_its_missing_ones(root, monkeypatch):

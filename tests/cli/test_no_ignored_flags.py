@@ -34,6 +34,7 @@ WORDS = {
     "kv rollback": [["-version=1", "p/x"]],
     "kv undelete": [["-versions=1", "p/x"], ["-recursive", "p/x"]],
     "login": [["hvs.x"], ["-method=userpass", "username=a", "password=b"]],
+    "logout": [["-no-revoke"]],
     "operator generate-root": [["-init"], ["x"]],
     "operator migrate": [["-config=missing.hcl"]],
     "operator raft autopilot set-config": [["-min-quorum=3"]],

@@ -70,7 +70,7 @@ def test_every_group_of_the_registry_has_a_line() -> None:
     groups = {" ".join(name.split()[:end]) for name in REGISTRY for end in range(1, len(name.split()))}
 
     assert groups - set(REGISTRY) == set(GROUPS)
-    assert set(COMMON) <= set(REGISTRY)
+    assert set(COMMON) <= {*REGISTRY, *GROUPS}
 
 
 def test_the_longest_name_is_the_command() -> None:

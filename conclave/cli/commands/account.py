@@ -87,7 +87,7 @@ def _revoke(call: Call) -> str:
                 raise
             if "invalid token" in error.cause:
                 return f"The token has expired, or is not valid at {client.settings.destination}."
-            call.warn("The server refuses to revoke the token.")
+            call.warn("The server refuses to revoke the token. It may have expired, or lack the permission.")
         else:
             return f"Revoked your token at {client.settings.destination}."
     call.confirm(["The token may stay valid, and this may be its only copy."])
@@ -110,7 +110,7 @@ def change_password(call: Call) -> int:
             call.client.read(_LOOKUP)  # An invalid token gets its usual error.
             raise CommandError(
                 "This needs a token from `conclave login -method=userpass`, and a server that offers the change.\n"
-                "With a policy for it, use `conclave write auth/MOUNT/users/NAME/password password=-`."
+                "With a policy for it, use `conclave write auth/MOUNT/users/NAME/password password=@FILE`."
             )
         client = call.client.replaced(namespace=found["namespace_path"])
         return show_written(call, client.write(found["password_path"], _passwords(call)), "Your password is changed.")

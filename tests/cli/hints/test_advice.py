@@ -157,7 +157,7 @@ def test_a_pair_in_place_of_an_object_leads_to_json(served):
 
 @pytest.mark.parametrize(("sent", "flag"), [("secret_shares", "-recovery-shares"), ("recovery_shares", "-key-shares")])
 def test_shares_for_another_kind_of_seal_lead_to_the_right_flags(shell, server, sent, flag):
-    server.respond("GET /v1/sys/seal-status", body={})
+    server.respond("GET /v1/sys/seal-status", body={"type": "x", "sealed": True})
     server.respond("PUT /v1/sys/init", 400, {"errors": [f"parameters {sent} not applicable to seal type x"]})
 
     assert f"Use {flag}" in shell("operator", "init", "-key-shares=5", "-key-threshold=3").err

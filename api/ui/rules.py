@@ -22,3 +22,12 @@ async def granted_below(ctx: PageContext, *folders: str) -> dict[str, set[str]]:
             for rest in filter(None, rests):
                 found.setdefault(rest, set()).update(rule["capabilities"])
     return found
+
+
+def starting_point(rule: str) -> str:
+    """Return the secret that a rule names, or the folder before its first wildcard; empty if no address can have it."""
+    segments = rule.split("/")
+    if not rule.isprintable() or "" in segments[:-1] or not {".", ".."}.isdisjoint(segments):
+        return ""
+    wildcards = [place for place, each in enumerate(segments) if each == "+"] + [len(segments) - 1] * rule.endswith("*")
+    return "".join(f"{each}/" for each in segments[: wildcards[0]]) if wildcards else rule

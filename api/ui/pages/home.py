@@ -11,10 +11,8 @@ from conclave.api.ui import held_requests, navigation
 from conclave.api.ui.client import PAGE_NAMES, Permissions
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.mounts import Mount
-from conclave.api.ui.pages.kv.rules import starting_point
-from conclave.api.ui.pages.kv.store import VERSIONED
 from conclave.api.ui.routing import page
-from conclave.api.ui.rules import granted_below
+from conclave.api.ui.rules import granted_below, starting_point
 from conclave.core.policy.rule_index import rule_below
 from conclave.formats.text import printable
 from conclave.sdk.cooperative import cooperatively
@@ -85,12 +83,12 @@ async def home(ctx: PageContext) -> Response:
 
 async def _own_folders(ctx: PageContext, mounts: list[Mount]) -> list[tuple[str, str]]:
     """Return the names and API paths of the first folders and secrets that the token's policies name for reading."""
-    stores = [mount for mount in mounts if mount.kind in ("kv", VERSIONED)]
+    stores = [mount for mount in mounts if mount.kind in ("kv", "kv-v2")]
     rules = await granted_below(ctx, "") if stores else {}
     found = {}
     async for rule in cooperatively([rule for rule in rules if "read" in rules[rule]], PAGE_NAMES):
         for mount in (each for each in stores if rule.startswith(each.path)):
-            data, metadata = ("data/", "metadata/") if mount.kind == VERSIONED else ("", "")
+            data, metadata = ("data/", "metadata/") if mount.kind == "kv-v2" else ("", "")
             if name := starting_point(rule_below(rule, mount.path + data) or ""):
                 found[mount.path + name] = mount.path + (metadata if name.endswith("/") else data) + name
     return sorted(found.items())[:FOLDERS_MAX]

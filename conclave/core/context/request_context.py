@@ -42,7 +42,6 @@ from conclave.sdk.engine import (
     Lease,
     MountContext,
     MountInfo,
-    Operation,
     Request,
     Resource,
     Response,
@@ -118,6 +117,9 @@ class Runtime(Protocol):
 
     def external_key(self, context: "RequestContext", reference: str, *, is_anonymous: bool) -> ExternalKey:
         """Implement `MountContext.external_key`."""
+
+    def is_write_guarded(self, context: "RequestContext", path: str, fields: Mapping[str, str]) -> bool:
+        """Implement `MountContext.is_write_guarded`."""
 
     def require_leader(self) -> None:
         """Leave the request to the leader, if a worker or a standby is preparing it."""
@@ -286,9 +288,7 @@ class RequestContext(FeatureGates, MountContext):
 
     @override
     def is_write_guarded(self, path: str, fields: Mapping[str, str]) -> bool:
-        from conclave.core.context.equivalents import permits  # noqa: PLC0415  (it creates contexts)
-
-        return not permits(self, self.plan.location.mount_path + path, Operation.UPDATE, fields, is_granted=True)
+        return self.runtime.is_write_guarded(self, path, fields)
 
     @override
     def identify(self, name: str, *other_names: str) -> None:

@@ -14,7 +14,7 @@ its entry was not settled in time. See docs/internals/adr/0004-execution-on-the-
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final, Protocol, TypeAlias, TypeVar
 
@@ -25,6 +25,7 @@ from conclave.cluster.errors import ClusterError, NoQuorum, NotLeader, Overloade
 from conclave.core.audit.broker import NotRecordedYet
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.attempts import Attempt
+from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import LeaderServices, RequestContext, Runtime, core_context
 from conclave.core.core_node import CoreNode
 from conclave.core.leases.secret_leases import activate_lease
@@ -357,6 +358,10 @@ class Execution(Executor, Runtime):
     @override
     def external_key(self, context: RequestContext, reference: str, *, is_anonymous: bool) -> ExternalKey:
         return self._holders.external_key(context, reference, is_anonymous=is_anonymous)
+
+    @override
+    def is_write_guarded(self, context: RequestContext, path: str, fields: Mapping[str, str]) -> bool:
+        return not permits(context, context.plan.location.mount_path + path, Operation.UPDATE, fields, is_granted=True)
 
     @override
     def require_leader(self) -> None:

@@ -94,4 +94,4 @@ class PreparingRuntime:
         raise NeedsLeader
 
     atomically = confirm = expect = external_key = call = flush_archives = in_thread = _reject
-    require_leader = require_unpaused = _reject
+    is_write_guarded = require_leader = require_unpaused = _reject

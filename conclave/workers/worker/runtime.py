@@ -40,5 +40,5 @@ class WorkerRuntime:
     def _reject(self, *_arguments: object, **_named: object) -> NoReturn:
         raise NeedsLeader
 
-    atomically = external_key = prefetched = require_leader = _reject
+    atomically = external_key = prefetched = is_write_guarded = require_leader = _reject
     leader_services = leader_address = cluster_version = property(_reject)

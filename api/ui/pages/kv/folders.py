@@ -17,9 +17,10 @@ from conclave.api.ui.client import PAGE_NAMES, Listing, Permissions
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.pages.kv.facts import facts_of
 from conclave.api.ui.pages.kv.places import place_from
-from conclave.api.ui.pages.kv.rules import is_only_folder, may_copy, rules_below, starting_point
+from conclave.api.ui.pages.kv.rules import is_only_folder, may_copy, rules_below
 from conclave.api.ui.pages.kv.store import KINDS, VERSIONED, Store, folder_of, is_folder, just_before, secret_page
 from conclave.api.ui.routing import page
+from conclave.api.ui.rules import starting_point
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 

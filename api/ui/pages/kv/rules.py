@@ -5,7 +5,7 @@ from contextlib import aclosing
 from typing import Final
 
 from conclave.api.ui.pages.kv.store import KINDS, Rights, Secret, Store
-from conclave.api.ui.rules import granted_below
+from conclave.api.ui.rules import granted_below, starting_point
 from conclave.core.policy.rule_index import rule_below
 from conclave.core.routing.mounts import RESERVED_PREFIXES
 from conclave.sdk.cooperative import cooperatively
@@ -46,12 +46,3 @@ async def may_copy(store: Store, may: Rights) -> bool:
             if near:
                 await asyncio.sleep(0)
     return False
-
-
-def starting_point(rule: str) -> str:
-    """Return the secret that a rule names, or the folder before its first wildcard; empty if no address can have it."""
-    segments = rule.split("/")
-    if not rule.isprintable() or "" in segments[:-1] or not {".", ".."}.isdisjoint(segments):
-        return ""
-    wildcards = [place for place, each in enumerate(segments) if each == "+"] + [len(segments) - 1] * rule.endswith("*")
-    return "".join(f"{each}/" for each in segments[: wildcards[0]]) if wildcards else rule

@@ -5,18 +5,28 @@ from functools import partial
 from pathlib import Path
 from typing import IO, Any
 
+from conclave.cli.answers import LIST_FORMAT
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.hints.absence import missing_policy, noting_absence, probed
 from conclave.cli.hints.advice import kv_path_advice
 from conclave.cli.output import change, show_document, show_warnings
+from conclave.cli.policy_effects import show_dry_run, show_remains
 from conclave.cli.reading import document, text
 from conclave.cli.spelling import did_you_mean
-from conclave.client.errors import EXIT_LOCAL, EXIT_OK, CommandError, ServerError
+from conclave.client.errors import EXIT_LOCAL, EXIT_OK, CommandError, ServerError, UsageError
 from conclave.formats.text import TextError
 
 
-@command("policy write [options] NAME PATH", arguments=(2, 2))
+@command(
+    "policy write [options] NAME PATH",
+    Flag("dry-run", "Write nothing. Show the difference, and who would gain and lose what.", Kind.BOOLEAN),
+    Flag("since", "With -dry-run: also list the requests since then (7d, or RFC 3339) that would be denied."),
+    LIST_FORMAT,
+    arguments=(2, 2),
+    own_formats=("csv",),
+    has_trailing_flags=True,
+)
 def write(call: Call) -> int:
     """Upload a policy from a file, or from stdin with "-".
 
@@ -24,12 +34,19 @@ def write(call: Call) -> int:
     reported only for a file or on a terminal.
 
     $ conclave policy write app app.hcl
+    $ conclave policy write -dry-run -since=7d app app.hcl
     """
+    is_dry_run = call.flags.boolean("dry-run")
+    if call.flags.is_given("since") and not is_dry_run:
+        raise UsageError("-since needs -dry-run")
     given = call.argument(0).strip()
     name = given.lower()
     if name != given:
         call.warn(f'Policy name was converted from "{given}" to "{name}"')
     rules = _content(call, call.argument(1), text)
+    if is_dry_run:
+        show_dry_run(call, name, rules)
+        return EXIT_OK
     with doing("Error uploading policy"):
         change(call, "PUT", f"sys/policies/acl/{name}", {"policy": rules})
     show_warnings(call, _findings(call, name))
@@ -90,7 +107,9 @@ def delete(call: Call) -> int:
     """Delete a policy; tokens with this policy lose its permissions at once."""
     name = call.argument(0).strip().lower()
     with doing(f"Error deleting {name}"), noting_absence(call, partial(missing_policy, name)):
-        call.client.request("DELETE", f"sys/policies/acl/{name}")
+        warnings = call.client.request("DELETE", f"sys/policies/acl/{name}").json().get("warnings")
+    if warnings:  # Other servers give none, and cannot name the holders.
+        show_remains(call, name, warnings)
     call.out(f"Success! Deleted policy: {name}")
     return EXIT_OK
 
@@ -175,7 +194,10 @@ def test(call: Call) -> int:
                 request = {"operation": operation, "path": path, "policies": policies, "document": "\n".join(documents)}
                 with doing(f"Error checking line {number}"):
                     found = _explained(call, request)
-                if _result(found) != expected:
+                if mistakes := found.get("mistakes"):  # Such a line would pass as "deny" whatever the policy says.
+                    failures += 1
+                    call.out("\n  ".join([f"line {number}: cannot be tested: {operation} {path}", *mistakes]))
+                elif _result(found) != expected:
                     failures += 1
                     call.out(f"line {number}: expected {expected}: {operation} {path}\n  {found['reason']}")
             case _:

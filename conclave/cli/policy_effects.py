@@ -1,0 +1,58 @@
+"""Prints what a policy's new document would change, and what its deletion leaves behind."""
+
+from contextlib import suppress
+from typing import Final
+
+from conclave.cli.answers import ask, rows_table, show_answer
+from conclave.cli.command import Call, doing
+from conclave.cli.hints.probes import Probe
+from conclave.cli.output import show_warnings
+from conclave.client.errors import CommandError, Rejected
+from conclave.formats.text import printable
+
+HOLDERS_SHOWN_MAX: Final = 20
+_CHANGES: Final = ("name", "kind", "login", "path", "gains", "loses", "except")
+_REQUESTS: Final = ("who", "operation", "path", "count", "time", "result")
+
+
+def show_dry_run(call: Call, name: str, rules: str) -> None:
+    """Print a dry run. CSV has the changes, or with -since the requests."""
+    with doing("Error trying policy"):
+        fields = {"name": name, "policy": rules, "since": call.flags.text("since")}
+        answer = ask(call, "PUT", "sys/policies/dry-run", fields)
+    changes, denied = answer.get("changes") or [], answer.get("denied_requests")
+    columns, rows = (_CHANGES, changes) if denied is None else (_REQUESTS, denied)
+    if show_answer(call, answer, columns, rows):
+        return
+    parts = [] if answer.get("exists") else [f'There is no policy "{name}" yet.']
+    parts.append("\n".join(map(printable, answer.get("difference", "").expandtabs().splitlines())))
+    used = [column for column in _CHANGES if any(row[column] for row in changes)]
+    parts.append(rows_table(used, changes) if changes else "Found nobody who gains or loses anything.")
+    if denied:
+        parts += ["These requests would be affected:", rows_table(_REQUESTS, denied)]
+    elif denied is not None:
+        parts.append("Found no request that would be denied.")
+    call.out("\n\n".join([*filter(None, parts), "This was a dry run: nothing was written."]))
+
+
+def show_remains(call: Call, name: str, warnings: list[str]) -> None:
+    """Print the server's warnings about a deleted policy with its holders; nothing if it certainly has none."""
+    probe, answer = Probe(call.client.settings), {}
+    with suppress(CommandError):
+        try:
+            if probe.has_unlimited_uses:
+                answer = probe.client.fetch("PUT", "sys/access/policy", {"name": name}).get("data") or {}
+        except Rejected as error:
+            if error.cause.endswith("nothing names it"):
+                return
+    if holders := answer.get("holders"):
+        lines = [f"Incomplete: {printable(each)}" for each in answer["incomplete"]]
+        lines += [
+            printable(answer["summary"]),
+            "",
+            rows_table(("name", "kind", "sources"), holders[:HOLDERS_SHOWN_MAX]),
+        ]
+        if len(holders) > HOLDERS_SHOWN_MAX:
+            lines.append(f"For the others, run: conclave read sys/access/policy name={name}")
+        call.warn("\n".join(lines) + "\n")
+    show_warnings(call, warnings)

@@ -1,0 +1,175 @@
+"""What each holder of a policy gains and loses by a new document, judged with all of the holder's policies.
+
+Only the most specific rule decides. So a new rule can take away what another policy's wider rule grants, and a removed one
+can uncover it. A decision changes only where a changed rule decides before or afterwards. It is therefore enough to compare
+both ACLs at each changed path, and where it overlaps with each other rule.
+"""
+
+from collections.abc import AsyncIterator
+from typing import Any, Final
+
+from msgspec import Struct, structs
+
+from conclave.core.context.equivalents import capabilities_at, judged
+from conclave.core.context.permissions import AclInputs
+from conclave.core.context.request_context import RequestContext
+from conclave.core.context.targets import target_at
+from conclave.core.identity.templates import ForbiddenValue, fill_all
+from conclave.core.policy.acl import Acl
+from conclave.core.policy.rule_index import has_segment_wildcard, is_pattern
+from conclave.core.policy.rules import Policy, Rule
+from conclave.core.policy.targets import as_target
+from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.engine import Operation
+from conclave.system.access.decisions import CACHED_MAX
+from conclave.system.access.holders import Holder
+from conclave.system.access.patterns import examples, overlap, pattern_of
+from conclave.system.access.policy_holders import described, holders_with
+from conclave.system.access.reader import PIECE, Reader
+
+CHANGES_MAX: Final = 10_000
+"""Limit of the rows in a response."""
+PAIRS_MAX: Final = 1_000_000
+"""Limit of changed patterns times all rules, for one holder: a few seconds."""
+_LISTINGS: Final = frozenset({"list", "scan"})
+_OPERATIONS: Final = {each.value: each for each in Operation}
+_UNKNOWN: Final = "\0"
+"""A template's value before the first login."""
+
+
+class _Effect(Struct, frozen=True):
+    gains: list[str] = []
+    loses: list[str] = []
+
+
+async def changes(reader: Reader, policy: Policy, changed: list[Rule]) -> list[dict[str, Any]]:
+    """Return a row for each holder and pattern. `changed` has the rules that only one of the two documents has."""
+    rows: list[dict[str, Any]] = []
+    known: dict[object, list[dict[str, Any]]] = {}
+    starts = {rule.path.partition("/")[0] for rule in changed}
+    is_everywhere = not all(map(_is_literal, starts))
+
+    def matters(start: str) -> bool:
+        return is_everywhere or start in starts or is_pattern(start)
+
+    def key_of(inputs: AclInputs) -> object:
+        """Leave out the templates of other mounts. With those of `default`, no two entities would share a result."""
+        return inputs.policies, *(path if path and matters(path.partition("/")[0]) else None for path in inputs.filled)
+
+    async for holder in holders_with(reader, policy.name):
+        before, after = _inputs(holder, {}), _inputs(holder, {policy.name: policy})
+        key = (key_of(before), key_of(after))
+        if (found := known.get(key)) is None:
+            comparison = _Comparison(reader, before.compile(reader.view), after.compile(reader.view))
+            found = [row async for row in comparison.rows()]
+            if len(known) < CACHED_MAX and before.policies and after.policies:
+                known[key] = found
+        rows += [described(holder) | row for row in found]
+        if len(rows) > CHANGES_MAX:
+            reader.note(f"Only the first {CHANGES_MAX} changes are shown.")
+            break
+    return sorted(rows[:CHANGES_MAX], key=lambda row: (row["kind"] != "user", row["kind"], row["name"]))
+
+
+def _is_literal(segment: str) -> bool:
+    return not is_pattern(segment) and "{{" not in segment
+
+
+def _inputs(holder: Holder, replaced: dict[str, Policy]) -> AclInputs:
+    if holder.is_disabled:
+        return AclInputs(())
+    if holder.login and holder.login.mount.type == "approle":  # A filled path must not reveal a role id.
+        holder = structs.replace(holder, login=structs.replace(holder.login, alias_name=_UNKNOWN))
+    policies = tuple(filter(None, (replaced.get(name) or holder.reader.policy(name) for name in holder.policies)))
+    try:
+        return AclInputs(
+            policies, fill_all((it for each in policies for it in each.templates), holder.template_values())
+        )
+    except ForbiddenValue:  # Every request of this entity is denied.
+        return AclInputs(())
+
+
+class _Comparison:
+    """The two ACLs of one holder."""
+
+    def __init__(self, reader: Reader, before: Acl, after: Acl) -> None:
+        self._reader = reader
+        self._acls = (before, after)
+        self._paths = sorted(before.rules.by_path.keys() | after.rules.by_path.keys())
+        self._slashes_max = max((each.count("/") + 1 for each in self._paths if has_segment_wildcard(each)), default=0)
+        self._effects: dict[str, _Effect] = {}
+
+    async def rows(self) -> AsyncIterator[dict[str, Any]]:
+        """Yield each pattern with a change, and the narrower ones where that change does not apply."""
+        changed = [path async for path in cooperatively(self._paths, PIECE) if self._is_changed(path)]
+        if sum(map(is_pattern, changed)) * len(self._paths) > PAIRS_MAX:
+            self._reader.note("Holders with too many rules are left out. Change fewer rules at once.")
+            return
+        shown = set(changed)
+        async for path in cooperatively(changed, PIECE):
+            shown.update(await self._exceptions(path))
+            if await self._effect(path) == _Effect():
+                shown.update(self._other_routes(path))
+        async for path in cooperatively(sorted(shown), PIECE):
+            if (effect := await self._effect(path)) != _Effect():
+                exceptions = sorted(map(_shown, await self._exceptions(path)))
+                yield {"path": _shown(path), "gains": effect.gains, "loses": effect.loses, "except": exceptions}
+
+    def _is_changed(self, path: str) -> bool:
+        before, after = (
+            [rules.by_path.get(path) for rules in (acl.rules, acl.ordinary_rules or acl.rules)] for acl in self._acls
+        )
+        return before != after
+
+    def _other_routes(self, path: str) -> set[str]:
+        """Return where else a rule can guard the same object."""
+        targets = (
+            judged(self._reader.ctx, examples(path)[0], operation, {}, acl)[0]
+            for operation in (Operation.READ, Operation.UPDATE, Operation.DELETE)
+            for acl in (lambda: self._acls[0], lambda: self._acls[1])
+        )
+        return {pattern_of(other.path) for target in targets if target.others for other in target.others()}
+
+    async def _exceptions(self, path: str) -> set[str]:
+        effect, found = await self._effect(path), set()
+        async for other in cooperatively(self._paths if is_pattern(path) else (), PIECE):
+            part = overlap(path, other) or overlap(path, other + "/")  # A rule also decides about listing its folder.
+            if part and await self._effect(part) != effect:
+                found.add(part)
+        return found
+
+    async def _effect(self, pattern: str) -> _Effect:
+        if pattern not in self._effects:
+            gains: set[str] = set()
+            loses: set[str] = set()
+            async for path in cooperatively(examples(pattern, self._slashes_max), PIECE):
+                before, after = (_rights(self._reader.ctx, acl, path) for acl in self._acls)
+                gains.update(name for name in after if after[name] != before.get(name))
+                loses.update(name for name in before if before[name] != after.get(name))
+            self._effects[pattern] = _Effect(sorted(gains), sorted(loses))
+        return self._effects[pattern]
+
+
+def _rights(ctx: RequestContext, acl: Acl, path: str) -> dict[str, list[object]]:
+    """Return the capabilities at a path, such as "read with approval", each with the terms on which it is granted."""
+    own, folder = (as_target(target_at(ctx.view, each)) for each in (path, path.removesuffix("/") + "/"))
+    granted = set() if path.endswith("/") else set(capabilities_at(ctx, acl, path, acl.capabilities(own)))
+    rights: dict[str, list[object]] = {}
+    for name in (granted - _LISTINGS - {"deny", "root"}) | _LISTINGS.intersection(acl.capabilities(folder)):
+        operation = _OPERATIONS.get(name)
+        target = own.of(operation) if operation else own
+        rule = acl.covering(target)[0].permissions
+        if operation is None:
+            rights[name] = [name == "subscribe" and rule.event_types]
+            continue
+        conditions: list[object] = [rule.min_wrapping_ttl_seconds, rule.max_wrapping_ttl_seconds]
+        if not operation.is_listing and operation is not Operation.DELETE:
+            conditions += [rule.allowed, rule.denied, rule.required]
+        group = acl.control_group(target, operation)
+        terms = " with approval" if group else " with conditions" if any(conditions) else ""
+        rights[name + terms] = [group, *conditions]
+    return rights
+
+
+def _shown(pattern: str) -> str:
+    return pattern_of(pattern).replace(_UNKNOWN, "{{...}}")

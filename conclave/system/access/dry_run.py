@@ -1,0 +1,116 @@
+"""What writing a policy would change: its text, its holders' rights, and the requests in the audit log."""
+
+from difflib import unified_diff
+from functools import partial
+from typing import Any, Final
+
+from msgspec import json, structs
+
+from conclave.core.audit.search.query import ROWS_MAX, Grouping, Query, Row, query_of
+from conclave.core.context.request_context import RequestContext
+from conclave.core.local_node import LocalNode
+from conclave.core.policy.explain import Explanation
+from conclave.core.policy.language import read_document
+from conclave.core.policy.rules import Policy, Rule
+from conclave.core.policy.store import PolicyStore
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.errors import InvalidRequest
+from conclave.system.access.changes import changes
+from conclave.system.access.decisions import Judge, result_of
+from conclave.system.access.holders import Holder, entity_holder
+from conclave.system.access.paths import resolve
+from conclave.system.access.people import display_name
+from conclave.system.access.reader import PIECE, Reader
+from conclave.system.audit_search.members import search_cluster
+
+LINES_MAX: Final = 10_000
+"""Limit of the lines in a compared document, because the work can grow with their square."""
+_RESULTS: Final = {"deny": "denied", "approval": "needs approval", "conditional": "depends on its fields"}
+
+
+async def dry_run(node: LocalNode, ctx: RequestContext, name: str, text: str, since: str) -> dict[str, Any]:
+    """Return the answer of `sys/policies/dry-run`, for a client that may read the policy."""
+    try:
+        query = query_of(path="", since=since, operation="", denied=False, limit=ROWS_MAX, now_ns=ctx.view.wall_ns)
+    except ValueError as error:
+        raise InvalidRequest(str(error)) from None
+    document = await ctx.in_thread(partial(read_document, text))
+    policy, stored = Policy(name, document.rules), PolicyStore.of(ctx.view).read(name)
+    if stored and stored.expires_ns:
+        ctx.warn("the stored policy expires; a write without `ttl` or `expiration` makes it permanent")
+    reader = await Reader.open(ctx)
+    before, after = stored.text.splitlines() if stored else [], document.text.splitlines()
+    if max(len(before), len(after)) > LINES_MAX:
+        reader.note(f"The difference is not shown for a document with more than {LINES_MAX} lines.")
+        before = after = []
+    lines = unified_diff(before, after, f"{name} (stored)", f"{name} (new)", lineterm="")
+    changed = await ctx.in_thread(partial(_changed_rules, stored.parsed.rules if stored else (), policy.rules))
+    answer = {
+        "name": name,
+        "exists": stored is not None,
+        "difference": await ctx.in_thread(lambda: "\n".join(lines)),
+        "changes": await changes(reader, policy, changed) if changed else [],
+        "denied_requests": await _denied(node, reader, policy, changed, query) if since else None,
+    }
+    return {"incomplete": reader.incomplete, **answer}
+
+
+def _changed_rules(*documents: tuple[Rule, ...]) -> list[Rule]:
+    before, after = (
+        {json.encode(structs.replace(rule, line=0), order="deterministic"): rule for rule in rules}
+        for rules in documents
+    )
+    return [rule for key, rule in (before | after).items() if (key in before) != (key in after)]
+
+
+async def _denied(
+    node: LocalNode, reader: Reader, policy: Policy, changed: list[Rule], query: Query
+) -> list[dict[str, Any]]:
+    """Return the logged requests that the stored document permits, and the new one does not."""
+    query = structs.replace(query, policy=policy.name, grouping=Grouping.REQUESTS)
+    found = await search_cluster(node, reader.ctx, query)
+    for sentence in found.incomplete:
+        reader.note(sentence)
+    here, paths, denied = reader.view.namespace, {rule.path for rule in changed}, []
+    async for row in cooperatively(found.rows, PIECE):
+        if row.token_namespace_id != here.id:  # Its policy only has the same name.
+            continue
+        request = resolve(reader.ctx, (row.namespace + row.path).removeprefix(here.path), row.operation)
+        if request.correction or (request.declaration and not request.declaration.authenticated):
+            continue
+        holder = await _holder_of(reader, row)
+        before, after = (Judge(reader, request, replaced).decide(holder) for replaced in ({}, {policy.name: policy}))
+        was, result = result_of(before), result_of(after)
+        has_new_rule = any(rule.path in paths for rule in (*before.deciding, *after.deciding))
+        is_doubtful = has_new_rule and _has_conditions(reader, policy, after)
+        if was != "deny" and (is_doubtful or result not in ("allow", was)):
+            denied.append(
+                {
+                    "who": holder.name,
+                    "operation": row.operation,
+                    "path": request.path,
+                    "count": row.count,
+                    "time": rfc3339(row.time_ns),
+                    "result": _RESULTS.get(result, _RESULTS["conditional"]),
+                }
+            )
+    return denied
+
+
+def _has_conditions(reader: Reader, policy: Policy, found: Explanation) -> bool:
+    """Tell whether a deciding rule restricts fields or wrapping, which the audit search does not return."""
+    for view in found.deciding:
+        source = policy if view.policy == policy.name else reader.policy(view.policy)
+        rules = [rule for rule in source.rules if rule.path == view.path] if source else []
+        if not all(structs.replace(rule, control_group=None).is_plain for rule in rules):
+            return True
+    return False
+
+
+async def _holder_of(reader: Reader, row: Row) -> Holder:
+    """Return the client of a request with the policies that it had, and today's values for templates."""
+    grants = tuple((each, "token") for each in row.policies)
+    if entity := reader.entity(row.entity_id):
+        return structs.replace(await entity_holder(reader, entity, display_name(reader.view, entity)), grants=grants)
+    return Holder(reader, "token", row.name, "", grants)

@@ -1,0 +1,54 @@
+"""Who holds a policy. Holders keep its name after it is deleted, so it need not exist."""
+
+from collections import Counter
+from collections.abc import AsyncIterator
+from typing import Any, Final
+
+from conclave.sdk.errors import InvalidRequest
+from conclave.system.access.holders import Holder, holders
+from conclave.system.access.reader import Reader
+
+HOLDERS_MAX: Final = 10_000
+"""Limit of the holders in a response. The summary counts all."""
+
+
+async def usage(reader: Reader, name: str) -> dict[str, Any]:
+    """Return the answer of `sys/access/policy`.
+
+    Raises:
+        InvalidRequest: nothing has this name, so it may be misspelt.
+    """
+    counts: Counter[str] = Counter()
+    rows: list[dict[str, Any]] = []
+    async for holder in holders_with(reader, name):
+        counts[holder.kind] += len(holder.accessors) or 1
+        if len(rows) < HOLDERS_MAX:
+            rows.append(described(holder) | {"path": holder.path, "sources": holder.policies[name]})
+        else:
+            reader.note(f"Only the first {HOLDERS_MAX} holders are shown.")
+    if not rows and reader.policy(name) is None and not reader.incomplete:
+        raise InvalidRequest(f'there is no policy "{name}", and nothing names it')
+    rows.sort(key=lambda row: (row["kind"], row["name"]))
+    return {"incomplete": reader.incomplete, "name": name, "summary": _summary(counts), "holders": rows}
+
+
+async def holders_with(reader: Reader, name: str) -> AsyncIterator[Holder]:
+    """Yield the holders of a policy, also through groups."""
+    async for holder in holders(reader):
+        if any(each == name for each, _ in holder.grants):
+            if holder.caveat:
+                reader.note(holder.caveat)
+            yield holder
+
+
+def described(holder: Holder) -> dict[str, Any]:
+    """Return the fields that name a holder."""
+    return {"kind": holder.kind, "name": holder.name, "login": holder.login.spelling if holder.login else ""}
+
+
+def _summary(counts: Counter[str]) -> str:
+    if not counts:
+        return ""
+    plurals = {kind: "entities" if kind == "entity" else kind + "s" for kind in counts}
+    *first, last = (f"{count} {kind if count == 1 else plurals[kind]}" for kind, count in sorted(counts.items()))
+    return f"Used by {', '.join(first)} and {last}." if first else f"Used by {last}."

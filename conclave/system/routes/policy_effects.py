@@ -1,0 +1,73 @@
+"""sys/policies/dry-run and sys/access/policy: what writing or deleting a policy would affect. Vault and OpenBao lack both.
+
+The dry run is no field of the write, because a server that ignores the field would store the policy.
+"""
+
+from dataclasses import dataclass
+from importlib import import_module
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from conclave.core.context.equivalents import permits
+from conclave.core.context.request_context import RequestContext
+from conclave.core.local_node import LocalNode
+from conclave.core.policy.store import NAME_CHARACTERS_MAX, RESERVED
+from conclave.sdk.engine import Operation, Response, Works, operation
+from conclave.sdk.errors import InvalidRequest, PermissionDenied
+from conclave.sdk.fields.marks import MULTILINE
+from conclave.system.access.policy_holders import usage
+from conclave.system.access.reader import Reader
+from conclave.system.routes.policy_checks import PolicyCheck, PolicyCheckOperations
+
+
+class PolicyName(Struct):
+    """A policy."""
+
+    name: Annotated[str, Meta(description="The policy's name.")] = ""
+
+
+class DryRun(PolicyName):
+    """A policy's new document."""
+
+    policy: Annotated[str, Meta(description="The document: HCL or JSON, possibly in base64."), MULTILINE] = ""
+    since: Annotated[str, Meta(description="Also judge the audit log's requests since then: `7d`, or RFC 3339.")] = ""
+
+
+@dataclass
+class PolicyEffectOperations:
+    """The part of `sys/` about the effects of a policy."""
+
+    node: LocalNode
+
+    @operation("policies/dry-run", update=DryRun, writes=False, works=Works.IN_NAMESPACES)
+    async def try_policy(self, ctx: RequestContext, body: DryRun) -> Response:
+        """Show the difference to the stored policy, and who would gain and lose what; nothing is stored."""
+        name = _name(body)
+        if name in RESERVED:
+            raise InvalidRequest(f'cannot update "{name}" policy')
+        if not body.policy:
+            raise InvalidRequest("'policy' parameter not supplied or empty")
+        if not permits(ctx, f"sys/policies/acl/{name}", Operation.READ):
+            raise PermissionDenied(f"permission denied: a dry run needs 'read' on sys/policies/acl/{name}")
+        await ctx.in_thread(lambda: import_module("conclave.system.access.dry_run"))
+        from conclave.system.access.dry_run import dry_run  # noqa: PLC0415  (imported in a thread before)
+
+        answer = await dry_run(self.node, ctx, name, body.policy, body.since)
+        checked = await PolicyCheckOperations().check_policy(ctx, PolicyCheck(body.policy))
+        assert isinstance(checked, Response), "the check writes nothing"
+        return Response(
+            answer, warnings=[f"line {each['line']}: {each['message']}" for each in checked.data["warnings"]]
+        )
+
+    @operation("access/policy", read=PolicyName, update=PolicyName, writes=False, works=Works.IN_NAMESPACES)
+    async def show_policy_holders(self, ctx: RequestContext, body: PolicyName) -> Response:
+        """Show the users, roles, groups and tokens that hold a policy."""
+        return Response(await usage(await Reader.open(ctx), _name(body)))
+
+
+def _name(body: PolicyName) -> str:
+    name = body.name.lower().strip("/")
+    if not 0 < len(name) <= NAME_CHARACTERS_MAX:
+        raise InvalidRequest(f"a policy's name has 1 to {NAME_CHARACTERS_MAX} characters")
+    return name

@@ -1,0 +1,69 @@
+"""Commands say what a change of a policy, a user or a role affects."""
+
+import pytest
+
+RULE = 'path "two/data/a" { capabilities = ["read"] }'
+
+
+@pytest.mark.parametrize("words", [["-dry-run", "app", "-"], ["app", "-", "-dry-run"]])
+def test_a_server_without_dry_runs_gets_no_write(shell, words):
+    shell.server.respond("PUT /v1/sys/policies/dry-run", status=404, body={"errors": ["unsupported path"]})
+
+    run = shell("policy", "write", *words, stdin=RULE)
+
+    assert (run.code, len(shell.server.seen)) == (2, 1)
+    assert "newer Conclave" in run.err
+
+
+def test_a_period_without_a_dry_run_writes_nothing(shell):
+    assert shell("policy", "write", "-since=7d", "app", "-", stdin=RULE).code == 1
+    assert not shell.server.seen
+
+
+@pytest.mark.slow
+def test_a_dry_run_says_first_what_it_lacks(served):
+    served("write", "identity/group", "name=ops", "policies=new")
+
+    out = served("policy", "write", "-dry-run", "-since=1h", "new", "-", stdin=RULE).out
+
+    assert out.startswith("Incomplete: No audit device")
+    assert ["ops", "group", "two/data/a", "read"] in map(str.split, out.splitlines())
+
+
+@pytest.mark.slow
+def test_deleting_a_policy_names_its_holders(served):
+    served("policy", "write", "used", "-", stdin=RULE)
+    served("write", "identity/group", "name=devs", "policies=used")
+
+    run = served("policy", "delete", "used")
+
+    assert run.out == "Success! Deleted policy: used\n"
+    assert run.err.startswith("Used by 1 group.")
+
+
+@pytest.mark.slow
+def test_deleting_an_unused_policy_gives_no_warning(served):
+    served("policy", "write", "unused", "-", stdin=RULE)
+
+    assert served("policy", "delete", "unused").err == ""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "record",
+    ["userpass/users", "ldap/users", "github/map/users", "approle/role", "jwt/role", "cert/certs", "token/roles"],
+)
+def test_deleting_a_login_says_what_stays_and_keeps_its_status(served, single, record):
+    served("auth", "enable", record.partition("/")[0])
+
+    assert "stay valid" in served("delete", f"auth/{record}/a").err
+    assert single.nodes[0].request("DELETE", f"auth/{record}/a", token=single.token)[0] == 204
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("path", "words"), [("two/a", "two/data/a"), ("tow/data/a", "Nothing is mounted")])
+def test_an_expected_denial_fails_at_a_mistaken_path(served, path, words):
+    run = served("policy", "test", "-", stdin=f"policy default\ndeny read {path}\n")
+
+    assert run.code == 1
+    assert words in run.out

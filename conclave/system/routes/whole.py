@@ -37,6 +37,7 @@ from conclave.system.routes.passwords import PasswordOperations
 from conclave.system.routes.plugins import PluginOperations
 from conclave.system.routes.policies import CapabilityOperations, PolicyOperations
 from conclave.system.routes.policy_checks import PolicyCheckOperations
+from conclave.system.routes.policy_effects import PolicyEffectOperations
 from conclave.system.routes.preflight import PreflightOperations
 from conclave.system.routes.primaries import PrimaryOperations
 from conclave.system.routes.quotas import QuotaOperations
@@ -95,6 +96,7 @@ TOPICS: Final = (
     PasswordOperations,
     PluginOperations,
     PolicyCheckOperations,
+    PolicyEffectOperations,
     PolicyOperations,
     PreflightOperations,
     PrimaryOperations,

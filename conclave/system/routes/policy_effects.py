@@ -13,7 +13,7 @@ from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext
 from conclave.core.local_node import LocalNode
 from conclave.core.policy.store import NAME_CHARACTERS_MAX, RESERVED
-from conclave.sdk.engine import Operation, Response, Works, operation
+from conclave.sdk.engine import Later, Operation, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.fields.marks import MULTILINE
 from conclave.system.access.policy_holders import usage
@@ -41,7 +41,7 @@ class PolicyEffectOperations:
     node: LocalNode
 
     @operation("policies/dry-run", update=DryRun, writes=False, works=Works.IN_NAMESPACES)
-    async def try_policy(self, ctx: RequestContext, body: DryRun) -> Response:
+    def try_policy(self, ctx: RequestContext, body: DryRun) -> Later:
         """Show the difference to the stored policy, and who would gain and lose what; nothing is stored."""
         name = _name(body)
         if name in RESERVED:
@@ -50,6 +50,9 @@ class PolicyEffectOperations:
             raise InvalidRequest("'policy' parameter not supplied or empty")
         if not permits(ctx, f"sys/policies/acl/{name}", Operation.READ):
             raise PermissionDenied(f"permission denied: a dry run needs 'read' on sys/policies/acl/{name}")
+        return self._try(ctx, name, body)
+
+    async def _try(self, ctx: RequestContext, name: str, body: DryRun) -> Response:
         await ctx.in_thread(lambda: import_module("conclave.system.access.dry_run"))
         from conclave.system.access.dry_run import dry_run  # noqa: PLC0415  (imported in a thread before)
 
@@ -61,9 +64,13 @@ class PolicyEffectOperations:
         )
 
     @operation("access/policy", read=PolicyName, update=PolicyName, writes=False, works=Works.IN_NAMESPACES)
-    async def show_policy_holders(self, ctx: RequestContext, body: PolicyName) -> Response:
+    def show_policy_holders(self, ctx: RequestContext, body: PolicyName) -> Later:
         """Show the users, roles, groups and tokens that hold a policy."""
-        return Response(await usage(await Reader.open(ctx), _name(body)))
+        return _holders(ctx, _name(body))
+
+
+async def _holders(ctx: RequestContext, name: str) -> Response:
+    return Response(await usage(await Reader.open(ctx), name))
 
 
 def _name(body: PolicyName) -> str:

@@ -80,6 +80,8 @@ EXAMPLES: Final[dict[str, dict[str, Any]]] = {
         "policies/acl/example": {"policy": POLICY},
         "access/who": {"path": "example", "operation": "read"},
         "policies/access": {"path": "example", "operation": "read"},
+        "policies/dry-run": {"name": "default", "policy": POLICY},
+        "access/policy": {"name": "default"},
         "namespaces/example": {},
         "mounts/secrets": {"type": "kv"},
         "auth/example": {"type": "userpass"},

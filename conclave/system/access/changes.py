@@ -30,7 +30,9 @@ from conclave.system.access.reader import PIECE, Reader
 CHANGES_MAX: Final = 10_000
 """Limit of the rows in a response."""
 PAIRS_MAX: Final = 1_000_000
-"""Limit of changed patterns times all rules, for one holder: a few seconds."""
+"""Limit of the pairs of patterns that are compared for one holder: a few seconds."""
+PATTERNS_MAX: Final = 20_000
+"""Limit of the patterns that are judged for one holder."""
 _LISTINGS: Final = frozenset({"list", "scan"})
 _OPERATIONS: Final = {each.value: each for each in Operation}
 _UNKNOWN: Final = "\0"
@@ -68,7 +70,7 @@ async def changes(reader: Reader, policy: Policy, changed: list[Rule]) -> list[d
         if len(rows) > CHANGES_MAX:
             reader.note(f"Only the first {CHANGES_MAX} changes are shown.")
             break
-    return sorted(rows[:CHANGES_MAX], key=lambda row: (row["kind"] != "user", row["kind"], row["name"]))
+    return sorted(rows[:CHANGES_MAX], key=lambda row: (row["kind"] != "user", row["kind"], row["name"], row["path"]))
 
 
 def _is_literal(segment: str) -> bool:
@@ -101,19 +103,24 @@ class _Comparison:
 
     async def rows(self) -> AsyncIterator[dict[str, Any]]:
         """Yield each pattern with a change, and the narrower ones where that change does not apply."""
-        changed = [path async for path in cooperatively(self._paths, PIECE) if self._is_changed(path)]
-        if sum(map(is_pattern, changed)) * len(self._paths) > PAIRS_MAX:
-            self._reader.note("Holders with too many rules are left out. Change fewer rules at once.")
-            return
-        shown = set(changed)
-        async for path in cooperatively(changed, PIECE):
-            shown.update(await self._exceptions(path))
-            if await self._effect(path) == _Effect():
-                shown.update(self._other_routes(path))
-        async for path in cooperatively(sorted(shown), PIECE):
-            if (effect := await self._effect(path)) != _Effect():
-                exceptions = sorted(map(_shown, await self._exceptions(path)))
-                yield {"path": _shown(path), "gains": effect.gains, "loses": effect.loses, "except": exceptions}
+        waiting = [path async for path in cooperatively(self._paths, PIECE) if self._is_changed(path)]
+        changed, seen, pairs = set(waiting), set(waiting), 0
+        async for path in cooperatively(waiting, PIECE):  # The list grows meanwhile.
+            pairs += len(self._paths) if is_pattern(path) else 1
+            if pairs > PAIRS_MAX or len(self._effects) > PATTERNS_MAX:
+                self._reader.note("Some changes are left out, because there are too many rules to compare.")
+                return
+            effect, parts = await self._effect(path), await self._parts(path)
+            inner = [part async for part in cooperatively(parts, PIECE) if await self._effect(part) != effect]
+            # A part within an exception can have the wider effect again, so it needs its own row.
+            more = {part async for part in cooperatively(parts, PIECE) if any(overlap(part, each) for each in inner)}
+            if effect != _Effect():
+                yield {"path": _shown(path), **structs.asdict(effect), "except": sorted(map(_shown, inner))}
+            elif path in changed:
+                more |= self._other_routes(path)
+            pairs += len(parts) * len(inner)
+            waiting += sorted(more - seen)
+            seen |= more
 
     def _is_changed(self, path: str) -> bool:
         before, after = (
@@ -130,13 +137,10 @@ class _Comparison:
         )
         return {pattern_of(other.path) for target in targets if target.others for other in target.others()}
 
-    async def _exceptions(self, path: str) -> set[str]:
-        effect, found = await self._effect(path), set()
-        async for other in cooperatively(self._paths if is_pattern(path) else (), PIECE):
-            part = overlap(path, other) or overlap(path, other + "/")  # A rule also decides about listing its folder.
-            if part and await self._effect(part) != effect:
-                found.add(part)
-        return found
+    async def _parts(self, path: str) -> set[str]:
+        """Return a pattern's overlap with each rule. A rule also covers listing the folder of its name."""
+        others = cooperatively(self._paths if is_pattern(path) else (), PIECE)
+        return {part async for other in others if (part := overlap(path, other) or overlap(path, other + "/"))}
 
     async def _effect(self, pattern: str) -> _Effect:
         if pattern not in self._effects:

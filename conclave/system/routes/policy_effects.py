@@ -58,7 +58,6 @@ class PolicyEffectOperations:
 
         answer = await dry_run(self.node, ctx, name, body.policy, body.since)
         checked = await PolicyCheckOperations().check_policy(ctx, PolicyCheck(body.policy))
-        assert isinstance(checked, Response), "the check writes nothing"
         return Response(
             answer, warnings=[f"line {each['line']}: {each['message']}" for each in checked.data["warnings"]]
         )

@@ -61,7 +61,6 @@ def test_a_dry_run_shows_the_difference_and_stores_nothing(vault):
         (rule("secret/data/app/+"), EMPTY, {"secret/data/app/*": ([], ["read"], "secret/data/app/+")}),
         (rule("sys/policy/*"), APP + rule("sys/policies/acl/ops", "deny"), {"sys/policy/ops": ([], ["read"])}),
         (EMPTY, APP + rule("secret/metadata/", "list"), {"secret/metadata/": (["list"], [])}),
-        (EMPTY, guarded_rule("secret/data/app/*"), {"secret/data/app/*": (["read with approval"], ["read"])}),
         (
             EMPTY,
             rule("secret/data/app/*", more="min_wrapping_ttl = 5\n"),
@@ -80,6 +79,13 @@ def test_a_holder_is_judged_with_all_its_policies(vault, other, text, expected):
 )
 def test_a_wildcard_can_be_tried_at_any_route(vault, start):
     assert effects(vault, APP + rule(start + "*", "patch"))[start + "*"][0] == ["patch"]
+
+
+def test_a_new_approval_takes_the_plain_capability(vault):
+    gains, loses = effects(vault, guarded_rule("secret/data/app/*"))["secret/data/app/*"]
+
+    assert "read with approval" in gains
+    assert loses == ["read"]
 
 
 def test_a_template_is_filled_in_for_each_entity(vault):

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from conclave.sdk.engine import Auth, Response
-from tests.clients import auth_of, client, is_done, rejection
+from tests.clients import auth_of, client, rejection
 from tests.methods.test_tokens import creator, role_token, warnings_of
 from tests.support.fakes import data_of
 
@@ -61,7 +61,8 @@ def test_a_deleted_role_gives_no_tokens() -> None:
     with client() as vault:
         vault.write("auth/token/roles/r", {})
 
-        assert is_done(vault.delete("auth/token/roles/r"))
+        deleted = vault.delete("auth/token/roles/r")
+        assert (deleted.data, deleted.has_only_advice, len(deleted.warnings)) == (None, True, 1)
 
         assert rejection(vault.read("auth/token/roles/r")) == "NotFound"
         assert rejection(vault.write("auth/token/create/r")) == "InvalidRequest: unknown role r"

@@ -48,6 +48,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import check_unchanged
+from conclave.sdk.auth.remains import AFTER_ROLE
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.crypto import hash_text, hmac_sha256, new_uuid
 from conclave.sdk.engine.recoverable import Recoverable
@@ -296,6 +297,7 @@ class AppRole(Engine):
             ctx.storage.delete(f"role_id/{_hash(role.role_id)}")
             if ctx.storage.exists(f"secret/{role.key}/"):
                 ctx.storage.put(f"orphaned/{role.key}", b"")  # unusable from now on, and deleted in the background
+        ctx.advise(AFTER_ROLE)
         return Response()
 
     @operation("role/{role_name}/role-id", read=True)

@@ -32,6 +32,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged, overwritten, shown_fields
 from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.auth.remains import AFTER_ROLE
 from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
@@ -176,6 +177,7 @@ class Cert(RevocationListOperations):
     def delete_role(self, ctx: MountContext, name: str) -> Response:
         """Delete a role. Its tokens stay valid, but cannot be renewed."""
         ctx.storage.delete(ROLES.path(name))
+        ctx.advise(AFTER_ROLE)
         health_of(ctx, self.type).forget(_responder_of(name))
         return Response()
 

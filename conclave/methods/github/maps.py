@@ -23,6 +23,7 @@ from conclave.sdk import (
     operation,
 )
 from conclave.sdk.auth.checks import policy_names
+from conclave.sdk.auth.remains import AFTER_MAPPING
 
 EVERYBODY: Final = "default"
 _KEY: Final = re.compile(r"[-\w]{1,255}", re.ASCII)
@@ -93,6 +94,7 @@ class MapOperations(Engine):
     def delete_user(self, ctx: Context, key: str) -> Response:
         """Delete the policies of a user, who can still log in."""
         ctx.storage.delete(_path("users", key))
+        ctx.advise(AFTER_MAPPING)
         return Response()
 
     @operation("map/users", list=Page, read=Page)

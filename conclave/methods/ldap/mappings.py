@@ -27,6 +27,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.auth.checks import policy_names
 from conclave.sdk.auth.mappings import EXTRA_GROUPS_MAX, Grant, Mappings
+from conclave.sdk.auth.remains import AFTER_MAPPING
 
 NAME_CHARACTERS_MAX: Final = 256
 SLASHES_MAX: Final = 8
@@ -87,6 +88,7 @@ class MappingOperations(Mappings):
     def delete_user(self, ctx: Context, name: str) -> Response:
         """Delete the policies and additional groups of a user, who can still log in."""
         ctx.storage.delete(_path(ctx, "user", name))
+        ctx.advise(AFTER_MAPPING)
         return Response()
 
     @operation("users", list=Page)

@@ -29,6 +29,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.auth.checks import policy_names
 from conclave.sdk.auth.mappings import EXTRA_GROUPS_MAX, Grant, Mappings
+from conclave.sdk.auth.remains import AFTER_MAPPING
 
 NAME_CHARACTERS_MAX: Final = 255
 
@@ -77,7 +78,9 @@ class MappingOperations(Mappings):
         "Return the policies and additional groups of a user.",
         lambda user: {"groups": user.groups, "policies": user.policies},
     )
-    delete_user = USERS.deleter("Delete the policies and additional groups of a user, who can still log in.")
+    delete_user = USERS.deleter(
+        "Delete the policies and additional groups of a user, who can still log in.", advice=AFTER_MAPPING
+    )
 
     @operation("users", list=Page)
     def list_users(self, ctx: Context, body: Page) -> Response | Later:

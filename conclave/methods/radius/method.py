@@ -41,6 +41,7 @@ from conclave.sdk.auth.checks import (
     with_policies,
 )
 from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.auth.remains import AFTER_MAPPING
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.formats import Seconds
@@ -166,7 +167,9 @@ class Radius(Engine):
         return Response()
 
     read_user = USERS.reader("Return the policies of a user.", lambda user: {"policies": user.policies})
-    delete_user = USERS.deleter("Delete the policies of a user, who can still log in as an unregistered user.")
+    delete_user = USERS.deleter(
+        "Delete the policies of a user, who can still log in as an unregistered user.", advice=AFTER_MAPPING
+    )
     list_users = USERS.lister("List the users with policies of their own.")
 
 

@@ -4,6 +4,7 @@ from typing import Any, ClassVar, Final, TypeVar
 
 from msgspec import Struct
 
+from conclave.sdk.auth.remains import AFTER_ROLE
 from conclave.sdk.collection import Collection, exists_in
 from conclave.sdk.engine import Context, Engine, IssuedToken, Response, operation
 from conclave.sdk.engine.recoverable import Recoverable
@@ -34,7 +35,7 @@ class RoleMethod(Engine):
         role = or_not_found(ctx.storage.get(role_path(name), self.role_type))
         return Response(self.role_fields(role))
 
-    delete_role = ROLES.deleter("Delete a role. Its tokens stay valid, but cannot be renewed.")
+    delete_role = ROLES.deleter("Delete a role. Its tokens stay valid, but cannot be renewed.", advice=AFTER_ROLE)
     list_roles = ROLES.lister("List the roles.", at=("role", "role/"))
 
     exists = exists_in(ROLES)

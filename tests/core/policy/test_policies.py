@@ -83,7 +83,8 @@ def test_a_policy_is_written_read_listed_and_deleted() -> None:
         assert (stored["name"], stored["policy"], stored["version"]) == ("app", READ_X, 1)
         assert vault.keys("sys/policies/acl") == ["app", "default", "default-ceiling", "root"]
 
-        assert is_done(vault.delete("sys/policies/acl/app"))
+        deleted = vault.delete("sys/policies/acl/app")
+        assert (deleted.data, deleted.has_only_advice, len(deleted.warnings)) == (None, True, 1)
         assert rejection(vault.read("sys/policies/acl/app")) == "NotFound"
 
 

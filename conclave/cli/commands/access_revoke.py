@@ -1,0 +1,62 @@
+"""Ends a person's access. It needs `sys/access/revoke`, which Vault and OpenBao do not have."""
+
+from typing import Any, Final
+
+from conclave.cli.answers import LIST_FORMAT, ask, rows_table, show_answer
+from conclave.cli.command import YES, Call, command, doing
+from conclave.cli.flags import Flag, Kind
+from conclave.client.errors import EXIT_OK, CommandError, ServerError
+
+_ACTIONS: Final = ("kind", "name", "detail", "status")
+_REMAINING: Final = ("kind", "path", "detail", "command")
+_NOTHING: Final = "Nothing else was found that they may still hold."
+_OWN: Final = "WARNING! This locks you out: your own token ends, and only another administrator can unblock you."
+
+
+@command(
+    "access revoke [options] NAME",
+    LIST_FORMAT,
+    YES,
+    Flag("dry-run", "Only show what would be blocked and revoked.", Kind.BOOLEAN),
+    Flag("allow-self", "Go on even if you lock yourself out.", Kind.BOOLEAN),
+    arguments=(1, 1),
+    own_formats=("csv",),
+    has_trailing_flags=True,
+)
+def revoke(call: Call) -> int:
+    """Block a person, and end their tokens, leases and requests for approval.
+
+    It shows what it will do, and asks. Then it lists what the person may still hold, each with the command that replaces
+    or ends it. Repeat it to see what is left. The exit code is 2 if a change was refused or has failed.
+
+    $ conclave access revoke alice
+    $ conclave access revoke -yes -format=csv ldap/alice > remaining.csv
+    """
+    answer, allows_self = _ask(call, dry_run=True), call.flags.boolean("allow-self")
+    if answer["is_self"]:
+        call.warn(_OWN)
+    if call.flags.boolean("dry-run"):
+        if not show_answer(call, answer, _ACTIONS, answer["actions"]):
+            call.out(_actions(answer))
+        return EXIT_OK
+    if answer["is_self"] and not allows_self:
+        raise CommandError("Nothing is changed. To lock yourself out, add -allow-self.")
+    if answer["actions"]:
+        call.confirm([*(f"Incomplete: {each}" for each in answer["incomplete"]), *_actions(answer).splitlines()])
+    answer = _ask(call, allow_self=allows_self)
+    if not show_answer(call, answer, _REMAINING, left := answer["remaining"]):
+        call.out(_actions(answer) + "\n")
+        nothing = "Nothing else was found, but this answer is incomplete." if answer["incomplete"] else _NOTHING
+        call.out(f"They may still hold:\n\n{rows_table(_REMAINING, left)}" if left else nothing)
+    if any(each["status"] != "done" for each in answer["actions"]):
+        raise ServerError("Not everything was revoked.")
+    return EXIT_OK
+
+
+def _ask(call: Call, **fields: bool) -> dict[str, Any]:
+    with doing("Error revoking access"):
+        return ask(call, "POST", "sys/access/revoke", {"name": call.argument(0), **fields})
+
+
+def _actions(answer: dict[str, Any]) -> str:
+    return rows_table(_ACTIONS, answer["actions"]) if answer["actions"] else "Already blocked; found nothing to revoke."

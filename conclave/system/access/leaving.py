@@ -1,0 +1,95 @@
+"""The order of `sys/access/revoke`: block a person, end what they hold, and list what remains."""
+
+from functools import partial
+from typing import Any, Final
+
+from conclave.core.background.job_runner import JobRunner
+from conclave.core.context.request_context import RequestContext
+from conclave.core.local_node import LocalNode
+from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.errors import InvalidRequest
+from conclave.system.access import revocation
+from conclave.system.access.people import Person, find_people, find_person
+from conclave.system.access.reader import BATCH_TOKENS, PIECE, Reader
+from conclave.system.access.remaining import refreshed, remaining
+from conclave.system.access.revocation import CHANGED_AT_ONCE, Action
+
+_FOR_PEOPLE: Final = frozenset({"github", "ldap", "oidc", "okta", "radius"})
+_NOT_DONE: Final = {
+    ("login", "refused"): "The logins stay open: your token may not disable the entity, or needs an approval for that.",
+    (
+        "token",
+        "refused",
+    ): "Tokens and their leases stay: your token may not revoke them, or needs an approval for that.",
+    ("approval", "refused"): "Your token may not withdraw requests for approval. Those of a blocked person cannot run.",
+    ("lease", "failed"): "The accounts of some leases are not removed yet. The server keeps trying.",
+}
+
+
+async def revoke(
+    node: LocalNode, jobs: JobRunner, ctx: RequestContext, name: str, *, is_dry: bool, allows_self: bool
+) -> dict[str, Any]:
+    """Return the response's data; raises `InvalidRequest` before any change if the name is not that of one person."""
+    reader = await Reader.open(ctx)
+    person = await find_person(reader, name)
+    if person.entity is None and not person.logins[0].alias_name:
+        raise InvalidRequest(f"many can log in with {person.logins[0].path}; name one of them, or delete that role")
+    entity_ids = person.entity_ids or {revocation.entity_id_of(person, ctx)} - {""}
+    own = revocation.login_token(ctx.view, ctx.token_record, entity_ids)
+    if own and not (is_dry or allows_self):
+        raise InvalidRequest(f"your own token is one of {person.name!r}; to lock yourself out, set allow_self=true")
+    actions, left = revocation.blocking(person), []
+    if not (is_dry or own):
+        await _perform(ctx, actions)
+        reader = await refreshed(node, reader)
+    actions += [each async for each in revocation.endings(reader, person)]
+    await _note_other_logins(reader, person)
+    if is_dry:
+        async for action in cooperatively(actions, PIECE):
+            action.status = "planned" if action.is_permitted(ctx) else "refused"
+    else:
+        # Each step needs the client's token, so the changes that end it come last, and together.
+        def is_last(action: Action) -> bool:
+            return own is not None and (action.kind == "login" or action.login_token == own.name)
+
+        await _perform(ctx, [each for each in actions if each.status == "planned" and not is_last(each)])
+        await revocation.await_leases(jobs, actions)
+        left = await remaining(node, reader, person)
+        if own:
+            await ctx.atomically(partial(revocation.perform, list(filter(is_last, actions))))
+    results = {(each.kind, each.status) for each in actions}
+    notes = [each for each in reader.incomplete if each != BATCH_TOKENS]  # They fail, or the logs have them.
+    return {
+        "incomplete": [text for result, text in _NOT_DONE.items() if result in results] + notes,
+        "name": person.name,
+        "dry_run": is_dry,
+        "is_self": own is not None,
+        "actions": [each.shown() async for each in cooperatively(actions, PIECE)],
+        "remaining": left,
+    }
+
+
+async def _perform(ctx: RequestContext, actions: list[Action]) -> None:
+    for start in range(0, len(actions), CHANGED_AT_ONCE):
+        await ctx.atomically(partial(revocation.perform, actions[start : start + CHANGED_AT_ONCE]))
+
+
+async def _note_other_logins(reader: Reader, person: Person) -> None:
+    """Name the logins that may be the same person's. An equal name is no proof, so they are not blocked."""
+    known = {(each.mount.accessor, each.name) for each in person.logins}
+    covered = {accessor for accessor, _ in known}
+    async for there in reader.downwards():
+        for name in {person.name, *(each.name for each in person.logins)}:
+            for other in await find_people(there, name):
+                is_open = not (other.entity and other.entity.is_disabled)
+                for login in other.logins:
+                    covered.add(login.mount.accessor)
+                    if is_open and login.is_usable and (login.mount.accessor, login.name) not in known:
+                        place = f" in {there.view.namespace.path}" if there is not reader else ""
+                        reader.note(f"{login.spelling}{place} is not blocked. If it is the same person, revoke it too.")
+    if any(each.kind == "user" for each in person.logins):
+        for mount in reader.view.router.auth_mounts.values():
+            if mount.type in _FOR_PEOPLE and mount.accessor not in covered and reader.may("auth methods", "sys/auth"):
+                reader.note(
+                    f"A first login at {mount.path} is not blocked. Close the person's account at its provider."
+                )

@@ -1,0 +1,171 @@
+"""Blocks a person, and ends their tokens, leases and requests for approval.
+
+The entity is disabled first, so that it gets nothing new meanwhile. No progress is stored: after a failover, a repeat finds
+what is left. Each step checks the client's right to the single request with the same effect.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from msgspec import Struct, structs
+
+from conclave.core.background.job_runner import JobRunner
+from conclave.core.context.equivalents import is_guarded, permits
+from conclave.core.context.request_context import RequestContext
+from conclave.core.identity.entities import Identities
+from conclave.core.leases.revocation import revoke_lease, revoke_token
+from conclave.core.leases.secret_leases import job_of
+from conclave.core.leases.store import LeaseRecord, leases_of
+from conclave.core.request.approvals import history
+from conclave.core.request.approvals.records import Ending, accessors, find_request
+from conclave.core.routing.namespaces import namespace_id_in
+from conclave.core.state.view import AREA_TOKENS, StateView
+from conclave.core.tokens.store import TokenRecord, Tokens
+from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.engine import Operation
+from conclave.system.access.people import Person, leases_held, tokens_of
+from conclave.system.access.reader import PIECE, Reader
+
+CHANGED_AT_ONCE: Final = 16
+LEASES_SECONDS_MAX: Final = 5
+"""How long the response waits for external systems. Their revocations go on afterwards."""
+
+
+class Action(Struct):
+    """One change. Both functions get the context of a step."""
+
+    kind: str
+    name: str
+    detail: str
+    is_permitted: Callable[[RequestContext], bool]
+    change: Callable[[RequestContext], None]
+    lease: LeaseRecord | None = None
+    login_token: str = ""  # of a token: the name of the highest one with which it ends
+    status: str = "planned"
+
+    def shown(self) -> dict[str, str]:
+        """Return its row in the response."""
+        return {"kind": self.kind, "name": self.name, "detail": self.detail, "status": self.status}
+
+
+def blocking(person: Person) -> list[Action]:
+    """Return the action that blocks all of a person's logins, unless they are blocked."""
+    if person.entity and person.entity.is_disabled:
+        return []
+    names = ", ".join(each.spelling for each in person.logins) or person.name
+    detail = "disable the entity" if person.entity else "create a disabled entity"
+    return [Action("login", names, detail, partial(_may_block, person), partial(_block, person))]
+
+
+async def endings(reader: Reader, person: Person) -> AsyncIterator[Action]:
+    """Yield the actions that end what a person holds. Tokens come last, because a repeat finds the leases by them."""
+    view, ids = reader.view, person.entity_ids
+    if _is_inbox_open(reader.ctx):
+        async for accessor in cooperatively(accessors(view), PIECE):
+            held = find_request(view, accessor)
+            if held and held.approval.requester.entity_id in ids and held.approval.denial is None:
+                detail = f"withdraw: {held.approval.operation} {held.token.path}"
+                yield Action("approval", accessor, detail, _may_withdraw, partial(_withdraw, accessor))
+    else:
+        reader.note("Your token may not list all requests for approval. Those of a blocked person cannot run.")
+    own = {each.name: (each, top) async for each in tokens_of(reader, person) if (top := login_token(view, each, ids))}
+    async for lease in leases_held(reader, (token for token, _ in own.values())):
+        top = own[lease.token][1]
+        yield Action("lease", lease.id, "revoke", partial(_may_revoke, top), partial(_end, lease.id), lease)
+    async for token, top in cooperatively(own.values(), PIECE):
+        detail = f"revoke: from {view.above(token.namespace_id).namespace.path}{token.path}"
+        yield Action("token", token.accessor, detail, partial(_may_revoke, top), partial(_revoke, top), None, top.name)
+
+
+def login_token(view: StateView, token: TokenRecord | None, entity_ids: set[str]) -> TokenRecord | None:
+    """Return the highest token of these entities with which a token ends; it may be that token itself."""
+    return next((each for each in reversed(list(_lineage(view, token))) if each.entity_id in entity_ids), None)
+
+
+def _lineage(view: StateView, token: TokenRecord | None) -> Iterator[TokenRecord]:
+    while token and not token.is_released:
+        yield token
+        storage = view.above(namespace_id_in(token.parent)).area(AREA_TOKENS)
+        token = storage.recall(token.parent, TokenRecord) if token.parent else None
+
+
+def perform(actions: list[Action], ctx: RequestContext) -> None:
+    """Make the permitted changes in one step. All are judged first, because one of them may end the client's rights."""
+    for action in actions:
+        action.status = "done" if action.is_permitted(ctx) else "refused"
+    for action in actions:
+        if action.status == "done":
+            action.change(ctx)
+
+
+async def await_leases(jobs: JobRunner, actions: list[Action]) -> None:
+    """Wait for the external systems, and mark the leases whose secrets they have not revoked in time."""
+    waiting = [(each, each.lease) for each in actions if each.lease and each.status == "done"]
+    for action, _ in waiting:
+        action.status = "failed"
+    with suppress(TimeoutError):
+        async with asyncio.timeout(LEASES_SECONDS_MAX):
+            for action, lease in waiting:
+                action.status = "failed" if await jobs.finish(job_of(lease)) else "done"
+
+
+def entity_id_of(person: Person, ctx: RequestContext) -> str:
+    """Return the id even of an entity that is hidden from the client, or was created or merged meanwhile."""
+    identities = Identities.of(ctx.view)
+    if person.entity:
+        return (identities.resolve_entity(person.entity.id) or person.entity).id
+    alias = identities.alias_named(person.logins[0].mount.accessor, person.logins[0].alias_name)
+    return alias.entity_id if alias else ""
+
+
+def _may_block(person: Person, ctx: RequestContext) -> bool:
+    if entity_id := entity_id_of(person, ctx):
+        exists = Identities.of(ctx.view).entity(entity_id) is not None
+        return exists and permits(ctx, f"identity/entity/id/{entity_id}", Operation.UPDATE, {"disabled": True})
+    alias = {"name": person.logins[0].alias_name, "mount_accessor": person.logins[0].mount.accessor}
+    may_create = permits(ctx, "identity/entity", Operation.UPDATE, {"disabled": True})
+    return may_create and permits(ctx, "identity/entity-alias", Operation.UPDATE, alias)
+
+
+def _block(person: Person, ctx: RequestContext) -> None:
+    identities = Identities.of(ctx.view, ctx.cluster_version)
+    before = identities.entity(entity_id_of(person, ctx))
+    entity = identities.save_entity(structs.replace(before or identities.new_entity(), is_disabled=True))
+    if before is None:
+        login = person.logins[0]
+        alias = identities.new_alias(name=login.alias_name, mount_accessor=login.mount.accessor, entity_id=entity.id)
+        metadata = {"role_name": login.name} if login.kind == "role" else alias.metadata
+        identities.save_alias(structs.replace(alias, metadata=metadata))
+
+
+def _is_inbox_open(ctx: RequestContext) -> bool:
+    return permits(ctx, "sys/control-group/requests/", Operation.LIST, sudo=True)
+
+
+def _may_withdraw(ctx: RequestContext) -> bool:
+    return _is_inbox_open(ctx) and not is_guarded(ctx, "sys/control-group/withdraw", Operation.UPDATE)
+
+
+def _withdraw(accessor: str, ctx: RequestContext) -> None:
+    if held := find_request(ctx.view, accessor):
+        history.note(held, Ending.WITHDRAWN)
+        held.remove()
+        held.emit("control-group/withdraw")
+
+
+def _may_revoke(token: TokenRecord, ctx: RequestContext) -> bool:
+    return permits(ctx, "auth/token/revoke-accessor", Operation.UPDATE, {"accessor": token.accessor})
+
+
+def _revoke(token: TokenRecord, ctx: RequestContext) -> None:
+    if record := Tokens(ctx.view).find_to_revoke(token.accessor):
+        revoke_token(ctx.view, record)
+
+
+def _end(lease_id: str, ctx: RequestContext) -> None:
+    view = ctx.view.view_of_id(lease_id)
+    if view and (lease := leases_of(view).lookup(lease_id)):
+        revoke_lease(view, lease)

@@ -29,14 +29,14 @@ def test_the_commands_on_the_page_work(tmp_path: Path) -> None:
         cluster.insist(node, "PUT", "auth/userpass/users/dave", {"password": "p", "token_policies": "admin"})
         token = node.request(*login)[1]["auth"]["client_token"]
         child = node.request("PUT", "auth/token/create", {}, token)[1]["auth"]["client_token"]
-        [blocking] = [each.commands for each in blocks_of(PAGES[0]) if "disabled=true" in each.commands]
+        [blocking] = [each.commands for each in blocks_of(PAGES[0]) if "access revoke" in each.commands]
 
         done = follow(script, variables, cwd=ROOT)
 
         assert [node.request("GET", "auth/token/lookup-self", None, each)[0] for each in (token, child)] == [403, 403]
         assert node.request(*login)[0] == 403
-        misspelt = follow(f"(set +e\n{blocking.replace('dave', 'misspelt')}\n)", variables, exit_code=1)
-        assert "no such login" in misspelt.stderr
+        misspelt = follow(f"(set +e\n{blocking.replace('dave', 'misspelt')}\n)", variables, exit_code=2)
+        assert "there is no user, role or entity" in misspelt.stderr
 
     assert "\nread\n" in done.stdout
     assert re.search(r"^active +true$", done.stdout, re.MULTILINE)

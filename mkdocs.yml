@@ -102,6 +102,7 @@ nav:
               - Grant time-limited access: guides/auth/temporary-access.md
           - Identity and namespaces:
               - Manage entities and groups: guides/auth/identity.md
+              - When somebody leaves: guides/auth/leaving.md
               - Prove an identity to another service: guides/auth/identity-tokens.md
               - Sign in to other applications: guides/auth/oidc-provider.md
               - Give a team a namespace: guides/auth/namespaces.md

@@ -45,6 +45,7 @@ GROUPS: Final = {
 """Groups of commands, with a description of each."""
 
 REGISTRY: Final = {
+    "access revoke": _AT + "access_revoke:revoke",
     "access show": _AT + "access:show",
     "access who": _AT + "access:who",
     "agent": _AT + "agent:agent",

@@ -9,6 +9,7 @@ from conclave.system.invitations.operations import InvitationOperations
 from conclave.system.reports.operations import ReportOperations
 from conclave.system.routes.absent import AbsentOperations
 from conclave.system.routes.access import AccessOperations
+from conclave.system.routes.access_revoke import AccessRevocationOperations
 from conclave.system.routes.activity import ActivityOperations
 from conclave.system.routes.archives import ArchiveOperations
 from conclave.system.routes.audit import AuditOperations
@@ -65,6 +66,7 @@ TOPICS: Final = (
     AbsentOperations,
     AccessOperations,
     ActivityOperations,
+    AccessRevocationOperations,
     ArchiveOperations,
     AuditOperations,
     AuditSearchOperations,

@@ -78,6 +78,7 @@ EXAMPLES: Final[dict[str, dict[str, Any]]] = {
     },
     "sys/": {
         "policies/acl/example": {"policy": POLICY},
+        "access/revoke": {"name": "example", "dry_run": True},
         "access/who": {"path": "example", "operation": "read"},
         "policies/access": {"path": "example", "operation": "read"},
         "policies/dry-run": {"name": "default", "policy": POLICY},

@@ -134,6 +134,8 @@ class Exposure:
                 yield self._left("certificate" if engine == "ssh" else "credential", row, advice)
 
     async def _secret_ids(self, role: str, rows: dict[str, Row]) -> AsyncIterator[Left]:
+        show = command_in(self._view, "access show", self._mount.path + role)
+        self._reader.note(f"Tokens from their secret ids look like the application's own. Review them: {show}")
         async for accessor in self._listed(f"{role}/secret-id/"):
             for handle in self._spellings(accessor) & rows.keys():
                 route = f"{role}/secret-id-accessor/"
@@ -146,7 +148,8 @@ class Exposure:
         if not (rows and engine):
             return
         async for serial in self._listed("certs/"):
-            stored |= {serial: rows.pop(handle) for handle in self._spellings(serial) & rows.keys()}
+            for handle in self._spellings(serial) & rows.keys():
+                stored[serial] = rows.pop(handle)
         issued = next(each for each in engine.reported if isinstance(each, Certificates) and each.area == "cert/")
         async for valid in cooperatively(
             issued.find(view.mount_storage(self._mount.uuid), "", view.wall_ns, NEVER_NS), PIECE

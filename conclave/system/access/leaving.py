@@ -1,12 +1,15 @@
 """The order of `sys/access/revoke`: block a person, end what they hold, and list what remains."""
 
 from functools import partial
-from typing import Any, Final
+from typing import Final
+
+from msgspec import structs
 
 from conclave.core.background.job_runner import JobRunner
-from conclave.core.context.request_context import RequestContext
+from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.local_node import LocalNode
 from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.engine import MountContext, Response, Step
 from conclave.sdk.errors import InvalidRequest
 from conclave.system.access import revocation
 from conclave.system.access.people import Person, find_people, find_person
@@ -17,10 +20,7 @@ from conclave.system.access.revocation import CHANGED_AT_ONCE, Action
 _FOR_PEOPLE: Final = frozenset({"github", "ldap", "oidc", "okta", "radius"})
 _NOT_DONE: Final = {
     ("login", "refused"): "The logins stay open: your token may not disable the entity, or needs an approval for that.",
-    (
-        "token",
-        "refused",
-    ): "Tokens and their leases stay: your token may not revoke them, or needs an approval for that.",
+    ("token", "refused"): "Tokens and their leases stay: your token may not revoke them, or needs an approval.",
     ("approval", "refused"): "Your token may not withdraw requests for approval. Those of a blocked person cannot run.",
     ("lease", "failed"): "The accounts of some leases are not removed yet. The server keeps trying.",
 }
@@ -28,8 +28,8 @@ _NOT_DONE: Final = {
 
 async def revoke(
     node: LocalNode, jobs: JobRunner, ctx: RequestContext, name: str, *, is_dry: bool, allows_self: bool
-) -> dict[str, Any]:
-    """Return the response's data; raises `InvalidRequest` before any change if the name is not that of one person."""
+) -> Step:
+    """Return the last step; raises `InvalidRequest` before any change if the name is not that of one person."""
     reader = await Reader.open(ctx)
     person = await find_person(reader, name)
     if person.entity is None and not person.logins[0].alias_name:
@@ -44,29 +44,33 @@ async def revoke(
         reader = await refreshed(node, reader)
     actions += [each async for each in revocation.endings(reader, person)]
     await _note_other_logins(reader, person)
+    last: list[Action] = []
     if is_dry:
         async for action in cooperatively(actions, PIECE):
             action.status = "planned" if action.is_permitted(ctx) else "refused"
     else:
-        # Each step needs the client's token, so the changes that end it come last, and together.
-        def is_last(action: Action) -> bool:
-            return own is not None and (action.kind == "login" or action.login_token == own.name)
-
-        await _perform(ctx, [each for each in actions if each.status == "planned" and not is_last(each)])
+        first: list[Action] = []
+        for action in (each for each in actions if each.status == "planned"):
+            ends_client = own and (action.kind == "login" or action.login_token == own.name)
+            (last if ends_client else first).append(action)  # Each step needs the client's token.
+        await _perform(ctx, first)
         await revocation.await_leases(jobs, actions)
-        left = await remaining(node, reader, person)
-        if own:
-            await ctx.atomically(partial(revocation.perform, list(filter(is_last, actions))))
+        left = [structs.asdict(each) for each in await remaining(node, reader, person)]
+
+    def conclude(step: MountContext) -> Response:
+        revocation.perform(last, core_context(step))
+        core_context(step).keep_response_out_of_log()  # It can be larger than an entry.
+        about = {"name": person.name, "dry_run": is_dry, "is_self": own is not None}
+        shown = [each.shown() for each in actions]
+        return Response({"incomplete": _incomplete(reader, actions), **about, "actions": shown, "remaining": left})
+
+    return conclude
+
+
+def _incomplete(reader: Reader, actions: list[Action]) -> list[str]:
     results = {(each.kind, each.status) for each in actions}
     notes = [each for each in reader.incomplete if each != BATCH_TOKENS]  # They fail, or the logs have them.
-    return {
-        "incomplete": [text for result, text in _NOT_DONE.items() if result in results] + notes,
-        "name": person.name,
-        "dry_run": is_dry,
-        "is_self": own is not None,
-        "actions": [each.shown() async for each in cooperatively(actions, PIECE)],
-        "remaining": left,
-    }
+    return [text for result, text in _NOT_DONE.items() if result in results] + notes
 
 
 async def _perform(ctx: RequestContext, actions: list[Action]) -> None:

@@ -8,7 +8,7 @@ from msgspec import Meta, Struct
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.request_context import RequestContext
 from conclave.core.local_node import LocalNode
-from conclave.sdk.engine import Response, Works, operation
+from conclave.sdk.engine import Step, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.hints import hints
 
@@ -28,11 +28,10 @@ class AccessRevocationOperations:
 
     @operation("access/revoke", update=RevokeAccess, calls_outside=True, works=Works.IN_NAMESPACES)
     @hints(title="Revoke access", destroys="The person's logins are blocked, and their tokens and leases end.")
-    async def revoke_access(self, ctx: RequestContext, body: RevokeAccess) -> Response:
+    async def revoke_access(self, ctx: RequestContext, body: RevokeAccess) -> Step:
         """Block a person, end their tokens, leases and requests for approval, and list what they may still hold."""
         from conclave.system.access.leaving import revoke  # noqa: PLC0415  (on demand)
 
         if unknown := sorted(ctx.request.parameters().keys() - set(body.__struct_fields__)):
             raise InvalidRequest(f"unknown field {unknown[0]!r}")  # A misspelt `dry_run` must not revoke.
-        data = await revoke(self.node, self.jobs, ctx, body.name, is_dry=body.dry_run, allows_self=body.allow_self)
-        return Response(data)
+        return await revoke(self.node, self.jobs, ctx, body.name, is_dry=body.dry_run, allows_self=body.allow_self)

@@ -103,7 +103,6 @@ def test_each_credential_fails_or_is_listed_with_a_command_that_ends_it(tmp_path
         cluster.wait_whole()
 
         left = remaining()
-        print(follow("conclave access revoke dave", variables).stdout)  # DEBUG
 
         assert node.request(*login)[0] == 403
         assert working() == ({"orphan", "orphan below", "batch orphan"}, {"batch", "static"})

@@ -148,13 +148,15 @@ def test_a_guarded_entity_stays_enabled(vault, dave, guard):
     assert works(log_in(vault))
 
 
-def test_a_guard_at_the_entitys_name_holds(vault, dave):
+@pytest.mark.usefixtures("dave")
+def test_a_guard_at_the_entitys_name_holds(vault):
     answer = revoke(vault.with_policy(f'{ALL}path "identity/entity/name/*" {{ {APPROVAL} }}'))
     assert ("login", "refused") in results(answer)
 
 
 @pytest.mark.parametrize("guard", [DENY, APPROVAL], ids=["deny", "approval"])
-def test_guarded_tokens_stay(vault, dave, guard):
+@pytest.mark.usefixtures("dave")
+def test_guarded_tokens_stay(vault, guard):
     answer = revoke(vault.with_policy(f'{ALL}path "auth/token/revoke-accessor" {{ {guard} }}'))
     assert answer["incomplete"][0].startswith("Tokens and their leases stay")
     assert results(revoke(vault)) == {("token", "done")}
@@ -172,13 +174,15 @@ def test_locking_oneself_out_needs_consent(vault, dave):
 
 def test_a_repeat_on_a_new_leader_finishes_an_interrupted_run(vault, dave, monkeypatch):
     tokens = [dave, *(log_in(vault) for _ in range(2 * revocation.CHANGED_AT_ONCE))]
-    steps = iter([revocation.perform] * 2)
+    steps = [revocation.perform] * 2
 
-    def fail(*_):
-        raise Unavailable("no leader")
+    def perform(*arguments):
+        if not steps:
+            raise Unavailable("no leader")
+        steps.pop()(*arguments)
 
     with monkeypatch.context() as patched:
-        patched.setattr(revocation, "perform", lambda *arguments: next(steps, fail)(*arguments))
+        patched.setattr(revocation, "perform", perform)
         with pytest.raises(Unavailable):
             revoke(vault)
     vault.fail_over()

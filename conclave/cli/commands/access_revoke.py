@@ -10,7 +10,7 @@ from conclave.client.errors import EXIT_OK, CommandError, ServerError
 _ACTIONS: Final = ("kind", "name", "detail", "status")
 _REMAINING: Final = ("kind", "path", "detail", "command")
 _NOTHING: Final = "Nothing else was found that they may still hold."
-_OWN: Final = "WARNING! This locks you out: your own token ends, and only another administrator can unblock you."
+_OWN: Final = "WARNING! This locks you out: it is about your own login, and ends the token that you are using."
 
 
 @command(

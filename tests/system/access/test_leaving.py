@@ -163,6 +163,8 @@ def test_guarded_tokens_stay(vault, guard):
 
 
 def test_locking_oneself_out_needs_consent(vault, dave):
+    rule = 'path "identity/entity/id/{{identity.entity.id}}" { capabilities = ["update"] }'  # `default` only reads it
+    vault.write("sys/policies/acl/all", {"policy": ALL + rule})
     own, other = child(dave), log_in(vault)
     assert revoke(own, dry_run=True)["is_self"]
     with pytest.raises(InvalidRequest, match="lock yourself out"):

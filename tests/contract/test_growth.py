@@ -78,7 +78,6 @@ EXAMPLES: Final[dict[str, dict[str, Any]]] = {
     },
     "sys/": {
         "policies/acl/example": {"policy": POLICY},
-        "access/revoke": {"name": "example", "dry_run": True},
         "access/who": {"path": "example", "operation": "read"},
         "policies/access": {"path": "example", "operation": "read"},
         "policies/dry-run": {"name": "default", "policy": POLICY},
@@ -97,6 +96,7 @@ EXAMPLES: Final[dict[str, dict[str, Any]]] = {
         "/auth/token/create": {"policies": ["default"]},
         "/auth/example/users/example": {"password": "example"},
         "/auth/example/login/example": {"password": "example"},
+        "access/revoke": {"name": "example/example", "dry_run": True},
     },
     "transit/": {"keys/example": {}},
 }

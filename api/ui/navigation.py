@@ -18,6 +18,9 @@ EVENT_ROUTES: Final = ("sys/events/subscribe/*", "sys/events/subscribe/kv*")
 MOUNT_EVENTS: Final = ("sys/mounts/*", "sys/auth/*")
 """The paths of the events that change the sidebar."""
 
+AUDIT_SEARCH: Final = "sys/audit-search"
+PERSON: Final = "sys/access/show"
+WHO: Final = "sys/access/who"
 RECOVERY_PATH: Final = "sys/recovery"
 BACKUPS_PATH: Final = "sys/guides/backups"
 LOADED_SNAPSHOTS: Final = "sys/storage/raft/snapshot-load/"
@@ -50,6 +53,7 @@ SECTIONS: Final = {
         ),
     ),
     "Access": (
+        Entry("People", "search", PERSON, ((PERSON, "read"),), ("sys/access/revoke",)),
         Entry("Policies", "shield", "sys/policies/acl/", (("sys/policies/acl/", "list"),), ("sys/policies/",)),
         Entry("Auth methods", "door", "sys/auth", (("sys/auth", "read"),), ("auth/",)),
         Entry(
@@ -87,6 +91,7 @@ SECTIONS: Final = {
         Entry("Recovery", "history", RECOVERY_PATH, ((LOADED_SNAPSHOTS, "list"),), is_only_in_root=True),
         Entry("Namespaces", "layers", "sys/namespaces/", (("sys/namespaces/", "list"),)),
         Entry("Report", "file", "sys/reports/findings", covers=("sys/reports/",)),
+        Entry("Audit search", "eye", AUDIT_SEARCH, ((AUDIT_SEARCH, "sudo"),), is_only_in_root=True),
         Entry("Tools", "tool", "sys/tools", covers=("sys/wrapping/",)),
         Entry("Settings", "sliders", "sys/", (("sys/mounts", "read"),)),
     ),

@@ -8,6 +8,7 @@
   document.addEventListener("scroll", (event) => event.target.matches?.(FIELD) && align(event.target), true);
 
   on("input", FIELD, (field) => {
+    document.getElementById("preview")?.remove(); // it is about another text
     number(field);
     clearTimeout(timer);
     timer = setTimeout(check, PAUSE_MILLISECONDS, field);

@@ -139,7 +139,8 @@ class Entities(Records[Entity, WriteEntity]):
         """List a page of ids, with the summary and the display name of each entity."""
         names = DisplayNames(self.ctx.view.area(AREA_IDENTITY), self.listing(), self.mounts)
         info = {
-            entity.id: await self.summary(entity) | {"display_name": names.of(entity), "sort_key": key}
+            entity.id: await self.summary(entity)
+            | {"display_name": names.of(entity), "sort_key": key, "disabled": entity.is_disabled}
             async for key, entity in in_pieces((await names.page(page)).items())
         }
         return Response({"key_info": info, **list_keys(info, Page()).data})

@@ -5,9 +5,11 @@ from typing import Final
 
 from starlette.responses import PlainTextResponse, Response
 
+from conclave.api.ui import answers
 from conclave.api.ui.client import Listing, Reply
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form
+from conclave.api.ui.navigation import PERSON
 from conclave.api.ui.pages.access import related
 from conclave.api.ui.routing import action, page
 from conclave.formats.durations import parse_seconds
@@ -34,7 +36,7 @@ async def show_role(ctx: PageContext, name: str) -> Response:
     roles, path = f"{ctx.mount.path}role/", _path(ctx, name)
     role = await ctx.api.read(path)
     operations = {f"{path}/{rest}": text for rest, text in _OPERATIONS.items()}
-    paths = [roles, path, f"{path}/role-id", f"{path}/secret-id", f"{path}/secret-id/", *operations]
+    paths = [PERSON, roles, path, f"{path}/role-id", f"{path}/secret-id", f"{path}/secret-id/", *operations]
     permissions = await ctx.api.permissions(paths + related.policy_paths(role["token_policies"]))
     has_secret_ids = permissions.allows(f"{path}/secret-id/", "list") or permissions.allows(
         f"{path}/secret-id", "update"
@@ -49,6 +51,7 @@ async def show_role(ctx: PageContext, name: str) -> Response:
         list_address=permissions.allows(roles, "list") and ctx.url(roles),
         has_secret_ids=has_secret_ids and role["bind_secret_id"],
         operations={each: text for each, text in operations.items() if permissions.allows(each, "update")},
+        person_address=answers.person_address(ctx, permissions, ctx.mount.path.removeprefix("auth/") + name),
         can_read_id=permissions.allows(f"{path}/role-id", "read"),
         can_edit=permissions.allows(path, "update"),
         can_delete=permissions.allows(path, "delete"),
@@ -65,8 +68,8 @@ async def reveal_role_id(ctx: PageContext, name: str) -> Response:
 async def delete_role(ctx: PageContext, name: str) -> Response:
     roles = f"{ctx.mount.path}role/"
     can_list = (await ctx.api.permissions([roles])).allows(roles, "list")
-    await ctx.api.delete(_path(ctx, name))
-    return ctx.redirect(ctx.url(roles if can_list else ctx.mount.path), f"Deleted the role {name}.")
+    reply = await ctx.api.delete(_path(ctx, name))
+    return ctx.redirect(ctx.url(roles if can_list else ctx.mount.path), f"Deleted the role {name}.", reply.warnings)
 
 
 @page("role/{name}/secret-id", engine=_ENGINE)

@@ -4,9 +4,10 @@ from typing import Final
 
 from starlette.responses import Response
 
-from conclave.api.ui import filters
+from conclave.api.ui import answers, filters
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import references
+from conclave.api.ui.navigation import PERSON
 from conclave.api.ui.pages.access import identities, related
 from conclave.api.ui.pages.access.aliases import AliasForm
 from conclave.api.ui.pages.access.identities import ENTITY, GROUP
@@ -24,7 +25,7 @@ async def show_entity(ctx: PageContext, key: str) -> Response:
     if ctx.is_post and (added := await alias_form.add(ctx, entity)):
         return added
     groups, next_after = related.page_of(ctx, (GROUP.list_path + each for each in entity["group_ids"]))
-    permissions = await ctx.api.permissions([_MERGE, *groups, *identities.paths_of(ctx, entity)])
+    permissions = await ctx.api.permissions([_MERGE, PERSON, *groups, *identities.paths_of(ctx, entity)])
     return await identities.render(
         ctx,
         entity,
@@ -34,6 +35,7 @@ async def show_entity(ctx: PageContext, key: str) -> Response:
         groups=await identities.links(ctx, permissions, groups),
         inherited={GROUP.list_path + each for each in entity["inherited_group_ids"]},
         next_after=next_after,
+        person_address=answers.person_address(ctx, permissions, entity["id"]),
         can_merge=permissions.allows(_MERGE, "update"),
     )
 

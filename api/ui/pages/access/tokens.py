@@ -8,15 +8,16 @@ from typing import Any, Final
 
 from starlette.responses import Response
 
-from conclave.api.ui import filters
+from conclave.api.ui import answers, filters
 from conclave.api.ui.client import Listing, Permissions
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form
 from conclave.api.ui.mounts import Mount
+from conclave.api.ui.navigation import PERSON
 from conclave.api.ui.pages.access import related
 from conclave.api.ui.pages.access.related import Details
 from conclave.api.ui.routing import action, page
-from conclave.formats.text import one_word
+from conclave.formats.text import clean_value, one_word
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
 from conclave.sdk.fields.descriptions import Field
 
@@ -34,7 +35,9 @@ _ROLES: Final = "auth/token/roles/"
 @page("auth/token/accessors")
 @action("auth/token/accessors", "lookup")
 async def list_tokens(ctx: PageContext) -> Response:
-    permissions = await ctx.api.permissions([_ACCESSORS, _CREATE, _CREATE_ORPHAN, _LOOKUP, _LOOKUP_ACCESSOR, _ROLES])
+    permissions = await ctx.api.permissions(
+        [PERSON, _ACCESSORS, _CREATE, _CREATE_ORPHAN, _LOOKUP, _LOOKUP_ACCESSOR, _ROLES]
+    )
     form = Form([Field("token", description="Paste a token or an accessor.", is_required=True)])
     if ctx.is_post and (values := form.take(ctx)):
         token = await _find(ctx, permissions, one_word(values["token"]))
@@ -46,16 +49,25 @@ async def list_tokens(ctx: PageContext) -> Response:
             return await _render_token(ctx, token, related.renewal_form())
     can_list = permissions.allows_with_sudo(_ACCESSORS, "list")
     after = ctx.query.get("after", "")
-    listing = await ctx.api.listing(_ACCESSORS, after, related.ROWS_MAX) if can_list else Listing([], {}, "")
+    name, person = clean_value(ctx.query.get("name", "")), answers.Answer()
+    if name:
+        person = await answers.ask(ctx, PERSON, {"name": name})
+        accessors, next_after = related.page_of(ctx, (each["accessor"] for each in person.data.get("tokens", ())))
+        listing = Listing(accessors, {}, next_after)
+    else:
+        listing = await ctx.api.listing(_ACCESSORS, after, related.ROWS_MAX) if can_list else Listing([], {}, "")
     can_open = permissions.allows(_LOOKUP_ACCESSOR, "update")
     return ctx.render(
         "access/tokens.html",
-        status=form.status,
+        status=max(form.status, person.status),
+        name=name,
+        person=person,
         form=form,
         listing=listing,
         tokens=await related.look_up_all(ctx, _LOOKUP_ACCESSOR, "accessor", listing.names if can_open else ()),
         own_accessor=await _own_accessor(ctx),
         can_list=can_list,
+        can_filter=can_list and permissions.allows(PERSON, "read"),
         can_look_up=can_open or permissions.allows(_LOOKUP, "update"),
         can_create=permissions.allows(_CREATE, "update") or permissions.allows(_CREATE_ORPHAN, "update"),
         can_list_roles=permissions.allows(_ROLES, "list"),
@@ -100,7 +112,7 @@ async def _render_token(ctx: PageContext, token: Details, form: Form) -> Respons
     names = [*policies, *inherited]
     entity_path = f"identity/entity/id/{token['entity_id']}"
     permissions = await ctx.api.permissions(
-        [_LOOKUP_ACCESSOR, _RENEW, _REVOKE, entity_path, *related.policy_paths(names)]
+        [PERSON, _LOOKUP_ACCESSOR, _RENEW, _REVOKE, entity_path, *related.policy_paths(names)]
     )
     entity = (await related.read_all(ctx, permissions, [entity_path] if token["entity_id"] else [])).get(entity_path)
     is_local = token.get("namespace_path", "").strip("/") == ctx.namespace  # otherwise its names mean other policies
@@ -116,6 +128,7 @@ async def _render_token(ctx: PageContext, token: Details, form: Form) -> Respons
         entity=related.Link(filters.known_as(entity), ctx.url(entity_path))
         if entity
         else related.Link(token["entity_id"]),
+        person_address=answers.person_address(ctx, permissions, token["entity_id"] if is_local else ""),
         is_own=token["accessor"] and token["accessor"] == await _own_accessor(ctx),
         can_renew=has_address and token.get("renewable") and permissions.allows(_RENEW, "update"),
         can_revoke=token["accessor"] and permissions.allows(_REVOKE, "update"),

@@ -4,9 +4,11 @@ from typing import Final
 
 from starlette.responses import Response
 
+from conclave.api.ui import answers
 from conclave.api.ui.client import Permissions
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form
+from conclave.api.ui.navigation import PERSON
 from conclave.api.ui.pages.access import related
 from conclave.api.ui.routing import action, page
 from conclave.sdk.crypto import PASSWORD_BYTES_MAX
@@ -75,7 +77,7 @@ async def show_user(ctx: PageContext, name: str) -> Response:
     path, password_path = users + name, f"{users}{name}/password"
     user = await ctx.api.read(path)
     policies = user["token_policies"]
-    paths = [_LOCKED, users, path, password_path, _unlock_path(ctx, name)]
+    paths = [_LOCKED, PERSON, users, path, password_path, _unlock_path(ctx, name)]
     permissions = await ctx.api.permissions(paths + related.policy_paths(policies))
     can_edit, has_password_rule = permissions.allows(path, "update"), permissions.allows(password_path, "update")
     form = Form([_PASSWORD])
@@ -90,6 +92,7 @@ async def show_user(ctx: PageContext, name: str) -> Response:
         policies=await related.policy_links(ctx, permissions, policies),
         is_locked=name.lower() in await _locked_names(ctx, permissions),
         list_address=permissions.allows(users, "list") and ctx.url(users),
+        person_address=answers.person_address(ctx, permissions, ctx.mount.path.removeprefix("auth/") + name),
         can_edit=can_edit,
         can_set_password=can_edit or has_password_rule,
         can_unlock=permissions.allows(_unlock_path(ctx, name), "update"),
@@ -105,8 +108,10 @@ async def unlock_user(ctx: PageContext, name: str) -> Response:
 
 @action("users/{name}", "delete", engine=_ENGINE)
 async def delete_user(ctx: PageContext, name: str) -> Response:
-    await ctx.api.delete(f"{ctx.mount.path}users/{name}")
-    return ctx.redirect(await _list_address(ctx) or ctx.url(ctx.mount.path), f"Deleted the user {name}.")
+    reply = await ctx.api.delete(f"{ctx.mount.path}users/{name}")
+    return ctx.redirect(
+        await _list_address(ctx) or ctx.url(ctx.mount.path), f"Deleted the user {name}.", reply.warnings
+    )
 
 
 async def _list_address(ctx: PageContext) -> str:

@@ -5,7 +5,9 @@ from typing import Any, NamedTuple
 
 from starlette.responses import PlainTextResponse, Response
 
+from conclave.api.ui import answers
 from conclave.api.ui.forms import Control, Form, check_confirmed
+from conclave.api.ui.navigation import PERSON
 from conclave.api.ui.pages.declared.outline import Collection, Endpoint
 from conclave.api.ui.pages.declared.places import Place
 from conclave.api.ui.pages.declared.values import rows_of
@@ -61,6 +63,7 @@ async def record_page(record: Record) -> Response:
         trail=place.trail(collection),
         rows=rows_of(values, record.fields),
         is_unset=is_unset,
+        person_address=await _person_address(record),
         summary=endpoint.update.declared.summary if endpoint.update else "",
         edit_address=place.url(place.path, view="edit") if can_edit else "",
         read_address=place.url(place.path, view="operation") if is_read_on_request else "",
@@ -68,6 +71,15 @@ async def record_page(record: Record) -> Response:
         operations=place.operation_links(paths, endpoint.pattern.partition("{")[0] if collection else ""),
         command=place.command(shown_by, place.path if shown_by is endpoint.read else shown_by.declared.pattern),
     )
+
+
+async def _person_address(record: Record) -> str:
+    """Return the page with all access of an auth method's user or role; empty for other records."""
+    ctx, folder = record.place.ctx, record.place.path.partition("/")[0]
+    if not (record.name and folder in ("certs", "role", "users") and ctx.subject and ctx.subject.is_auth):
+        return ""
+    name = ctx.subject.path.removeprefix("auth/") + record.name
+    return answers.person_address(ctx, await ctx.api.permissions([PERSON]), name)
 
 
 async def edit_page(record: Record, fields: Iterable[Field] | None = None) -> Response:

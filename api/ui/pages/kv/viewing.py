@@ -4,9 +4,11 @@ from typing import Any, Final
 
 from starlette.responses import PlainTextResponse, Response
 
+from conclave.api.ui import answers
 from conclave.api.ui.client import PAGE_NAMES
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.filters import pretty_json
+from conclave.api.ui.navigation import AUDIT_SEARCH, WHO
 from conclave.api.ui.pages.home import note_recent
 from conclave.api.ui.pages.kv.folders import folder_page
 from conclave.api.ui.pages.kv.rules import is_only_folder, may_copy, rules_below
@@ -26,7 +28,7 @@ async def show_secret(ctx: PageContext, name: str) -> Response:
     if is_folder(name):
         return await folder_page(ctx, name)
     store = Store(ctx)
-    secret = await store.secret(name, store.path("rotate", name), _WRAP, *_EXPLANATIONS)
+    secret = await store.secret(name, store.path("rotate", name), _WRAP, AUDIT_SEARCH, WHO, *_EXPLANATIONS)
     secret.store.follow(name)
     version = version_in(ctx.query) if secret.store.is_versioned else 0
     shown = newest = await secret.outline()
@@ -56,7 +58,9 @@ async def show_secret(ctx: PageContext, name: str) -> Response:
         lifetimes=LIFETIMES_SECONDS if secret.may.read and secret.permissions.allows(_WRAP, "update") else (),
         can_copy=await may_copy(secret.store, secret.may),
         recovery_url=await secret.store.recovery_url(name),
-        can_explain=any(secret.permissions.allows(path, "update") for path in _EXPLANATIONS),
+        readers_address=await answers.search_address(ctx, secret.permissions, "path", secret.path(), operation="read"),
+        can_explain=secret.permissions.allows(WHO, "read")
+        or any(secret.permissions.allows(path, "update") for path in _EXPLANATIONS),
     )
 
 

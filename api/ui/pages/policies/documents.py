@@ -1,10 +1,12 @@
-"""The list of policies, the page of one policy, and its deletion."""
+"""The list of policies, the page of one policy, its holders, and its deletion."""
 
 from typing import Any, Final
 
 from starlette.responses import Response
 
+from conclave.api.ui import answers
 from conclave.api.ui.context import PageContext
+from conclave.api.ui.navigation import WHO
 from conclave.api.ui.pages.policies.findings import findings_of, lines_of
 from conclave.api.ui.routing import action, page
 from conclave.api.ui.rules import granted_below
@@ -17,6 +19,7 @@ POLICIES: Final = "sys/policies/acl/"
 POLICY: Final = POLICIES + "{name...}"
 ACCESS: Final = "sys/policies/access"
 EXPLAIN: Final = "sys/policies/explain"
+HOLDERS: Final = "sys/access/policy"
 NUMBERED_LINES_MAX: Final = 10_000
 """A policy with more lines, which must be nearly empty ones, is shown without numbers."""
 BUILT_IN: Final = {
@@ -31,14 +34,18 @@ BUILT_IN: Final = {
 async def list_policies(ctx: PageContext) -> Response:
     ctx.follow(f"{POLICIES}*")
     listing = await ctx.api.listing(POLICIES, ctx.query.get("after", ""))
-    permissions = await ctx.api.permissions([ACCESS, EXPLAIN, *(POLICIES + name for name in ("new", *listing.names))])
+    permissions = await ctx.api.permissions(
+        [WHO, ACCESS, EXPLAIN, *(POLICIES + name for name in ("new", *listing.names))]
+    )
     return ctx.render(
         "policies/list.html",
         listing=listing,
         readable={name for name in listing.names if permissions.allows(POLICIES + name, "read")},
         built_in=BUILT_IN,
         can_create=permissions.allows(POLICIES + "new", "update") or await _may_write_some(ctx),
-        can_explain=permissions.allows(ACCESS, "update") or permissions.allows(EXPLAIN, "update"),
+        can_explain=permissions.allows(WHO, "read")
+        or permissions.allows(ACCESS, "update")
+        or permissions.allows(EXPLAIN, "update"),
     )
 
 
@@ -55,7 +62,7 @@ async def show_policy(ctx: PageContext, name: str) -> Response:
     policy = await read_policy(ctx, name)
     name, path = policy["name"], POLICIES + policy["name"]
     ctx.follow(path)
-    permissions = await ctx.api.permissions([POLICIES, path, EXPLAIN])
+    permissions = await ctx.api.permissions([POLICIES, path, EXPLAIN, HOLDERS])
     lines = lines_of(policy["policy"])
     return ctx.render(
         "policies/policy.html",
@@ -63,6 +70,7 @@ async def show_policy(ctx: PageContext, name: str) -> Response:
         lines=lines if len(lines) <= NUMBERED_LINES_MAX else [],
         findings=(await findings_of(ctx.api, policy["policy"]) or []) if name != ROOT else [],
         purpose=BUILT_IN.get(name, ""),
+        holders_address=permissions.allows(HOLDERS, "update") and ctx.url(path, view="holders"),
         can_list=permissions.allows(POLICIES, "list"),
         can_edit=name != ROOT and permissions.allows(path, "update"),
         can_delete=name not in BUILT_IN and permissions.allows(path, "delete"),
@@ -70,11 +78,19 @@ async def show_policy(ctx: PageContext, name: str) -> Response:
     )
 
 
+@page(POLICY, view="holders")
+async def show_holders(ctx: PageContext, name: str) -> Response:
+    answer = await answers.ask(ctx, HOLDERS, {"name": name})
+    if wanted := ctx.query.get("csv"):
+        return await answers.download(answer, wanted)
+    return ctx.render("policies/holders.html", status=answer.status, name=name, answer=answer)
+
+
 @action(POLICY, "delete")
 async def delete_policy(ctx: PageContext, name: str) -> Response:
-    await ctx.api.delete(POLICIES + name)
+    reply = await ctx.api.delete(POLICIES + name)
     can_list = (await ctx.api.permissions([POLICIES])).allows(POLICIES, "list")
-    return ctx.redirect(ctx.url(POLICIES if can_list else ""), f"The policy {name} is deleted.")
+    return ctx.redirect(ctx.url(POLICIES if can_list else ""), f"The policy {name} is deleted.", reply.warnings)
 
 
 async def read_policy(ctx: PageContext, name: str) -> dict[str, Any]:

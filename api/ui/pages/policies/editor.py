@@ -1,4 +1,4 @@
-"""The editor of a policy. It saves only over the version that it has shown, and only after the warnings were seen."""
+"""The editor of a policy. It saves only over the version that it has shown, and only after its warnings and effects were seen."""
 
 import difflib
 import hashlib
@@ -7,15 +7,16 @@ from typing import Any, Final
 
 from starlette.responses import Response
 
-from conclave.api.ui import filters
+from conclave.api.ui import answers, filters
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.pages.policies.documents import POLICIES, POLICY, read_policy
 from conclave.api.ui.pages.policies.findings import Finding, findings_of, lines_of
 from conclave.api.ui.routing import action, page
 from conclave.core.policy.store import RESERVED
 from conclave.formats.text import clean_value, plain_lines, unseen_in
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.errors import InvalidRequest, RequestError
 
+DRY_RUN: Final = "sys/policies/dry-run"
 COMPARED_LINES_MAX: Final = 500
 """The time to compare two texts grows faster than their length; of longer ones, a conflict shows the saved text."""
 STARTING_TEXT: Final = """\
@@ -44,6 +45,8 @@ class Draft:
         findings: None if the text could not be checked.
         errors: by the name of their field; "" for the whole form.
         rival: the record that somebody else has saved meanwhile.
+        since: the period whose requests the dry run judges.
+        preview: the dry run, if it is shown.
     """
 
     name: str
@@ -54,6 +57,18 @@ class Draft:
     findings: list[Finding] | None = None
     errors: dict[str, str] = field(default_factory=dict)
     rival: dict[str, Any] | None = None
+    since: str = ""
+    preview: answers.Answer | None = None
+
+    @property
+    def question(self) -> dict[str, str]:
+        """The fields of its dry run."""
+        return {"name": self.name, "policy": self.text} | ({"since": self.since} if self.since else {})
+
+    @property
+    def fingerprint(self) -> str:
+        """Identifies the change that a preview has shown."""
+        return hashlib.sha256(repr((self.name, self.version, self.text)).encode()).hexdigest()
 
     @property
     def digest(self) -> str:
@@ -91,6 +106,13 @@ async def check_draft(ctx: PageContext, name: str) -> Response:
     return await _editor(ctx, await _checked(ctx, _submitted(ctx, name)))
 
 
+@action(POLICY, "download")
+async def download_preview(ctx: PageContext, name: str) -> Response:
+    answer = await answers.ask(ctx, DRY_RUN, _submitted(ctx, name).question)
+    return await answers.download(answer, ctx.form.get("csv", ""))
+
+
+@action(POLICY, "preview")
 @action(POLICY, "save")
 async def save_draft(ctx: PageContext, name: str) -> Response:
     draft = await _checked(ctx, _submitted(ctx, name))
@@ -100,10 +122,12 @@ async def save_draft(ctx: PageContext, name: str) -> Response:
         draft.errors["name"] = f"this name {unseen}"
     if any(each.kind == "error" for each in draft.findings or ()):
         draft.errors["policy"] = "the policy is not saved, because it has an error"
-    elif draft.digest not in ("", ctx.form.get("seen")):
+    if not draft.errors:
+        draft.preview = await _preview(ctx, draft)
+    if "policy" not in draft.errors and draft.digest not in ("", ctx.form.get("seen")):
         draft.errors["policy"] = "the policy is not saved yet; correct the warnings, or save again to keep them"
-    if draft.errors:
-        return await _editor(ctx, draft, 400)
+    if draft.errors or draft.preview:
+        return await _editor(ctx, draft, 400 if draft.errors else 200)
     path = POLICIES + draft.name
     body = {"policy": draft.text, "cas": draft.version or -1}
     try:
@@ -114,6 +138,29 @@ async def save_draft(ctx: PageContext, name: str) -> Response:
     return ctx.redirect(ctx.url(path if can_read else ""), f"The policy {draft.name} is saved.", reply.warnings)
 
 
+async def _preview(ctx: PageContext, draft: Draft) -> answers.Answer | None:
+    """Return the dry run if it was asked for, or once before saving a change that may affect somebody."""
+    is_asked = ctx.form["action"] == "preview"
+    if not is_asked and (ctx.form.get("previewed") == draft.fingerprint or not await _may_preview(ctx, draft)):
+        return None
+    try:
+        answer = await answers.ask(ctx, DRY_RUN, draft.question)
+    except RequestError as error:  # A failed dry run must not keep anybody from saving.
+        answer = answers.Answer(error=f"the effects are unknown: {filters.message(error)}")
+    found = answer.data
+    if draft.is_new:  # Saving rejects a name that is taken or invalid.
+        is_notable = found and not found["exists"] and found["changes"]
+    else:
+        is_notable = not found or found["changes"] or found["denied_requests"] or found["incomplete"]
+    return answer if is_asked or is_notable else None
+
+
+async def _may_preview(ctx: PageContext, draft: Draft) -> bool:
+    permissions = await ctx.api.permissions([DRY_RUN, POLICIES + draft.name])
+    may_read = permissions.allows(POLICIES + draft.name, "read")
+    return permissions.is_known and may_read and permissions.allows(DRY_RUN, "update")
+
+
 def _submitted(ctx: PageContext, name: str) -> Draft:
     version = ctx.form.get("version", "")
     return Draft(
@@ -122,6 +169,7 @@ def _submitted(ctx: PageContext, name: str) -> Draft:
         is_new=not name,
         version=int(version) if name and version.isdecimal() and len(version) < 19 else 0,
         expiration=clean_value(ctx.form.get("expiration", "")),
+        since=clean_value(ctx.form.get("since", "")),
     )
 
 
@@ -150,5 +198,11 @@ async def _rejected(ctx: PageContext, draft: Draft, message: str) -> Response:
 
 
 async def _editor(ctx: PageContext, draft: Draft, status: int = 200) -> Response:
-    can_list = (await ctx.api.permissions([POLICIES])).allows(POLICIES, "list")
-    return ctx.render("policies/editor.html", status=status, draft=draft, can_list=can_list)
+    permissions = await ctx.api.permissions([POLICIES, DRY_RUN])
+    return ctx.render(
+        "policies/editor.html",
+        status=status,
+        draft=draft,
+        can_list=permissions.allows(POLICIES, "list"),
+        can_preview=permissions.allows(DRY_RUN, "update"),
+    )

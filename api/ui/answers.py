@@ -1,0 +1,87 @@
+"""Questions about access: who has it, who has used it, and what a change would do. `templates/answers.html` shows them.
+
+These routes search all entities, tokens or logs. So a page calls one only when somebody asks, and never follows events with it.
+"""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from starlette.responses import Response
+
+from conclave.api.ui import filters
+from conclave.api.ui.addresses import address_of
+from conclave.api.ui.client import Permissions
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.navigation import AUDIT_SEARCH, PERSON, WHO
+from conclave.formats.spreadsheet import csv_lines
+from conclave.sdk.errors import InvalidRequest
+
+ROWS_MAX: Final = 500
+"""Of one table on a page, and of one step of a download."""
+_READ: Final = (AUDIT_SEARCH, PERSON, WHO)
+
+
+class Answer(NamedTuple):
+    """The response to a question, or the mistake in it. Without a question, all is empty."""
+
+    data: Mapping[str, Any] = {}
+    warnings: Sequence[str] = ()
+    error: str = ""
+
+    @property
+    def status(self) -> int:
+        return 400 if self.error else 200
+
+
+async def ask(ctx: PageContext, path: str, fields: Mapping[str, Any]) -> Answer:
+    try:
+        reply = await (ctx.api.call("GET", path, query=fields) if path in _READ else ctx.api.write(path, fields))
+    except InvalidRequest as error:
+        return Answer(error=filters.message(error))
+    return Answer(reply.data, [each for each in reply.warnings if each not in reply.data.get("incomplete", ())])
+
+
+async def download(answer: Answer, name: str) -> Response:
+    """Respond with one list of an answer as CSV. The name of the file says if the answer is incomplete.
+
+    Raises:
+        InvalidRequest: the question was rejected, or its answer has no such list.
+    """
+    rows = answer.data.get(name)
+    if name == "incomplete" or not isinstance(rows, list):
+        raise InvalidRequest(answer.error or "there is no such list to download")
+    columns = list(rows[0]) if rows else []
+    pieces = [csv_lines([columns])]
+    for start in range(0, len(rows), ROWS_MAX):
+        pieces.append(csv_lines([_cell(row.get(each)) for each in columns] for row in rows[start : start + ROWS_MAX]))
+        await asyncio.sleep(0)
+    filename = f"incomplete-{name}.csv" if answer.data["incomplete"] else f"{name}.csv"
+    headers = {"content-disposition": f'attachment; filename="{filename}"'}
+    return Response("".join(pieces), media_type="text/csv", headers=headers)
+
+
+def _cell(value: Any) -> str:
+    if isinstance(value, dict):
+        return ": ".join(map(_cell, value.values()))
+    if isinstance(value, list):
+        return "; ".join(map(_cell, value))
+    return "" if value is None else str(value)
+
+
+def person_address(ctx: PageContext, permissions: Permissions, name: str) -> str:
+    """Return the address of a person's page; empty if the token may not open it. `permissions` include `PERSON`."""
+    return ctx.url(PERSON, name=name) if name and permissions.allows(PERSON, "read") else ""
+
+
+async def search_address(ctx: PageContext, permissions: Permissions, field: str, value: str, **more: str) -> str:
+    """Return the address of an audit search for a `path` or `who` of this namespace; empty if the token may not search.
+
+    `permissions` include `AUDIT_SEARCH`. Only the root namespace has that route.
+    """
+    if ctx.session is None or ctx.session.namespace:
+        return ""
+    if ctx.namespace:
+        value, permissions = f"{ctx.namespace}/{value}", await ctx.api.using(namespace="").permissions([AUDIT_SEARCH])
+    may_search = permissions.allows_with_sudo(AUDIT_SEARCH, "read")
+    return address_of(AUDIT_SEARCH, "", **{field: value}, **more) if may_search else ""

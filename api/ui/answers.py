@@ -1,6 +1,6 @@
 """Questions about access: who has it, who has used it, and what a change would do. `templates/answers.html` shows them.
 
-These routes search all entities, tokens or logs. So a page calls one only when somebody asks, and never follows events with it.
+These routes search all entities, tokens or logs. So a page calls one only when somebody asks.
 """
 
 import asyncio

@@ -31,7 +31,7 @@ class EntityPage(IdPage):
         Meta(
             description="Add `display_name`, which is the first login if the name is generated, and `sort_key`, which "
             f"`after` takes with `by_name` or `search`. Among up to {SORTED_ENTITIES_MAX} entities, these two then use "
-            "display names, and `search` finds parts of all logins."
+            "display names, and `search` finds parts of all logins. Also add `disabled`."
         ),
     ] = False
 

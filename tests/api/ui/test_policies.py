@@ -177,9 +177,9 @@ def test_who_has_access_is_answered_for_a_path_of_the_command_line(site, admin):
     name = stored(site, "# readers\n" + rule(f"{mount}/data/shop/*"))
     site.write("identity/entity", name=entity, policies=[name])
 
-    response = admin.get(EXPLAIN, params={"path": f"{mount}/shop/db"})
+    response = admin.get(EXPLAIN, params={"path": f"{mount}/shop/db", "who": "each-policy"})
 
-    assert f"as {mount}/data/shop/db" in text_of(response)
+    assert f"API path: {mount}/data/shop/db" in text_of(response)
     assert f"{entity} Entity {name}, line 2 Yes" in text_of(response)
     assert "does not cover" in text_of(response)
     assert f"/ui/{LIST}{name}#L2" in links_of(response)
@@ -207,10 +207,10 @@ def test_one_subject_is_explained(site, admin):
     ("query", "said"),
     [
         ({"operation": "look"}, "Unknown operation"),
-        ({"who": "entity"}, "Enter the entity"),
-        ({"who": "entity", "name": "nobody"}, "no such entity"),
+        ({"who": "entity"}, "Enter the person"),
+        ({"who": "entity", "name": "nobody"}, "no user, role or entity"),
         ({"who": "accessor", "name": "none"}, "token is unknown"),
-        ({"who": "policies", "name": ","}, "Enter the entity"),
+        ({"who": "policies", "name": ","}, "Enter the person"),
         ({"who": "what"}, "Choose whose"),
     ],
 )

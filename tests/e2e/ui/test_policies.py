@@ -66,7 +66,7 @@ def test_an_explanation_leads_to_the_deciding_line(site, page):
     expect(page.get_by_role("row").filter(has_text=entity)).to_contain_text("Yes")
     assert faults_of(page) == []
     page.get_by_label("For", exact=True).select_option("entity")
-    page.get_by_role("textbox", name="Entity's name or ID").fill(entity)
+    page.get_by_role("textbox", name="Login, role or entity").fill(entity)
     page.keyboard.press("Enter")
     expect(page.get_by_text("Allowed:")).to_be_visible()
     page.get_by_role("link", name=f"{name}, line 2").click()
@@ -84,3 +84,22 @@ def test_the_denied_page_has_a_rule_to_copy(site, new_page):
     expect(page.get_by_text("Copied")).to_be_visible()
     assert page.evaluate("navigator.clipboard.readText()").startswith('path "sys/policies/acl/default" {\n')
     assert faults_of(page) == []
+
+
+@pytest.mark.ui
+def test_the_effects_on_holders_are_shown_before_saving_and_deleting(site, page):
+    name, group = site.name("held"), site.name("team")
+    site.write(f"sys/policies/acl/{name}", policy=RULES)
+    site.write("identity/group", name=group, policies=[name])
+    page.goto(f"{site.address}/ui/sys/policies/acl/{name}?view=edit")
+    page.get_by_label("Rules").fill("# nothing")
+
+    page.get_by_role("button", name="Save").click()
+
+    expect(page.get_by_role("row").filter(has_text=group)).to_contain_text("Loses read")
+    assert faults_of(page) == []
+    page.get_by_role("button", name="Save this change").click()
+    expect(page.get_by_text(f"The policy {name} is saved.")).to_be_visible()
+    page.wait_for_load_state()
+    page.get_by_role("button", name="Delete").click()
+    expect(page.get_by_role("dialog")).to_contain_text("Used by 1 group")

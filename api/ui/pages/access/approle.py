@@ -51,7 +51,7 @@ async def show_role(ctx: PageContext, name: str) -> Response:
         list_address=permissions.allows(roles, "list") and ctx.url(roles),
         has_secret_ids=has_secret_ids and role["bind_secret_id"],
         operations={each: text for each, text in operations.items() if permissions.allows(each, "update")},
-        person_address=answers.person_address(ctx, permissions, ctx.mount.path.removeprefix("auth/") + name),
+        person_address=answers.person_address(ctx, permissions, path),
         can_read_id=permissions.allows(f"{path}/role-id", "read"),
         can_edit=permissions.allows(path, "update"),
         can_delete=permissions.allows(path, "delete"),

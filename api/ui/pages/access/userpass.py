@@ -92,7 +92,7 @@ async def show_user(ctx: PageContext, name: str) -> Response:
         policies=await related.policy_links(ctx, permissions, policies),
         is_locked=name.lower() in await _locked_names(ctx, permissions),
         list_address=permissions.allows(users, "list") and ctx.url(users),
-        person_address=answers.person_address(ctx, permissions, ctx.mount.path.removeprefix("auth/") + name),
+        person_address=answers.person_address(ctx, permissions, path),
         can_edit=can_edit,
         can_set_password=can_edit or has_password_rule,
         can_unlock=permissions.allows(_unlock_path(ctx, name), "update"),

@@ -78,8 +78,7 @@ async def _person_address(record: Record) -> str:
     ctx, folder = record.place.ctx, record.place.path.partition("/")[0]
     if not (record.name and folder in ("certs", "role", "users") and ctx.subject and ctx.subject.is_auth):
         return ""
-    name = ctx.subject.path.removeprefix("auth/") + record.name
-    return answers.person_address(ctx, await ctx.api.permissions([PERSON]), name)
+    return answers.person_address(ctx, await ctx.api.permissions([PERSON]), ctx.path)
 
 
 async def edit_page(record: Record, fields: Iterable[Field] | None = None) -> Response:

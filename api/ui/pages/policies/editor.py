@@ -1,4 +1,4 @@
-"""The editor of a policy. It saves only over the version that it has shown, and only after its warnings and effects were seen."""
+"""The editor of a policy. It saves only over the version that it has shown, after showing warnings and effects."""
 
 import difflib
 import hashlib

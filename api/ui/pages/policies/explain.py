@@ -40,7 +40,7 @@ async def explain_access(ctx: PageContext) -> Response:
     ]
     typed = clean_value(ctx.query.get("path", ""))
     operation = ctx.query.get("operation") or Operation.READ.value
-    request = {"operation": operation, "path": typed.removeprefix("/").removeprefix("v1/")}
+    request = {"operation": operation, "path": typed}
     who = ctx.query.get("who") or next(iter(offered), "me")
     if who == EVERYBODY and offered[:1] == [EACH_POLICY]:
         who = EACH_POLICY

@@ -68,7 +68,7 @@ class Draft:
     @property
     def fingerprint(self) -> str:
         """Identifies the change that a preview has shown."""
-        return hashlib.sha256(repr((self.name, self.version, self.text)).encode()).hexdigest()
+        return hashlib.sha256(repr((self.name, self.version, self.text, self.since)).encode()).hexdigest()
 
     @property
     def digest(self) -> str:
@@ -151,7 +151,7 @@ async def _preview(ctx: PageContext, draft: Draft) -> answers.Answer | None:
     if draft.is_new:  # Saving rejects a name that is taken or invalid.
         is_notable = found and not found["exists"] and found["changes"]
     else:
-        is_notable = not found or found["changes"] or found["denied_requests"] or found["incomplete"]
+        is_notable = not found or found["changes"] or found["incomplete"] or draft.since
     return answer if is_asked or is_notable else None
 
 

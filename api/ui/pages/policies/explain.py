@@ -48,7 +48,8 @@ async def explain_access(ctx: PageContext) -> Response:
     try:
         if typed or not offered:  # without any right, the denial is the page
             subject = _subject(who, clean_value(ctx.query.get("name", "")))
-            answer = await answers.ask(ctx, ROUTES.get(who, EXPLAIN), request | subject)
+            limit = {"limit": answers.ROWS_MAX} if who == EVERYBODY and "csv" not in ctx.query else {}
+            answer = await answers.ask(ctx, ROUTES.get(who, EXPLAIN), {**request, **subject, **limit})
     except InvalidRequest as rejection:
         answer = answers.Answer(error=filters.message(rejection))
     if who == EVERYBODY and (wanted := ctx.query.get("csv")):

@@ -43,7 +43,15 @@ async def ask(ctx: PageContext, path: str, fields: Mapping[str, Any]) -> Answer:
 
 
 async def download(answer: Answer, name: str) -> Response:
-    """Respond with one list of an answer as CSV. The name of the file says if the answer is incomplete.
+    """Respond with a `csv_file`."""
+    filename, content = await csv_file(answer, name)
+    return Response(
+        content, media_type="text/csv", headers={"content-disposition": f'attachment; filename="{filename}"'}
+    )
+
+
+async def csv_file(answer: Answer, name: str) -> tuple[str, str]:
+    """Return the name and the content of a file with one list of an answer. The name says if the answer is incomplete.
 
     Raises:
         InvalidRequest: the question was rejected, or its answer has no such list.
@@ -57,8 +65,7 @@ async def download(answer: Answer, name: str) -> Response:
         pieces.append(csv_lines([_cell(row.get(each)) for each in columns] for row in rows[start : start + ROWS_MAX]))
         await asyncio.sleep(0)
     filename = f"incomplete-{name}.csv" if answer.data["incomplete"] else f"{name}.csv"
-    headers = {"content-disposition": f'attachment; filename="{filename}"'}
-    return Response("".join(pieces), media_type="text/csv", headers=headers)
+    return filename, "".join(pieces)
 
 
 def _cell(value: Any) -> str:

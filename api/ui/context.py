@@ -195,7 +195,10 @@ class PageContext:
     def redirect(self, address: str, notice: str = "", warnings: Iterable[str] = ()) -> Response:
         """Send the browser to another address, where it shows the result of an action."""
         if notice:
-            shown = [_shortened(each) for each in warnings][:NOTICE_WARNINGS_MAX]
+            texts = list(warnings)
+            if len(texts) == 1 and len(texts[0]) > NOTICE_CHARACTERS_MAX:  # Its sentences may fit one by one.
+                texts = texts[0].split(". ", NOTICE_WARNINGS_MAX - 1)
+            shown = [_shortened(each) for each in texts][:NOTICE_WARNINGS_MAX]
             self.cookies.set("notice", Notice(_shortened(notice), shown), NOTICE_SECONDS_MAX)
         if self.request.headers.get("x-requested-with") == "fetch":  # `fetch` would follow, and use up the notice
             return Response(status_code=204, headers={"x-location": address})

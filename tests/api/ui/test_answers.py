@@ -71,6 +71,22 @@ def test_an_incomplete_answer_says_so_first_and_in_the_name_of_its_file(admin):
     assert "incomplete-holders.csv" in follow(admin, page, "CSV").headers["content-disposition"]
 
 
+def test_the_explanation_for_a_person_includes_the_policies_of_their_login(site, admin, ada):
+    site.api("DELETE", f"identity/group/name/{ada.team}")
+    site.write(ada.records[0], token_policies=[ada.team])
+
+    for name in (ada.name, ada.entity_id):
+        assert "Allowed" in text_of(admin.get(EXPLAIN, params={"path": ada.secret, "who": "entity", "name": name}))
+
+
+def test_an_entity_is_explained_by_its_id_to_a_token_that_may_not_read_it(site, person, ada):
+    limited = person(site.token(rule(EXPLAIN, "update", "sudo") + rule("sys/policies/acl/*", "read")))
+
+    page = limited.get(EXPLAIN, params={"path": ada.secret, "who": "entity", "name": ada.entity_id})
+
+    assert "Allowed" in text_of(page)
+
+
 def test_a_name_is_neither_markup_in_a_page_nor_a_formula_in_a_file(site, admin, ada):
     site.write("identity/entity", name="=1+<b>", policies=[ada.team])
 
@@ -127,6 +143,10 @@ def test_the_list_marks_a_disabled_entity(site, admin, ada):
 
 def test_a_policy_leads_to_its_holders(admin, ada):
     assert "Used by 1 group" in text_of(follow(admin, admin.get(ada.policy), "Who holds it?"))
+
+
+def test_deleting_a_user_says_what_stays_and_how_to_end_it(admin, ada):
+    assert re.search("stay valid.*conclave access revoke", text_of(admin.submit(ada.records[0], "delete")))
 
 
 def test_ordinary_pages_start_no_search(site, admin, ada):
@@ -214,6 +234,8 @@ def test_a_revocation_is_previewed_and_then_lists_what_remains(site, admin, ada)
     done = admin.submit(preview.url, "revoke")
 
     assert "Planned" in text_of(preview)
+    assert "What they may still hold" not in text_of(preview)
+    assert any(link.startswith("data:text/csv") and ada.secret in link for link in links_of(done))
     assert site.status("GET", ada.secret, token=ada.client_token) == 403
     assert ada.team in text_of(done).partition("What they may still hold")[2]
 

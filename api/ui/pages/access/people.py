@@ -43,7 +43,7 @@ async def revoke(ctx: PageContext) -> Response:
     person_address = answers.person_address(ctx, await ctx.api.permissions([PERSON]), name)
     fields = {"name": name, "dry_run": not ctx.is_post, "allow_self": "allow_self" in ctx.form}
     answer = await answers.ask(ctx, _REVOKE, fields) if name else answers.Answer()
-    if wanted := ctx.query.get("csv"):
-        return await answers.download(answer, wanted)
-    values = {"name": name, "answer": answer, "person_address": person_address}
+    # The page includes the file, because fetching it would revoke again.
+    file = await answers.csv_file(answer, "remaining") if answer.data.get("remaining") else ("", "")
+    values = {"file": file, "name": name, "answer": answer, "person_address": person_address}
     return ctx.render("access/revoke.html", status=answer.status, **values)

@@ -1,5 +1,6 @@
 """Who may make a request, and why: for everybody from `sys/access/who`, for one subject from `sys/policies/explain`."""
 
+import re
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -27,6 +28,8 @@ SUBJECTS: Final = {
     "accessor": "An accessor",
     "policies": "Some policies",
 }
+_ENTITY_ID: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-\S+")
+"""Unlike a name, an id is explained without the right to read the entity."""
 
 
 @page(EXPLAIN)
@@ -86,14 +89,16 @@ def _subject(who: str, name: str) -> dict[str, Any]:
         raise InvalidRequest("enter the person, the accessor or the policies to explain")
     if who == "policies":
         return {"policies": [policy for each in name.split(",") if (policy := clean_value(each))]}
-    return {"accessor" if who == "accessor" else "name": name}
+    if who == "accessor":
+        return {"accessor": name}
+    return {"entity_id" if _ENTITY_ID.fullmatch(name) else "name": name}
 
 
 def _flags(subject: dict[str, Any]) -> list[str]:
     """Return the flags that name a subject to `conclave policy explain`."""
     if "policies" in subject:
         return [f"-policy={name}" for name in subject["policies"]]
-    return [f"-{field}={value}" for field, value in subject.items()]
+    return [f"-{field.replace('_', '-')}={value}" for field, value in subject.items()]
 
 
 async def _readable_policies(ctx: PageContext, explained: Mapping[str, Any]) -> set[str]:

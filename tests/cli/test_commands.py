@@ -575,26 +575,10 @@ def test_a_renewed_lease_is_shown(shell: Shell) -> None:
     assert json.loads(run.out).items() >= lease.items()
 
 
-@pytest.mark.parametrize(
-    ("operation", "path", "meant"),
-    [
-        ("read", "secret/a/db", "secret/data/a/db\n"),
-        ("list", "secret/a/", "secret/metadata/a/\n"),
-        ("read", "secret/data/a", ""),
-        ("read", "v1/a", ""),
-        ("read", "hidden/a", ""),
-    ],
-)
-def test_an_explanation_names_the_api_path_of_a_versioned_secret(shell, monkeypatch, operation, path, meant):
-    monkeypatch.setenv("CONCLAVE_ADVICE", "1")
-    mounts = {"secret/": {"options": {"version": "2"}}, "v1/": {"options": None}}
-    shell.server.respond("PUT /v1/sys/policies/explain", body=envelope(data=REJECTED))
-    shell.server.respond("GET /v1/sys/internal/ui/mounts", body=envelope(data={"secret": mounts}))
-    shell.server.respond(
-        "GET /v1/sys/internal/ui/mounts/secret/?uses=true", body=envelope(data={"conclave_unlimited_uses": True})
-    )
+def test_an_explanation_of_a_person_starts_with_what_is_missing(shell):
+    shell.server.respond("PUT /v1/sys/policies/explain", body=envelope(data=REJECTED | {"incomplete": ["Hidden."]}))
 
-    assert shell("policy", "explain", operation, path).err.rpartition("the API path: ")[2] == meant
+    assert shell("policy", "explain", "-name=ada", "read", "secret/a").out.startswith("Incomplete: Hidden.\n")
 
 
 @pytest.mark.parametrize(("line", "is_record"), [('{"time":"2026-01-01T00:00:00Z"}\n', True), ("text\n", False)])

@@ -5,17 +5,16 @@ from functools import partial
 from pathlib import Path
 from typing import IO, Any
 
-from conclave.cli.answers import LIST_FORMAT
+from conclave.cli.answers import LIST_FORMAT, show_answer
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.hints.absence import missing_policy, noting_absence, probed
-from conclave.cli.hints.advice import kv_path_advice
 from conclave.cli.output import change, show_document, show_warnings
 from conclave.cli.policy_effects import show_dry_run, show_remains
 from conclave.cli.reading import document, text
 from conclave.cli.spelling import did_you_mean
 from conclave.client.errors import EXIT_LOCAL, EXIT_OK, CommandError, ServerError, UsageError
-from conclave.formats.text import TextError
+from conclave.formats.text import TextError, printable
 
 
 @command(
@@ -138,6 +137,7 @@ WHO = (
     Flag(
         "policy", "A policy, possibly several times. By default, the policies of the token in use count.", Kind.STRINGS
     ),
+    Flag("name", "Explain the access of this person or application, named as for `access show`."),
     Flag("of-token", "Explain the access of this token."),
     Flag("accessor", "Explain the access of the token with this accessor."),
     Flag("entity-id", "Explain the access of this entity."),
@@ -149,17 +149,16 @@ def explain(call: Call) -> int:
     """Show whether a request is allowed, which rule decides, and which rule would grant access.
 
     $ conclave policy explain -policy=app read secret/data/app/db
+    $ conclave policy explain -name=alice read secret/app/db
     """
     request: dict[str, Any] = {"operation": call.argument(0), "path": call.argument(1)}
-    for field, flag in {"token": "of-token", "accessor": "accessor", "entity_id": "entity-id"}.items():
+    for field, flag in {"name": "name", "token": "of-token", "accessor": "accessor", "entity_id": "entity-id"}.items():
         request |= {field: call.flags.text(flag)} if call.flags.text(flag) else {}
     request |= {"policies": call.flags.strings("policy")} if call.flags.strings("policy") else {}
     with doing("Error explaining access"):
         found = _explained(call, request)
-    if not show_document(call, found):
+    if not show_answer(call, found):
         call.out(_explanation_text(found))
-    if advice := probed(call, partial(kv_path_advice, call.argument(0), call.argument(1))):
-        call.warn(advice.lstrip())
     return EXIT_OK
 
 
@@ -225,7 +224,7 @@ def _result(found: dict[str, Any]) -> str:
 
 def _explanation_text(found: dict[str, Any]) -> str:
     verdict = {"allow": "allowed", "approval": "needs an approval", "deny": "denied"}[_result(found)]
-    lines = [f"{verdict}: {found['reason']}"]
+    lines = [f"{verdict}: {printable(found['reason'])}"]
     for title, rules in (("Decides", found["deciding_rules"]), ("Has no effect", found["outranked_rules"])):
         lines += [f"{title}: {each['policy']}:{each['line']}  {each['path']}  {each['capabilities']}" for each in rules]
     if found["grant"]:

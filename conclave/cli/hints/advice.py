@@ -22,17 +22,6 @@ from conclave.formats.text import variable
 
 FIELDS_MAX: Final = 100
 _PREFLIGHT: Final = "sys/internal/ui/mounts"
-_KV_ROUTES: Final = (
-    "config",
-    "data",
-    "delete",
-    "destroy",
-    "detailed-metadata",
-    "metadata",
-    "rotate",
-    "subkeys",
-    "undelete",
-)
 _LOGIN: Final = re.compile(r"(auth/.+?/)(login|oidc/auth_url)(/.*)?")
 _NEEDS_OBJECT: Final = re.compile(r""""(\w+)": '' expected type 'map\[string]interface""")
 _UNKNOWN_TYPE: Final = re.compile(r"plugin not found in the catalog: (\S+)$")
@@ -78,17 +67,6 @@ def field_advice(settings: Settings, path: str, typed: Iterable[str]) -> str:
                 f'\nThere is no field "{name}". Did you mean "{near}"?' for name, near in meant.items() if near
             )
     return ""
-
-
-def kv_path_advice(operation: str, path: str, probe: Probe) -> str:
-    """Name the API path of a kv-v2 secret that was typed as for `kv get`. Call it through `probed`."""
-    mount = probe.mount_of(path)
-    name = path[len(mount) :]
-    is_versioned = mount and (probe.mounts[mount].get("options") or {}).get("version") == "2"
-    if not is_versioned or name.partition("/")[0] in _KV_ROUTES:
-        return ""
-    route = "metadata" if operation in ("list", "scan") else "data"
-    return f"\n{mount} is a kv-v2 mount, so policies and this command need the API path: {mount}{route}/{name}"
 
 
 def _after_no_response(error: NoResponse, settings: Settings) -> str:

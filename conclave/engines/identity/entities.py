@@ -17,6 +17,7 @@ from conclave.core.state.view import AREA_IDENTITY
 from conclave.engines.identity.aliases import described_alias, mount_fields
 from conclave.engines.identity.display_names import DisplayNames, EntityPage
 from conclave.engines.identity.listings import Listing, NamePage
+from conclave.engines.identity.namesakes import advise_of_namesakes
 from conclave.engines.identity.records import (
     Records,
     TrimmedIds,
@@ -125,6 +126,7 @@ class Entities(Records[Entity, WriteEntity]):
         saved = self.store.save_entity(
             msgspec.structs.replace(entity, **changes(entity, body), is_disabled=disabled, external_id=external_id)
         )
+        advise_of_namesakes(self.ctx, saved, is_new=before is None)
         return Response({"aliases": None, "id": saved.id, "name": saved.name}) if before is None else Response()
 
     async def summary(self, record: Entity) -> dict[str, Any]:

@@ -38,6 +38,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import check_origin, check_same_policies
+from conclave.sdk.auth.remains import AFTER_USER
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.crypto import (
     PASSWORD_BYTES_MAX,
@@ -171,7 +172,9 @@ class Userpass(Engine):
 
         return write
 
-    delete_user = USERS.deleter("Remove a user; existing tokens live until they expire, and cannot be renewed.")
+    delete_user = USERS.deleter(
+        "Remove a user; existing tokens live until they expire, and cannot be renewed.", advice=AFTER_USER
+    )
 
     @operation("users/{username}/password", update=Password)
     @hints(title="Change the password")

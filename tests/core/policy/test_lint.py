@@ -2,7 +2,6 @@
 
 import pytest
 
-from conclave.cli.hints.advice import _KV_ROUTES
 from conclave.core.policy.lint import KV_V2_DIRECTORIES
 from conclave.engines.kv.v2 import Kv
 from tests.clients import client, is_done
@@ -58,7 +57,3 @@ def test_a_rule_for_events_needs_the_capability_and_types(half: str) -> None:
         (warning,) = vault.data("sys/policies/acl/p", query={"check": "all"})["findings"]
 
     assert "grants no events" in warning
-
-
-def test_the_client_and_the_server_list_the_same_kv_routes():
-    assert _KV_ROUTES == KV_V2_DIRECTORIES

@@ -70,7 +70,12 @@ class _Wrapping(Struct, frozen=True):
     wrapped_accessor: str = ""
 
 
+class _Secret(Struct, frozen=True):
+    lease_id: str = ""
+
+
 class _Response(Struct, frozen=True):
+    secret: _Secret | None = None
     auth: _Auth | None = None
     data: _Data | list[Raw] | str | None = None
     wrap_info: _Wrapping | None = None
@@ -134,6 +139,8 @@ class Record(Struct):
         outcome = self._outcome(data, version)
         is_write = outcome in SUCCESSES and request.operation in ("create", "update")
         created, handle = self._credential(data) if is_write else ("", "")
+        if not created and (secret := self.response.secret) and secret.lease_id and not request.path.startswith("sys/"):
+            created, handle = "lease", secret.lease_id
         granting = (auth.policy_results.granting_policies or (_Policy(),))[-1]
         return Row(
             time_ns=self.time_ns,
@@ -180,7 +187,8 @@ class Record(Struct):
         is_issued = data.serial_number or response.wrap_info
         if is_issued and self.request.mount_type in ("pki", "ssh") and _ISSUING.search(path):
             return "certificate", str(data.serial_number)
-        return "", ""
+        has_lease = response.secret not in (None, _Secret())
+        return "session" if self.request.mount_type in ("aws", "gcp") and not has_lease else "", ""
 
 
 _decode: Final = json.Decoder(Record).decode

@@ -72,7 +72,7 @@ class Row(Struct, kw_only=True, omit_defaults=True, gc=False):
     mount_type: str = ""
     remote_address: str = ""
     version: int = 0  # of a kv secret; in a group, the highest
-    created: str = ""  # "token", "secret-id" or "certificate"
+    created: str = ""  # "token", "secret-id", "certificate", "lease", or "session" (perhaps, of a cloud)
     handle: str = ""  # its accessor or serial number, as logged
     node: str = ""
     count: int = 1

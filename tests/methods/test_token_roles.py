@@ -62,6 +62,7 @@ def test_a_deleted_role_gives_no_tokens() -> None:
         vault.write("auth/token/roles/r", {})
 
         deleted = vault.delete("auth/token/roles/r")
+        assert isinstance(deleted, Response)
         assert (deleted.data, deleted.has_only_advice, len(deleted.warnings)) == (None, True, 1)
 
         assert rejection(vault.read("auth/token/roles/r")) == "NotFound"

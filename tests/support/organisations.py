@@ -28,7 +28,7 @@ class Member:
     namespace: str
     login: str  # "userpass/ada"
     path: str
-    credentials: dict
+    credentials: dict[str, object]
 
     def log_in(self):
         """Return the `auth` block of a new token; None if the login is denied."""
@@ -40,8 +40,8 @@ class Member:
 class Organisation:
     """The paths of its requests start at the root namespace."""
 
-    members: list = field(default_factory=list)
-    requests: list = field(default_factory=list)  # operations and API paths
+    members: list[object] = field(default_factory=list)
+    requests: list[object] = field(default_factory=list)  # operations and API paths
 
 
 def organisation(vault, seed):

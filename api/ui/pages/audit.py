@@ -2,13 +2,13 @@
 
 from typing import Final
 
-from conclave.core.audit.search.query import ROWS_MAX
 from starlette.responses import Response
 
-from conclave.api.ui import answers
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.navigation import AUDIT_SEARCH
+from conclave.api.ui.pages import answers
 from conclave.api.ui.routing import page
+from conclave.core.audit.search.query import ROWS_MAX
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Operation
 

@@ -104,7 +104,7 @@ def verify(call: Call) -> int:
     $ conclave audit verify /var/log/conclave/audit.log*
     $ conclave audit verify -node=vault-1 -allow-missing-start /var/log/conclave/audit.log*
     """
-    from conclave.cli.audit_verification import verify_files
+    from conclave.cli.audit.verification import verify_files
 
     return verify_files(call)
 
@@ -137,7 +137,7 @@ def search(call: Call) -> int:
     if namespace := (flags.text("namespace") if call.arguments else call.client.settings.namespace).strip("/ "):
         raise UsageError(f'The audit log belongs to the root namespace. Use -namespace=/ -path="{namespace}/...".')
     if call.arguments:
-        from conclave.cli.audit_files import search_files
+        from conclave.cli.audit.searching import search_files
 
         answer = search_files(call, fields, who)
     else:

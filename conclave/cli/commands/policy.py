@@ -7,10 +7,10 @@ from typing import IO, Any
 
 from conclave.cli.answers import LIST_FORMAT, show_answer
 from conclave.cli.command import FORMAT, Call, command, doing
+from conclave.cli.commands.policy_effects import show_dry_run, show_remains
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.hints.absence import missing_policy, noting_absence, probed
 from conclave.cli.output import change, show_document, show_warnings
-from conclave.cli.policy_effects import show_dry_run, show_remains
 from conclave.cli.reading import document, text
 from conclave.cli.spelling import did_you_mean
 from conclave.client.errors import EXIT_LOCAL, EXIT_OK, CommandError, ServerError, UsageError

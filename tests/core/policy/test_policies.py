@@ -84,6 +84,7 @@ def test_a_policy_is_written_read_listed_and_deleted() -> None:
         assert vault.keys("sys/policies/acl") == ["app", "default", "default-ceiling", "root"]
 
         deleted = vault.delete("sys/policies/acl/app")
+        assert isinstance(deleted, Response)
         assert (deleted.data, deleted.has_only_advice, len(deleted.warnings)) == (None, True, 1)
         assert rejection(vault.read("sys/policies/acl/app")) == "NotFound"
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec import structs
 
-from conclave.cli import audit_verification
+from conclave.cli.audit import verification as audit_verification
 from conclave.core.audit.chain.links import link_of
 from conclave.storage.barrier.derived_keys import chain_keys, cookie_keys
 from conclave.storage.barrier.keyring import Keyring

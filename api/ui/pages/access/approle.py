@@ -5,11 +5,11 @@ from typing import Final
 
 from starlette.responses import PlainTextResponse, Response
 
-from conclave.api.ui import answers
 from conclave.api.ui.client import Listing, Reply
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form
 from conclave.api.ui.navigation import PERSON
+from conclave.api.ui.pages import answers
 from conclave.api.ui.pages.access import related
 from conclave.api.ui.routing import action, page
 from conclave.formats.durations import parse_seconds

@@ -4,10 +4,11 @@ from typing import Final
 
 from starlette.responses import Response
 
-from conclave.api.ui import answers, filters
+from conclave.api.ui import filters
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import references
 from conclave.api.ui.navigation import PERSON
+from conclave.api.ui.pages import answers
 from conclave.api.ui.pages.access import identities, related
 from conclave.api.ui.pages.access.aliases import AliasForm
 from conclave.api.ui.pages.access.identities import ENTITY, GROUP

@@ -4,9 +4,9 @@ from typing import Final
 
 from starlette.responses import Response
 
-from conclave.api.ui import answers
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.navigation import AUDIT_SEARCH, PERSON
+from conclave.api.ui.pages import answers
 from conclave.api.ui.pages.access import related
 from conclave.api.ui.routing import action, page
 from conclave.formats.text import clean_value

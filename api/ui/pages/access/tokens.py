@@ -8,12 +8,13 @@ from typing import Any, Final
 
 from starlette.responses import Response
 
-from conclave.api.ui import answers, filters
+from conclave.api.ui import filters
 from conclave.api.ui.client import Listing, Permissions
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form
 from conclave.api.ui.mounts import Mount
 from conclave.api.ui.navigation import PERSON
+from conclave.api.ui.pages import answers
 from conclave.api.ui.pages.access import related
 from conclave.api.ui.pages.access.related import Details
 from conclave.api.ui.routing import action, page

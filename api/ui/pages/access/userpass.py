@@ -4,11 +4,11 @@ from typing import Final
 
 from starlette.responses import Response
 
-from conclave.api.ui import answers
 from conclave.api.ui.client import Permissions
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form
 from conclave.api.ui.navigation import PERSON
+from conclave.api.ui.pages import answers
 from conclave.api.ui.pages.access import related
 from conclave.api.ui.routing import action, page
 from conclave.sdk.crypto import PASSWORD_BYTES_MAX

@@ -5,9 +5,9 @@ from typing import Any, NamedTuple
 
 from starlette.responses import PlainTextResponse, Response
 
-from conclave.api.ui import answers
 from conclave.api.ui.forms import Control, Form, check_confirmed
 from conclave.api.ui.navigation import PERSON
+from conclave.api.ui.pages import answers
 from conclave.api.ui.pages.declared.outline import Collection, Endpoint
 from conclave.api.ui.pages.declared.places import Place
 from conclave.api.ui.pages.declared.values import rows_of

@@ -4,11 +4,11 @@ from typing import Any, Final
 
 from starlette.responses import PlainTextResponse, Response
 
-from conclave.api.ui import answers
 from conclave.api.ui.client import PAGE_NAMES
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.filters import pretty_json
 from conclave.api.ui.navigation import AUDIT_SEARCH, WHO
+from conclave.api.ui.pages import answers
 from conclave.api.ui.pages.home import note_recent
 from conclave.api.ui.pages.kv.folders import folder_page
 from conclave.api.ui.pages.kv.rules import is_only_folder, may_copy, rules_below

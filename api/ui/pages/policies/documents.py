@@ -4,9 +4,9 @@ from typing import Any, Final
 
 from starlette.responses import Response
 
-from conclave.api.ui import answers
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.navigation import WHO
+from conclave.api.ui.pages import answers
 from conclave.api.ui.pages.policies.findings import findings_of, lines_of
 from conclave.api.ui.routing import action, page
 from conclave.api.ui.rules import granted_below

@@ -1,7 +1,7 @@
 """Prints what a policy's new document would change, and what its deletion leaves behind."""
 
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from conclave.cli.answers import ask, rows_table, show_answer
 from conclave.cli.command import Call, doing
@@ -37,7 +37,7 @@ def show_dry_run(call: Call, name: str, rules: str) -> None:
 
 def show_remains(call: Call, name: str, warnings: list[str]) -> None:
     """Print the server's warnings about a deleted policy with its holders; nothing if it certainly has none."""
-    probe, answer = Probe(call.client.settings), {}
+    probe, answer = Probe(call.client.settings), dict[str, Any]()
     with suppress(CommandError):
         try:
             if probe.has_unlimited_uses:

@@ -1,0 +1,1 @@
+"""Reads audit logs from files, for `audit search` and `audit verify`."""

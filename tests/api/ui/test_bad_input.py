@@ -16,6 +16,7 @@ NAME = "x"
 SECRET = "the-secret-value"
 QUERIES = {
     "auth/token/lookup-accessor",
+    "sys/access/policy",
     "sys/capabilities-self",
     "sys/control-group/history",
     "sys/control-group/request",

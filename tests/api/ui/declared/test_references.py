@@ -136,6 +136,8 @@ def test_a_member_is_added_by_the_name_of_its_login(vault, admin):
 def test_other_pages_find_an_entity_by_its_alias(vault, admin, path):
     entity = entity_of(vault, "dev")
     vault.write("identity/entity/name/ada", {})
+    vault.write(f"sys/policies/acl/of-{entity}", {"policy": "# An explanation names the entity's policies."})
+    vault.write(f"identity/entity/id/{entity}", {"policies": [f"of-{entity}"]})
 
     assert entity in text_of(admin.get(path))
 

@@ -84,4 +84,4 @@ def test_the_holders_of_a_right_are_named_by_their_logins():
         vault.write("sys/policies/acl/web", {"policy": 'path "web" { capabilities = ["read"] }'})
         vault.write(f"identity/entity/id/{entity}", {"policies": ["web"]})
 
-        assert "ada (token)" in admin.get("sys/policies/explain?path=web").text
+        assert f'?name={entity}">ada</a>' in admin.get("sys/policies/explain?path=web").text

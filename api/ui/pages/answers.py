@@ -19,6 +19,7 @@ from conclave.sdk.errors import InvalidRequest
 
 ROWS_MAX: Final = 500
 """Of one table on a page, and of one step of a download."""
+_FIRST_COLUMNS: Final = ("kind", "login", "name", "time", "who")
 _READ: Final = (AUDIT_SEARCH, PERSON, WHO)
 
 
@@ -59,7 +60,7 @@ async def csv_file(answer: Answer, name: str) -> tuple[str, str]:
     rows = answer.data.get(name)
     if name == "incomplete" or not isinstance(rows, list):
         raise InvalidRequest(answer.error or "there is no such list to download")
-    columns = list(rows[0]) if rows else []
+    columns = sorted(rows[0], key=lambda each: each not in _FIRST_COLUMNS) if rows else []
     pieces = [csv_lines([columns])]
     for start in range(0, len(rows), ROWS_MAX):
         pieces.append(csv_lines([_cell(row.get(each)) for each in columns] for row in rows[start : start + ROWS_MAX]))

@@ -116,7 +116,10 @@ def test_a_role_leads_to_its_access(site, admin, kind, fields):
     role = f"auth/{site.auth(kind)}/role/build"
     site.write(role, token_policies=["builder"], **fields)
 
-    assert "builder (does not exist)" in text_of(follow(admin, admin.get(role), "All access"))
+    text = text_of(follow(admin, admin.get(role), "All access"))
+
+    assert "builder (does not exist)" in text
+    assert ("Revoke access" in text) == (kind == "approle"), "many people share a jwt role"
 
 
 @pytest.mark.parametrize("path", [PERSON, "sys/access/revoke", "auth/token/accessors/"])

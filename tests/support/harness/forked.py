@@ -58,6 +58,7 @@ def _run(arguments: list[str], log: Path, variables: Mapping[str, str], umask: i
     if has_own_session:
         os.setsid()
     warnings.simplefilter("error")
+    warnings.filterwarnings("ignore", message="Attribute's length must be")  # as conclave/formats/x509/reader.py does
     with log.open("ab") as file:
         os.dup2(file.fileno(), 1)
         os.dup2(file.fileno(), 2)

@@ -12,7 +12,7 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import MountContext, Response, Step
 from conclave.sdk.errors import InvalidRequest
 from conclave.system.access import revocation
-from conclave.system.access.people import Person, find_people, find_person
+from conclave.system.access.people import Person, find_people, find_person, note_former_entities
 from conclave.system.access.reader import BATCH_TOKENS, PIECE, Reader
 from conclave.system.access.remaining import refreshed, remaining
 from conclave.system.access.revocation import CHANGED_AT_ONCE, Action
@@ -44,6 +44,7 @@ async def revoke(
         reader = await refreshed(node, reader)
     actions += [each async for each in revocation.endings(reader, person)]
     await _note_other_logins(reader, person)
+    await note_former_entities(reader, person)
     last: list[Action] = []
     if is_dry:
         async for action in cooperatively(actions, PIECE):

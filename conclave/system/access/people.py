@@ -97,6 +97,22 @@ async def _with_former_login(reader: Reader, logins: Logins, name: str) -> Async
                 yield person
 
 
+async def note_former_entities(reader: Reader, person: Person) -> None:
+    """Name the entities of an AppRole's earlier role ids. One may belong to a deleted namesake, so they do not count."""
+    roles = {(each.mount.accessor, each.name): each for each in person.logins if each.mount.type == "approle"}
+    if not roles:
+        return
+    async for entity_id in reader.ids("entity", "entities"):
+        entity = reader.entity(entity_id)
+        if entity is None or entity.is_disabled or entity.id in person.entity_ids:
+            continue
+        for alias in reader.identities.aliases_of(entity):
+            if role := roles.get((alias.mount_accessor, (alias.metadata or {}).get("role_name", ""))):
+                reader.note(
+                    f"Tokens from another role id of {role.spelling} are left out. Repeat this with the name {entity.id}."
+                )
+
+
 def _spelling(person: Person, asked: str) -> str:
     """Return a name that tells a person from the others who fit the asked one."""
     if person.entity is None:

@@ -57,6 +57,8 @@ def blocking(person: Person) -> list[Action]:
         return []
     names = ", ".join(each.spelling for each in person.logins) or person.name
     detail = "disable the entity" if person.entity else "create a disabled entity"
+    if any(each.mount.type == "approle" for each in person.logins):
+        detail += "; a new role id lifts the block"
     return [Action("login", names, detail, partial(_may_block, person), partial(_block, person))]
 
 

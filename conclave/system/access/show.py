@@ -8,7 +8,7 @@ from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
 from conclave.system.access.holders import holders_of, sources_of
 from conclave.system.access.logins import Login
-from conclave.system.access.people import Person, leases_held, tokens_of
+from conclave.system.access.people import Person, leases_held, note_former_entities, tokens_of
 from conclave.system.access.reader import PIECE, Reader
 
 
@@ -17,6 +17,7 @@ async def described(reader: Reader, person: Person) -> dict[str, Any]:
     entity, holders = person.entity, await holders_of(reader, person)
     for caveat in filter(None, (each.caveat for each in holders)):
         reader.note(caveat)
+    await note_former_entities(reader, person)
     sources = sources_of(grant for each in holders for grant in each.grants)
     records, tokens = [each async for each in tokens_of(reader, person)], []
     async for record in cooperatively(records, PIECE):

@@ -1,0 +1,47 @@
+"""Ways around `sys/access` and the audit search."""
+
+import pytest
+
+from conclave.sdk.errors import PermissionDenied
+from conclave.testing.server import Server
+
+ALL = 'path "*" { capabilities = ["create", "read", "update", "delete", "list", "sudo"] }\n'
+ROLE = "auth/approle/role/shop"
+
+
+@pytest.fixture
+def vault():
+    with Server() as server:
+        server.enable_auth("approle")
+        server.write("sys/policies/acl/all", {"policy": ALL})
+        server.write(ROLE, {"role_id": "first", "token_policies": "all"})
+        yield server
+
+
+@pytest.fixture
+def audited(vault, tmp_path):
+    vault.write("sys/audit/file", {"type": "file", "options": {"file_path": str(tmp_path / "audit.log")}})
+    return vault
+
+
+def log_in(vault):
+    secret_id = vault.write(f"{ROLE}/secret-id").data["secret_id"]
+    return vault.login("auth/approle/login", {"role_id": "first", "secret_id": secret_id})
+
+
+def ask(client, route="revoke", name="shop"):
+    return client.write(f"sys/access/{route}", {"name": name}).data
+
+
+@pytest.mark.parametrize("route", ["show", "revoke"])
+def test_an_earlier_role_id_is_named_until_it_is_blocked(vault, route):
+    shop = log_in(vault)
+    entity_id = shop.read("auth/token/lookup-self").data["entity_id"]
+    vault.write(f"{ROLE}/role-id", {"role_id": "second"})
+    assert entity_id in str(ask(vault, route)["incomplete"])
+
+    ask(vault, name=entity_id)
+
+    assert entity_id not in str(ask(vault, route)["incomplete"])
+    with pytest.raises(PermissionDenied):
+        shop.read("auth/token/lookup-self")

@@ -127,7 +127,10 @@ def _may_block(person: Person, ctx: RequestContext) -> bool:
     if entity_id := entity_id_of(person, ctx):
         exists = Identities.of(ctx.view).entity(entity_id) is not None
         return exists and permits(ctx, f"identity/entity/id/{entity_id}", Operation.UPDATE, {"disabled": True})
-    alias = {"name": person.logins[0].alias_name, "mount_accessor": person.logins[0].mount.accessor}
+    login = person.logins[0]
+    if login.mount.type == "approle" and not permits(ctx, f"{login.path}/role-id", Operation.READ):
+        return False  # The new alias would show the role id.
+    alias = {"name": login.alias_name, "mount_accessor": login.mount.accessor}
     may_create = permits(ctx, "identity/entity", Operation.UPDATE, {"disabled": True})
     return may_create and permits(ctx, "identity/entity-alias", Operation.UPDATE, alias)
 

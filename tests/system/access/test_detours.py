@@ -45,3 +45,9 @@ def test_an_earlier_role_id_is_named_until_it_is_blocked(vault, route):
     assert entity_id not in str(ask(vault, route)["incomplete"])
     with pytest.raises(PermissionDenied):
         shop.read("auth/token/lookup-self")
+
+
+def test_a_block_does_not_reveal_a_hidden_role_id(vault):
+    answer = ask(vault.with_policy(f'{ALL}path "{ROLE}/role-id" {{ capabilities = ["deny"] }}'))
+    assert [each["status"] for each in answer["actions"]] == ["refused"]
+    assert not ask(vault, "show")["entity_id"]

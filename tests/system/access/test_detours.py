@@ -51,3 +51,19 @@ def test_a_block_does_not_reveal_a_hidden_role_id(vault):
     answer = ask(vault.with_policy(f'{ALL}path "{ROLE}/role-id" {{ capabilities = ["deny"] }}'))
     assert [each["status"] for each in answer["actions"]] == ["refused"]
     assert not ask(vault, "show")["entity_id"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("namespace", ["", "team"])
+def test_a_token_in_a_child_namespace_makes_the_list_incomplete(audited, namespace):
+    audited.write("sys/namespaces/team")
+    log_in(audited).in_namespace(namespace).write("auth/token/create", {"policies": ["default"]})
+    assert ("child namespaces" in str(ask(audited)["incomplete"])) == bool(namespace)
+
+
+@pytest.mark.parametrize("route", ["access/revoke", "policies/dry-run"])
+def test_a_search_that_is_limited_to_a_path_serves_no_other_route(audited, route):
+    log_in(audited)
+    rule = 'path "sys/audit-search" { capabilities = ["read", "sudo"], required_parameters = ["path"] }'
+    fields = {"name": "shop"} if route == "access/revoke" else {"name": "all", "policy": rule, "since": "1h"}
+    assert "was not searched" in str(audited.with_policy(ALL + rule).write(f"sys/{route}", fields).data["incomplete"])

@@ -2,6 +2,7 @@
 
 import pytest
 
+from conclave.core.audit.search.parsing import record_of
 from conclave.sdk.errors import PermissionDenied
 from conclave.testing.server import Server
 
@@ -67,3 +68,9 @@ def test_a_search_that_is_limited_to_a_path_serves_no_other_route(audited, route
     rule = 'path "sys/audit-search" { capabilities = ["read", "sudo"], required_parameters = ["path"] }'
     fields = {"name": "shop"} if route == "access/revoke" else {"name": "all", "policy": rule, "since": "1h"}
     assert "was not searched" in str(audited.with_policy(ALL + rule).write(f"sys/{route}", fields).data["incomplete"])
+
+
+@pytest.mark.parametrize("keys", [b'"http_status_code":404', b'"metadata":{"version":1},"data":null', b'"error":1e999'])
+def test_the_keys_of_a_secret_do_not_hide_its_read(keys):
+    request = b'"request":{"operation":"read","mount_type":"kv","path":"kv/db"}'
+    assert record_of(b'{"type":"response",%b,"response":{"data":{%b}}}' % (request, keys)).row().outcome == "ok"

@@ -173,7 +173,8 @@ class Record(Struct):
                 return Outcome.HELD
             return Outcome.APPROVED if request.approved else Outcome.WRAPPED
         is_deleted = data.http_status_code == 404 or (version and data.data == Raw(b"null"))
-        if is_kv_read and (response.data is None or is_deleted):
+        is_versioned = "/data/" in request.path or "/subkeys/" in request.path  # Otherwise these are a secret's keys.
+        if is_kv_read and (response.data is None or (is_versioned and is_deleted)):
             return Outcome.NOT_FOUND
         return Outcome.APPROVED if request.approved else Outcome.OK
 
@@ -191,7 +192,7 @@ class Record(Struct):
         return "session" if self.request.mount_type in ("aws", "gcp") and not has_lease else "", ""
 
 
-_decode: Final = json.Decoder(Record).decode
+_decode: Final = json.Decoder(Record, float_hook=float).decode
 
 
 def record_of(line: bytes) -> Record | None:

@@ -74,3 +74,8 @@ def test_a_search_that_is_limited_to_a_path_serves_no_other_route(audited, route
 def test_the_keys_of_a_secret_do_not_hide_its_read(keys):
     request = b'"request":{"operation":"read","mount_type":"kv","path":"kv/db"}'
     assert record_of(b'{"type":"response",%b,"response":{"data":{%b}}}' % (request, keys)).row().outcome == "ok"
+
+
+def test_a_copy_from_a_snapshot_has_the_path_of_its_source():
+    line = b'{"type":"response","request":{"path":"kv/data/mine","recover_source_path":"kv/data/db"}}'
+    assert {"kv/db", "kv/data/db", "kv/mine"} <= set(record_of(line).paths())

@@ -53,6 +53,7 @@ class _Request(Struct, frozen=True):
     mount_type: str = ""
     remote_address: str = ""
     approved: bool = False
+    recover_source_path: str = ""
 
 
 class _Data(Struct, frozen=True):
@@ -115,6 +116,8 @@ class Record(Struct):
             found = _KV_SECTION.match(request.path, len(mount) - 1) if mount else _KV_SECTION.search(request.path)
             if found and (found[1] == "data" or request.operation != "read"):
                 paths.append(f"{namespace}{request.path[: found.start()]}/{request.path[found.end() :]}")
+        if source := request.recover_source_path:  # A copy from a snapshot can be read at its new path.
+            paths += [source, _KV_SECTION.sub("/", source, count=1)]
         return paths
 
     def names(self) -> list[str]:

@@ -193,7 +193,8 @@ def test(call: Call) -> int:
                 request = {"operation": operation, "path": path, "policies": policies, "document": "\n".join(documents)}
                 with doing(f"Error checking line {number}"):
                     found = _explained(call, request)
-                if mistakes := found.get("mistakes"):  # Such a line would pass as "deny" whatever the policy says.
+                # A mistaken "deny" passes whatever the policy says. Other lines need no mount, only the API path.
+                if (mistakes := found.get("mistakes")) and (expected == "deny" or not path.endswith(found["path"])):
                     failures += 1
                     call.out("\n  ".join([f"line {number}: cannot be tested: {operation} {path}", *mistakes]))
                 elif _result(found) != expected:

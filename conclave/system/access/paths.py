@@ -1,5 +1,6 @@
 """The request that a question means. People spell a kv path as for `kv get`, and a misspelt path must not look safe."""
 
+import re
 from contextlib import suppress
 from typing import Final
 
@@ -69,7 +70,7 @@ def _is_name_of_secret(relative: str, requested: Operation) -> bool:
 
 
 def _path(given: str) -> str:
-    path = given.strip().removeprefix("/").removeprefix("v1/")
+    path = re.sub("//+", "/", given.strip()).removeprefix("/").removeprefix("v1/")  # as the listener redirects
     if not path:
         raise InvalidRequest("missing path")
     check_path_length(path)

@@ -1,5 +1,6 @@
 """The question of a search and its bounded result. Pure. Members send these types: new fields need defaults."""
 
+import re
 from collections.abc import Hashable, Iterable
 from enum import Enum, StrEnum
 from typing import Any, Final
@@ -165,7 +166,7 @@ def query_of(*, path: str, since: str, operation: str, denied: bool, limit: int,
         raise ValueError(f"limit must be between 1 and {ROWS_MAX}")
     if operation and operation not in OPERATIONS:
         raise ValueError(f"operation must be one of {', '.join(OPERATIONS)}")
-    path = path.strip().lstrip("/").removeprefix("v1/")
+    path = re.sub("//+", "/", path.strip()).lstrip("/").removeprefix("v1/")
     if "*" in path[:-1] or "+" in path.split("/"):
         raise ValueError('the only wildcard in a path is a "*" at its end')
     try:

@@ -1,0 +1,26 @@
+"""A question that is slightly wrong gets the right answer or a warning."""
+
+import pytest
+
+from conclave.testing.server import Server
+
+
+@pytest.fixture
+def vault(tmp_path):
+    with Server() as server:
+        server.write("sys/audit/file", {"type": "file", "options": {"file_path": str(tmp_path / "audit.log")}})
+        server.mount("kv-v2", "secret")
+        server.mount("kv", "old")
+        for path in "secret/data/pay/api", "old/pay/api":
+            server.write(path, {"data": {"a": "1"}})
+        yield server
+
+
+def search(vault, **fields):
+    return vault.read("sys/audit-search", query=fields).data
+
+
+@pytest.mark.slow
+def test_a_doubled_slash_counts_as_one(vault):
+    assert vault.write("sys/access/who", {"path": "secret//pay/api"}).data["path"] == "secret/data/pay/api"
+    assert search(vault, path="secret//pay/api")["requests"]

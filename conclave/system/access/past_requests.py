@@ -11,7 +11,7 @@ from conclave.core.state.view import StateView
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest
-from conclave.system.access.paths import resolve
+from conclave.system.access.paths import absence, resolve
 from conclave.system.access.people import Person, display_name, find_people, find_person
 from conclave.system.access.reader import PIECE, Reader
 from conclave.system.audit_search.members import SECONDS_MAX, search_members
@@ -25,6 +25,10 @@ async def past_requests(node: LocalNode, ctx: RequestContext, query: Query, name
     view = node.reading()
     rows = [row.shown(_name(view, row) or logged.get(row.entity_id)) async for row in cooperatively(found.rows, PIECE)]
     mistakes = [] if rows else list(filter(None, problems))
+    if not rows and query.operations == ("update",):
+        ctx.warn('A write can also be logged as "create" or "patch".')
+    if not rows and any(path.endswith("/*") for path in query.paths):
+        ctx.warn("A misspelt folder has no requests either. Check its name.")
     return Response({"incomplete": mistakes + found.incomplete, "requests": rows})
 
 
@@ -35,7 +39,7 @@ async def _problem(ctx: RequestContext, path: str, query: Query) -> str:
     if path.endswith("*"):
         return "" if location.mount or location.path == "*" else resolve(ctx, path).problem
     problems = [resolve(ctx, path, each).problem for each in query.operations or ("read", "update", "list", "delete")]
-    return problems[0] if all(problems) else ""
+    return problems[0] if all(problems) else absence(ctx, resolve(ctx, path))
 
 
 async def _of_name(node: LocalNode, ctx: RequestContext, query: Query, name: str) -> Found:

@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from conclave.core.context.equivalents import judged
+from conclave.core.context.equivalents import judged, permits
 from conclave.core.context.request_context import RequestContext
 from conclave.core.context.targets import check_path_length, located, match_of
 from conclave.core.policy.lint import may_be_kv_path
@@ -60,6 +60,18 @@ def resolve(ctx: RequestContext, given: str, operation: str = "read") -> Resolve
         declared = None
     problem = "" if declared else f"No route serves {requested.value!r} at {path!r}."
     return Resolved(path, ctx.view.namespace.path + path, requested, view, declared, correction, problem)
+
+
+def absence(ctx: RequestContext, request: Resolved) -> str:
+    """Return a sentence if a kv path names no secret, and the client may know that."""
+    mount, path = located(ctx.view, request.path)[1].mount, request.path
+    if mount is None or mount.engine_key not in ("kv", "kv-v2") or request.operation.is_listing:
+        return ""
+    with suppress(RequestError):
+        exists = judged(ctx, path, Operation.UPDATE, {})[2]
+        if exists and permits(ctx, path, Operation.READ, {}) and exists() is False:
+            return f"There is no secret at {path!r} now. If it is a folder, this leaves out the secrets in it."
+    return ""
 
 
 def _is_name_of_secret(relative: str, requested: Operation) -> bool:

@@ -24,3 +24,15 @@ def search(vault, **fields):
 def test_a_doubled_slash_counts_as_one(vault):
     assert vault.write("sys/access/who", {"path": "secret//pay/api"}).data["path"] == "secret/data/pay/api"
     assert search(vault, path="secret//pay/api")["requests"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("path", ["secret/pay", "secret/Pay/api", "old/pay/apii"])
+def test_an_empty_search_says_that_there_is_no_such_secret(vault, path):
+    assert "no secret" in search(vault, path=path)["incomplete"][0]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fields", [{"path": "secret/pya/"}, {"path": "secret/pay/api", "operation": "update"}])
+def test_an_empty_search_for_a_folder_or_an_update_has_a_warning(vault, fields):
+    assert vault.read("sys/audit-search", query=fields).warnings

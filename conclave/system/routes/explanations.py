@@ -110,6 +110,8 @@ class _Question(Struct, frozen=True):
         mistakes += [f"There is no such policy: {name!r}." for name in unknown]
         for mistake in mistakes:
             self.ctx.warn(mistake)
+        if self.request.correction and found.is_allowed:
+            self.ctx.warn("Only that API path is allowed. An application that requests the path as you typed it fails.")
         return Response(
             {
                 "allowed": found.is_allowed,

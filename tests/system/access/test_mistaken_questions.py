@@ -36,3 +36,7 @@ def test_an_empty_search_says_that_there_is_no_such_secret(vault, path):
 @pytest.mark.parametrize("fields", [{"path": "secret/pya/"}, {"path": "secret/pay/api", "operation": "update"}])
 def test_an_empty_search_for_a_folder_or_an_update_has_a_warning(vault, fields):
     assert vault.read("sys/audit-search", query=fields).warnings
+
+
+def test_an_allowed_kv_path_says_that_the_literal_request_fails(vault):
+    assert "as you typed it fails" in str(vault.write("sys/policies/explain", {"path": "secret/pay/api"}).warnings)

@@ -111,7 +111,8 @@ class Exposure:
             return None
         path, versions = self._mount.path + name, metadata.get("versions", {})
         earlier = [int(number) for number, each in versions.items() if not _is_after(each["created_time"], row)]
-        seen = min(row.version or NEVER_NS, max(earlier, default=0))
+        logged = row.version if row.operation == "read" else 0  # A write's row has that of an earlier read.
+        seen = min(logged or NEVER_NS, max(earlier, default=0))
         if (current := await self._ask(f"data/{name}")) is None or (current and current["data"] is None):
             return None
         if not metadata or seen == metadata["current_version"]:

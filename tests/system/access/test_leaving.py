@@ -240,3 +240,17 @@ def test_in_a_namespace_only_an_administrator_of_the_root_gets_the_log(audited):
     assert "was not searched" in str(inside["incomplete"])
     assert inside["remaining"] == []
     assert [each["command"] for each in above["remaining"]] == ["conclave kv edit -namespace=team/ secret/a"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("engine", "folder"), [("kv-v2", "secret/data/"), ("kv", "secret/")])
+def test_a_secret_that_they_wrote_is_listed_until_another_replaces_it(audited, dave, engine, folder):
+    audited.mount(engine, "secret")
+    for name in "new", "edited", "replaced":
+        dave.write(folder + name, {"data": {"a": "1"}})
+    dave.read(folder + "edited")
+    audited.advance(1)
+    dave.write(folder + "edited", {"data": {"a": "2"}})
+    audited.write(folder + "replaced", {"data": {"a": "2"}})
+
+    assert {each["path"] for each in revoke(audited)["remaining"]} == {folder + "new", folder + "edited"}

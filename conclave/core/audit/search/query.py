@@ -38,7 +38,7 @@ class Grouping(Enum):
 
     NONE = "none"  # a request
     CREATED = "created"  # a request that returned a credential
-    READS = "reads"  # the successful reads of a path
+    READS = "reads"  # the successful reads of a path, and in kv also the writes
     REQUESTS = "requests"  # the served requests with the same entity, policies, operation and path
     PEOPLE = "people"  # the requests of one login of an entity
 
@@ -149,7 +149,8 @@ class Rows:
 def _key(grouping: Grouping, row: Row) -> Hashable:
     match grouping:
         case Grouping.READS:
-            return (row.namespace, row.path) if row.operation == "read" and row.outcome in SUCCESSES else None
+            operations = ("read", "create", "update", "patch") if row.mount_type in ("kv", "generic") else ("read",)
+            return (row.namespace, row.path) if row.operation in operations and row.outcome in SUCCESSES else None
         case Grouping.REQUESTS:
             key = row.entity_id, row.policies, row.token_namespace_id, row.namespace, row.operation, row.path
             return key if row.outcome in (*SUCCESSES, Outcome.NOT_FOUND) else None

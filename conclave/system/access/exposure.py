@@ -114,7 +114,9 @@ class Exposure:
         logged = row.version if row.operation == "read" else 0  # A write's row has that of an earlier read.
         seen = min(logged or NEVER_NS, max(earlier, default=0))
         if (current := await self._ask(f"data/{name}")) is None or (current and current["data"] is None):
-            return None
+            can_return = str(seen) in versions and not versions[str(seen)]["destroyed"]
+            advice = f"deleted, but version {seen} can come back; change it where it is used, and destroy it"
+            return self._left("secret", row, advice) if can_return else None
         if not metadata or seen == metadata["current_version"]:
             command = "kv rotate" if metadata.get("generate") else "kv edit"
             return self._left("secret", row, "unchanged" if metadata else "not checked", command, path)

@@ -209,6 +209,7 @@ def test_a_secret_is_listed_while_it_has_a_value_that_they_saw(audited, dave):
 
     left = {each["path"]: each["detail"].partition("; ")[2] for each in revoke(audited)["remaining"]}
 
+    assert left.pop("secret/data/deleted").startswith("deleted, but version 1 can come back")
     assert left == {"secret/data/same": "unchanged", "secret/data/patched": "unchanged keys: b"}
 
 

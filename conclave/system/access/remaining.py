@@ -34,6 +34,8 @@ async def remaining(node: LocalNode, reader: Reader, person: Person) -> list[Lef
     reader = await refreshed(node, reader)
     readers = {each.view.namespace.id: each async for each in reader.downwards()}
     left = [each async for each in _orphans(reader, person)]
+    if left or any(row.path == "auth/token/create-orphan" for row in rows):
+        reader.note("This leaves out what their orphan tokens read. Count all that their policies allow as known.")
     by_mount = defaultdict[tuple[str, str], list[Row]](list)
     async for row in cooperatively(rows, PIECE):
         view, location = located(reader.view.root, row.namespace + row.path)

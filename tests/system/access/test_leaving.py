@@ -255,3 +255,9 @@ def test_a_secret_that_they_wrote_is_listed_until_another_replaces_it(audited, d
     audited.write(folder + "replaced", {"data": {"a": "2"}})
 
     assert {each["path"] for each in revoke(audited)["remaining"]} == {folder + "new", folder + "edited"}
+
+
+@pytest.mark.slow
+def test_the_reads_of_an_orphan_are_said_to_be_missing_even_after_its_end(audited, dave):
+    child(dave, "create-orphan").write("auth/token/revoke-self")
+    assert "what their orphan tokens read" in str(revoke(audited)["incomplete"])

@@ -30,6 +30,8 @@ async def remaining(node: LocalNode, reader: Reader, person: Person) -> list[Lef
     """Return what is still valid or unchanged."""
     if person.entity is None:
         return []
+    if not person.logins:
+        reader.note("This entity has no login, so none is blocked. The person may log in under another name.")
     rows, written = await _search(node, reader, person)
     reader = await refreshed(node, reader)
     readers = {each.view.namespace.id: each async for each in reader.downwards()}

@@ -261,3 +261,8 @@ def test_a_secret_that_they_wrote_is_listed_until_another_replaces_it(audited, d
 def test_the_reads_of_an_orphan_are_said_to_be_missing_even_after_its_end(audited, dave):
     child(dave, "create-orphan").write("auth/token/revoke-self")
     assert "what their orphan tokens read" in str(revoke(audited)["incomplete"])
+
+
+def test_an_entity_without_a_login_is_not_reported_as_a_blocked_person(vault):
+    vault.write("identity/entity/name/david", {"disabled": True})
+    assert "has no login" in str(revoke(vault, "david")["incomplete"])

@@ -86,6 +86,8 @@ def _revoke(call: Call) -> str:
             if error.status != HTTPStatus.FORBIDDEN:
                 raise
             if "invalid token" in error.cause:
+                if not (client.settings.server or _token_variable(call)):  # All addresses share this stored token.
+                    call.confirm(["The stored token has expired, or belongs to another server and stays valid there."])
                 return f"The token has expired, or is not valid at {client.settings.destination}."
             call.warn("The server refuses to revoke the token. It may have expired, or lack the permission.")
         else:

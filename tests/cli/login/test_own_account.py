@@ -53,7 +53,15 @@ def test_logout_revokes_and_forgets_the_token_and_can_be_repeated(served, single
 def test_logout_forgets_a_token_that_has_ended(served):
     served("token", "revoke", "-self")
 
-    assert (served("logout").code, stored(served)) == (0, "")
+    assert (served("logout", "-yes").code, stored(served)) == (0, "")
+
+
+@pytest.mark.usefixtures("user")
+def test_logout_keeps_a_token_of_another_server_without_a_confirmation(served):
+    (served.home / ".vault-token").write_text("s.elsewhere")
+
+    assert "another server" in served("logout").err
+    assert stored(served) == "s.elsewhere"
 
 
 @pytest.mark.parametrize("flags", [[], ["-no-revoke"]])

@@ -186,6 +186,14 @@ def test_a_change_that_affects_somebody_is_saved_only_as_it_was_previewed(site, 
     assert site.read(ada.policy)["policy"] == "# other"
 
 
+def test_a_preview_names_the_paths_that_a_change_leaves_out(admin, ada):
+    policy = rule(ada.secret, "read") + rule(ada.secret + "*", "update")
+
+    page = admin.submit(ada.policy, "preview", policy=policy, version="1")
+
+    assert f"{ada.secret}* except {ada.secret} Gains update" in text_of(page)
+
+
 def test_a_failed_dry_run_is_shown_and_does_not_prevent_saving(admin, ada):
     fields = {"policy": "# nothing", "version": "1", "since": "lately"}
 

@@ -2,7 +2,7 @@
 
 Parsing costs far more than reading, so only lines with the query's words are parsed. A record about `secret/shop/db` has
 `secret/`, `shop/` and `db`, wherever its namespace ends and `data/` is inserted. Blocks are searched for the word that is
-rarest in a recent sample. JSON can spell a word with escapes, so every line with a backslash is parsed, too.
+rarest in a recent sample. JSON can spell a word with escapes, so every line with such an escape is parsed, too.
 """
 
 import math
@@ -43,6 +43,9 @@ class Scanner:
         self._who = frozenset(query.who) - {""}
         self._display_names = {each.replace("/", "-") for each in self._who}
         self._required = _required_words(query)
+        self._escapes = _escapes(query)
+        self._paths = {each.rstrip("/") for each in query.paths if not each.endswith("*")}
+        self._prefixes = tuple(each[:-1] for each in query.paths if each.endswith("*"))
         self._rows = Rows(query)
         self._periods: list[Period] = []
         self._enabled_ns = 0
@@ -60,7 +63,7 @@ class Scanner:
                 if number % _SAMPLE_BLOCKS == 0:
                     self._required.sort(key=partial(_cost, block[:_SAMPLE_BYTES]))
                 first, last, previous = first or _edge(block.split(b"\n")), block, last
-                for line in _candidates(block, self._required):
+                for line in _candidates(block, self._required, self._escapes):
                     if record := record_of(line):
                         self._take(record)
                     elif first and line.strip():
@@ -96,7 +99,7 @@ class Scanner:
             return
         if query.policy and query.policy not in (auth.policies or ()):
             return
-        if query.paths and not any(_fits(wanted, path) for path in record.paths() for wanted in query.paths):
+        if query.paths and not any(map(self._fits, record.paths())):
             return
         is_named = not query.who or auth.entity_id in self._who or auth.display_name in self._display_names
         if not is_named and self._who.isdisjoint(record.names()):
@@ -105,9 +108,14 @@ class Scanner:
         if row.time_ns >= query.since_ns and (not query.outcomes or row.outcome in query.outcomes):
             self._rows.add(row)
 
+    def _fits(self, path: str) -> bool:
+        return path.rstrip("/") in self._paths or path.startswith(self._prefixes)
 
-def _fits(wanted: str, path: str) -> bool:
-    return path.startswith(wanted[:-1]) if wanted.endswith("*") else path.rstrip("/") == wanted.rstrip("/")
+
+def _escapes(query: Query) -> Words:
+    """Return the starts of the escapes that can spell a character of the query."""
+    has_special = re.search(r'["\\\x00-\x1f]', "".join((*query.paths, *query.who, query.policy)))
+    return (b"\\",) if has_special else (b"\\u", b"\\/")
 
 
 def _required_words(query: Query) -> list[Words]:
@@ -129,19 +137,20 @@ def _cost(sample: bytes, words: Words) -> float:
     return sum(sample.count(each) + 1 / len(each) for each in words)
 
 
-def _candidates(block: bytes, required: list[Words]) -> Iterator[bytes]:
+def _candidates(block: bytes, required: list[Words], escapes: Words) -> Iterator[bytes]:
     if not required:
         yield from block.split(b"\n")
         return
     lines: dict[int, int] = {}
-    for word in (*required[0], b"\\", _TEST):
+    sufficient = (*escapes, _TEST) if b"\\" in block else (_TEST,)
+    for word in (*required[0], *sufficient):
         end = 0
         while (at := block.find(word, end)) >= 0:
             end = block.find(b"\n", at) + 1 or len(block)
             lines[block.rfind(b"\n", 0, at) + 1] = end
     for start, end in lines.items():
         line = block[start:end]
-        if b"\\" in line or _TEST in line or all(any(map(line.__contains__, words)) for words in required):
+        if any(map(line.__contains__, sufficient)) or all(any(map(line.__contains__, words)) for words in required):
             yield line
 
 

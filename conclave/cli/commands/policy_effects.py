@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from conclave.cli.answers import ask, rows_table, show_answer
 from conclave.cli.command import Call, doing
-from conclave.cli.hints.probes import Probe
+from conclave.cli.hints.probes import TIMEOUT_SECONDS, Probe
 from conclave.cli.output import show_warnings
 from conclave.client.errors import CommandError, Rejected
 from conclave.formats.text import printable
@@ -41,7 +41,8 @@ def show_remains(call: Call, name: str, warnings: list[str]) -> None:
     with suppress(CommandError):
         try:
             if probe.has_unlimited_uses:
-                answer = probe.client.fetch("PUT", "sys/access/policy", {"name": name}).get("data") or {}
+                fields = {"name": name, "timeout_seconds": int(TIMEOUT_SECONDS)}  # or a loop would pile up scans
+                answer = probe.client.fetch("PUT", "sys/access/policy", fields).get("data") or {}
         except Rejected as error:
             if error.cause.endswith("nothing names it"):
                 return

@@ -3,6 +3,7 @@
 The dry run is no field of the write, because a server that ignores the field would store the policy.
 """
 
+import asyncio
 from dataclasses import dataclass
 from importlib import import_module
 from typing import Annotated
@@ -14,7 +15,7 @@ from conclave.core.context.request_context import RequestContext
 from conclave.core.local_node import LocalNode
 from conclave.core.policy.store import NAME_CHARACTERS_MAX, RESERVED
 from conclave.sdk.engine import Later, Operation, Response, Works, operation
-from conclave.sdk.errors import InvalidRequest, PermissionDenied
+from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
 from conclave.sdk.fields.marks import MULTILINE
 from conclave.system.access.policy_holders import usage
 from conclave.system.access.reader import Reader
@@ -25,6 +26,12 @@ class PolicyName(Struct):
     """A policy."""
 
     name: Annotated[str, Meta(description="The policy's name.")] = ""
+
+
+class PolicyHolders(PolicyName):
+    """A policy, and how long the client waits."""
+
+    timeout_seconds: Annotated[int, Meta(ge=0, le=3600, description="Give up after this time.")] = 0
 
 
 class DryRun(PolicyName):
@@ -62,14 +69,19 @@ class PolicyEffectOperations:
             answer, warnings=[f"line {each['line']}: {each['message']}" for each in checked.data["warnings"]]
         )
 
-    @operation("access/policy", read=PolicyName, update=PolicyName, writes=False, works=Works.IN_NAMESPACES)
-    def show_policy_holders(self, ctx: RequestContext, body: PolicyName) -> Later:
+    @operation("access/policy", read=PolicyHolders, update=PolicyHolders, writes=False, works=Works.IN_NAMESPACES)
+    def show_policy_holders(self, ctx: RequestContext, body: PolicyHolders) -> Later:
         """Show the users, roles, groups and tokens that hold a policy."""
-        return _holders(ctx, _name(body))
+        return _holders(ctx, _name(body), body.timeout_seconds)
 
 
-async def _holders(ctx: RequestContext, name: str) -> Response:
-    return Response(await usage(await Reader.open(ctx), name))
+async def _holders(ctx: RequestContext, name: str, seconds: int) -> Response:
+    reader = await Reader.open(ctx)
+    try:
+        async with asyncio.timeout(seconds or None):
+            return Response(await usage(reader, name))
+    except TimeoutError:
+        raise Unavailable(f"finding the holders takes more than {seconds} s; raise timeout_seconds") from None
 
 
 def _name(body: PolicyName) -> str:

@@ -53,6 +53,9 @@ KEPT_STYLES_MAX: Final = 3
 """A session or a remembered response has parts for this many devices; more would exceed the estimate of its memory."""
 KEPT_AUTH_BYTES_MAX: Final = 2048
 """Likewise for the part about a token, which grows with the policies of its entity."""
+REPORTED_ROWS_MAX: Final = 100
+"""A longer list in one of `_REPORTS` is logged as its length. Its hashes would fill the log that they search."""
+_REPORTS: Final = ("sys/access/who", "sys/access/show", "sys/access/policy", "sys/audit-search", "sys/policies/dry-run")
 encode: Final = msgspec.json.Encoder().encode
 _OPERATIONS: Final = {each: (each.value, each.is_listing) for each in Operation}  # The attributes of an enum are slow.
 _WRITES: Final = frozenset({Operation.CREATE, Operation.UPDATE, Operation.PATCH})
@@ -465,6 +468,9 @@ def request_data(request: Request) -> dict[str, Any]:
 
 def _response_data(subject: Subject, response: Response, style: Style, clear: Collection[str]) -> Any:
     data = response.data
+    if isinstance(data, dict) and subject.request.path in _REPORTS:
+        lengths = {key: len(value) for key, value in data.items() if isinstance(value, list)}
+        data = data | {key: length for key, length in lengths.items() if length > REPORTED_ROWS_MAX}
     try:
         decoded = decode_as_sent(bytes(data)) if isinstance(data, Raw) else msgspec.to_builtins(data)
     except TypeError:  # parts of it are JSON text, as in an OpenAPI document

@@ -20,6 +20,7 @@ from conclave.api.ui.pages.kv import form as kv_form
 from conclave.api.ui.pages.mounts import contents as mount_contents
 from conclave.api.ui.pages.reports import DOWNLOAD_BYTES_MAX
 from conclave.api.ui.pages.search import named as named_search
+from conclave.cli.hints import probes
 from conclave.cli.run import secret_parts
 from conclave.cli.run.masking import MASKED_BYTES_MIN
 from conclave.cli.run.sources import FOLDER_NAMES_MAX
@@ -36,6 +37,7 @@ from conclave.core.audit.chain import verdict
 from conclave.core.audit.chain.links import CLAIMS_MAX
 from conclave.core.audit.chain.scanning import INTERRUPTIONS_MAX
 from conclave.core.audit.chain.table import RUNS_MAX
+from conclave.core.audit.search import query as audit_query
 from conclave.core.context import targets
 from conclave.core.events import demand
 from conclave.core.identity import attributes, mfa, templates
@@ -145,6 +147,9 @@ from conclave.setup.invitation import CLOCK_OFFSET_SECONDS_MAX
 from conclave.storage.barrier import sorted_names, tree
 from conclave.system import seals as seal_services
 from conclave.system.access import survey as access
+from conclave.system.access.policy_holders import HOLDERS_MAX
+from conclave.system.access.remaining import SEARCH_SECONDS_MAX
+from conclave.system.audit_search import members
 from conclave.system.backup import founding
 from conclave.system.backup.recovery import loaded
 from conclave.system.events import filters, hub, selection, subscriber
@@ -223,6 +228,14 @@ FIGURES: dict[str, list[float]] = {
     "policy": [language.POLICY_BYTES_MAX, language.RULES_MAX, policy_store.NAME_CHARACTERS_MAX],
     "all policies of a token": [policy_store.TOKEN_RULES_MAX, policy_store.RULE_CHARACTERS],
     "`sys/policies/access`": [access.SHOWN_MAX, access.SHOWN_MAX, SURVEYED_PATH_CHARACTERS_MAX],
+    "[questions about people](access.md#questions-about-people)": [HOLDERS_MAX, probes.TIMEOUT_SECONDS],
+    "[audit search](audit.md#search)": [
+        members.SEARCHES_MAX,
+        members.SECONDS_MAX,
+        audit_query.ROWS_MAX,
+        audit_query.CHARACTERS_MAX,
+        SEARCH_SECONDS_MAX,
+    ],
     "token, role or user": [token_fields.POLICIES_MAX, cidrs.CIDRS_MAX],
     "metadata of a token": [tokens.NAMES_MAX],
     "list in a token role": [token_roles.NAMES_MAX],

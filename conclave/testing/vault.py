@@ -155,6 +155,9 @@ def request_for(operation: Operation, path: str, fields: Any = None, **more: Any
 def data_of(outcome: Outcome) -> Any:
     """Return the data of a response as plain values."""
     assert isinstance(outcome, Response), outcome
+    values = outcome.data.values() if isinstance(outcome.data, dict) else ()
+    if any(isinstance(each, list) and each and isinstance(each[0], msgspec.Raw) for each in values):  # encoded rows
+        return msgspec.json.decode(msgspec.json.encode(outcome.data))
     return outcome.data if not isinstance(outcome.data, msgspec.Raw) else msgspec.json.decode(outcome.data)
 
 

@@ -3,7 +3,10 @@
 from heapq import heappop, heappush
 from typing import Any, Final
 
+from msgspec import Raw
+
 from conclave.core.policy.explain import Explanation
+from conclave.core.request.outcomes import json_text
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.names import ROOT
 from conclave.system.access.decisions import Judge, result_of
@@ -17,7 +20,7 @@ _SORTED_AT_ONCE: Final = 1024
 
 async def who_can(reader: Reader, request: Resolved, limit: int) -> dict[str, Any]:
     """Return the data of the response; a limit of 0 is none."""
-    rows: list[dict[str, Any]] = []
+    rows: list[Raw] = []  # Encoding all at the end would be one long step.
     order: list[tuple[str, int]] = []  # a heap, which sorts in steps
     async for there in (await reader.at(request.view)).upwards():
         judge = Judge(there, request)
@@ -28,7 +31,7 @@ async def who_can(reader: Reader, request: Resolved, limit: int) -> dict[str, An
             if result_of(found) != "deny":
                 key = f"{_ORDER.index(holder.kind)}{holder.name}\0{there.view.namespace.path}\0{holder.path}"
                 heappush(order, (key, len(rows)))
-                rows.append(_row(holder, found))
+                rows.append(Raw(json_text(_row(holder, found))))
     count = min(limit or len(rows), len(rows))
     if count < len(rows):
         reader.note(f"Only the first {count} of {len(rows)} holders are shown.")

@@ -4,9 +4,17 @@ import asyncio
 import json
 
 import pytest
+from msgspec import Raw
 
 from conclave.sdk.errors import Unavailable
 from conclave.testing.server import Server
+from tests.clients import client
+
+
+def test_the_holders_are_encoded_before_the_last_step():
+    with client() as vault:
+        holders = vault.write("sys/access/who", {"path": "cubbyhole/a"}).data["holders"]
+    assert set(map(type, holders)) == {Raw}
 
 
 def test_a_long_list_is_logged_as_its_length(tmp_path, monkeypatch):

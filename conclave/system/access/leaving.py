@@ -12,7 +12,8 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import MountContext, Response, Step
 from conclave.sdk.errors import InvalidRequest
 from conclave.system.access import revocation
-from conclave.system.access.people import Person, find_people, find_person, note_former_entities
+from conclave.system.access.logins import Logins
+from conclave.system.access.people import Person, find_person, note_former_entities, people_named
 from conclave.system.access.reader import BATCH_TOKENS, PIECE, Reader
 from conclave.system.access.remaining import refreshed, remaining
 from conclave.system.access.revocation import CHANGED_AT_ONCE, Action
@@ -84,8 +85,9 @@ async def _note_other_logins(reader: Reader, person: Person) -> None:
     known = {(each.mount.accessor, each.name) for each in person.logins}
     covered = {accessor for accessor, _ in known}
     async for there in reader.downwards():
+        logins = await Logins.read(there)
         for name in {person.name, *(each.name for each in person.logins)}:
-            for other in await find_people(there, name):
+            for other in await people_named(there, logins, name):
                 is_open = not (other.entity and other.entity.is_disabled)
                 for login in other.logins:
                     covered.add(login.mount.accessor)

@@ -68,7 +68,13 @@ async def find_person(reader: Reader, name: str) -> Person:
 
 async def find_people(reader: Reader, name: str) -> list[Person]:
     """Return everybody with a login or role name, possibly after its mount; or with an entity's name or id."""
-    identities, logins = reader.identities, await Logins.read(reader)
+    logins = await Logins.read(reader)
+    return await people_named(reader, logins, name) or [each async for each in _with_former_login(reader, logins, name)]
+
+
+async def people_named(reader: Reader, logins: Logins, name: str) -> list[Person]:
+    """Do the same as `find_people` without deleted AppRoles, and so without reading all entities."""
+    identities = reader.identities
     if entity := reader.entity(name):  # Nobody can make an id ambiguous by choosing it as a name.
         return [person_of(reader, logins, entity)]
     ids = [named.id] if (named := identities.entity_named(name)) else []
@@ -85,7 +91,7 @@ async def find_people(reader: Reader, name: str) -> list[Person]:
             else:
                 found.append(Person(login.name, None, [login]))
     found += [person_of(reader, logins, each) for each in map(reader.entity, dict.fromkeys(ids)) if each]
-    return found or [each async for each in _with_former_login(reader, logins, name)]
+    return found
 
 
 async def _with_former_login(reader: Reader, logins: Logins, name: str) -> AsyncIterator[Person]:

@@ -2,6 +2,9 @@
 
 from typing import Any
 
+from msgspec import Raw
+
+from conclave.core.request.outcomes import json_text
 from conclave.core.routing.mounts import TOKEN_PATH
 from conclave.core.tokens.store import TokenRecord
 from conclave.formats.timestamps import rfc3339
@@ -21,7 +24,8 @@ async def described(reader: Reader, person: Person) -> dict[str, Any]:
     sources = sources_of(grant for each in holders for grant in each.grants)
     records, tokens = [each async for each in tokens_of(reader, person)], []
     async for record in cooperatively(records, PIECE):
-        tokens.append(token := _token(reader, person, record))
+        token = _token(reader, person, record)
+        tokens.append(Raw(json_text(token)))  # Encoding all at the end would be one long step.
         for name in record.policies if token["relation"] != "created" else ():
             sources.setdefault(name, ["token"])
     leases = [

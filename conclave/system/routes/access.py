@@ -8,7 +8,7 @@ from conclave.core.context.request_context import RequestContext
 from conclave.core.request.namespace_routing import check_open
 from conclave.sdk.engine import Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.system.access.paths import Resolved, resolve
+from conclave.system.access.paths import Resolved, absence, resolve
 from conclave.system.access.people import find_person
 from conclave.system.access.reader import Reader
 from conclave.system.access.show import described
@@ -68,6 +68,8 @@ def _request(ctx: RequestContext, body: Access) -> Resolved:
     request = resolve(ctx, body.path, body.operation)
     if request.correction:
         ctx.warn(request.correction)
+    if missing := absence(ctx, request):
+        ctx.warn(missing)
     if (declared := request.declaration) and (declared.is_granted or not declared.authenticated):
         ctx.warn("this request needs no policy that allows it")
     return request

@@ -40,3 +40,13 @@ def test_an_empty_search_for_a_folder_or_an_update_has_a_warning(vault, fields):
 
 def test_an_allowed_kv_path_says_that_the_literal_request_fails(vault):
     assert "as you typed it fails" in str(vault.write("sys/policies/explain", {"path": "secret/pay/api"}).warnings)
+
+
+@pytest.mark.parametrize("route", ["sys/access/who", "sys/policies/access"])
+def test_holders_of_a_missing_secret_come_with_a_warning_for_its_readers(vault, route):
+    def is_warned(client, path):
+        return "no secret" in str(client.write(route, {"path": path}).warnings)
+
+    assert all(is_warned(vault, path) for path in ("secret/pay", "secret/Pay/api", "old/pay"))
+    assert not any(is_warned(vault, path) for path in ("secret/pay/api", "old/pay/api", "secret/config"))
+    assert not is_warned(vault.with_policy('path "sys/*" { capabilities = ["update"] }'), "secret/pay")

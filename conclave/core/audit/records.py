@@ -100,6 +100,7 @@ class _Auth(Struct, omit_defaults=True, gc=False):
     identity_policies: list[str] | None = None
     metadata: dict[str, str] | None = None
     entity_id: str | None = None
+    creator_entity_id: str | None = None  # A child token in a namespace below does not inherit the entity.
     remaining_uses: int | None = None
     token_type: str | None = None
     token_ttl: int | None = None
@@ -386,6 +387,8 @@ def _auth(subject: Subject, text: str, accessor: str | None, *, is_allowed: bool
         token.meta or None,
         token.entity_id or None,
     )
+    if token.creator_ids and token.parent and token.namespace_id and not token.entity_id:
+        auth.creator_entity_id = token.creator_ids[-1]
     if token.num_uses:  # the current use was already subtracted, and is shown as remaining
         auth.remaining_uses = 1 if token.num_uses == USES_SPENT else token.num_uses + is_allowed
     auth.token_type = token.type

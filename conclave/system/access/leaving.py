@@ -39,7 +39,7 @@ async def revoke(
     own = revocation.login_token(ctx.view, ctx.token_record, entity_ids)
     if own and not (is_dry or allows_self):
         raise InvalidRequest(f"your own token is one of {person.name!r}; to lock yourself out, set allow_self=true")
-    actions, left = revocation.blocking(person), []
+    actions, left = revocation.blocking(person), None
     if not (is_dry or own):
         await _perform(ctx, actions)
         reader = await refreshed(node, reader)

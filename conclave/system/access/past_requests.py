@@ -50,7 +50,7 @@ async def _of_name(node: LocalNode, ctx: RequestContext, query: Query, name: str
         reader, name = await reader.at(ctx.view.within(namespace)), within
     person = await find_person(reader, name) if await find_people(reader, name) else None
     if person and person.entity:
-        return await _of_entity(node, query, person)
+        return await _of_entity(node, query, person, reader.view.namespace.id)
     if person and not person.logins[0].alias_name:
         found = await search_members(node, replace(query, who=(person.name,)), SECONDS_MAX)
         found.incomplete.append("The log has a shared role only by name, in any mount, and not for child tokens.")
@@ -65,15 +65,16 @@ async def _of_name(node: LocalNode, ctx: RequestContext, query: Query, name: str
     return Found([replace(row, name=row.name or login) for row in found.rows], found.incomplete)
 
 
-async def _of_entity(node: LocalNode, query: Query, person: Person) -> Found:
-    """A login gets a new entity when its old one is deleted. Whether that is the same person is not guessed."""
+async def _of_entity(node: LocalNode, query: Query, person: Person, namespace_id: str) -> Found:
+    """A login gets a new entity after a deletion, or with a new role id. Whether that is the same person is not guessed."""
     ids = person.entity_ids
     who = (*sorted(ids), *(each.spelling for each in person.logins if each.name))
     found = await search_members(node, replace(query, who=who), SECONDS_MAX)
     view, others = node.reading(), {row.entity_id: row for row in found.rows if row.entity_id not in ids}
     for entity_id, row in others.items():
-        if entity_id and not _name(view, row):
-            found.incomplete.append(f"The deleted entity {entity_id} had the login {row.name}, too; search for its id.")
+        if entity_id and row.token_namespace_id == namespace_id:
+            state = "other" if _name(view, row) else "deleted"
+            found.incomplete.append(f"The {state} entity {entity_id} had the login {row.name}, too; search for its id.")
     return Found([row for row in found.rows if row.entity_id in ids], found.incomplete)
 
 

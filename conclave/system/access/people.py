@@ -99,7 +99,7 @@ async def _with_former_login(reader: Reader, logins: Logins, name: str) -> Async
     async for entity_id in reader.ids("entity", "entities"):
         if entity := reader.entity(entity_id):
             person = person_of(reader, logins, entity)
-            if any(name in (each.name, each.spelling) for each in person.logins):
+            if any(name.lower() in (each.name.lower(), each.spelling.lower()) for each in person.logins):
                 yield person
 
 

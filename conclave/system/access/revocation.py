@@ -74,12 +74,15 @@ async def endings(reader: Reader, person: Person) -> AsyncIterator[Action]:
     else:
         reader.note("Your token may not list all requests for approval. Those of a blocked person cannot run.")
     own = {each.name: (each, top) async for each in tokens_of(reader, person) if (top := login_token(view, each, ids))}
-    async for lease in leases_held(reader, (token for token, _ in own.values())):
-        top = own[lease.token][1]
-        yield Action("lease", lease.id, "revoke", partial(_may_revoke, top), partial(_end, lease.id), lease)
+    leases = [each async for each in leases_held(reader, (token for token, _ in own.values()))]
+    guarded = {own[it.token][1].name async for it in cooperatively(leases, PIECE) if _is_lease_guarded(reader.ctx, it)}
+    async for lease in cooperatively(leases, PIECE):
+        may_revoke = partial(_may_revoke, own[lease.token][1], guarded)
+        yield Action("lease", lease.id, "revoke", may_revoke, partial(_end, lease.id), lease)
     async for token, top in cooperatively(own.values(), PIECE):
         detail = f"revoke: from {view.above(token.namespace_id).namespace.path}{token.path}"
-        yield Action("token", token.accessor, detail, partial(_may_revoke, top), partial(_revoke, top), None, top.name)
+        may_revoke = partial(_may_revoke, top, guarded)
+        yield Action("token", token.accessor, detail, may_revoke, partial(_revoke, top), None, top.name)
 
 
 def login_token(view: StateView, token: TokenRecord | None, entity_ids: set[str]) -> TokenRecord | None:
@@ -161,8 +164,15 @@ def _withdraw(accessor: str, ctx: RequestContext) -> None:
         held.emit("control-group/withdraw")
 
 
-def _may_revoke(token: TokenRecord, ctx: RequestContext) -> bool:
-    return permits(ctx, "auth/token/revoke-accessor", Operation.UPDATE, {"accessor": token.accessor})
+def _is_lease_guarded(ctx: RequestContext, lease: LeaseRecord) -> bool:
+    below = (ctx.view.view_of_id(lease.id) or ctx.view).namespace.path.removeprefix(ctx.view.namespace.path)
+    return not permits(ctx, f"{below}sys/leases/revoke/{lease.id}", Operation.UPDATE, is_granted=True)
+
+
+def _may_revoke(token: TokenRecord, guarded: set[str], ctx: RequestContext) -> bool:
+    """`guarded` has the names of the tokens that would take a guarded lease with them."""
+    fields = {"accessor": token.accessor}
+    return token.name not in guarded and permits(ctx, "auth/token/revoke-accessor", Operation.UPDATE, fields)
 
 
 def _revoke(token: TokenRecord, ctx: RequestContext) -> None:

@@ -82,16 +82,7 @@ async def search_members(node: LocalNode, query: Query, seconds: float) -> Found
         for row in part.rows:
             rows.add(row)
         await asyncio.sleep(0)
-    found = rows.found([*incomplete, *_unlogged(node, parts, query.since_ns)])
-    if query.who and _has_token_below(node.reading(), found):
-        found.incomplete.append("They created tokens in child namespaces. The requests of those are left out.")
-    return found
-
-
-def _has_token_below(root: StateView, found: Found) -> bool:
-    """Tell whether a token was created below its parent's namespace, where it does not inherit the entity."""
-    places = {(row.namespace, row.token_namespace_id) for row in found.rows if row.created == "token"}
-    return any(root.namespaces.descend(root.namespace, path)[0].id != home for path, home in places)
+    return rows.found([*incomplete, *_unlogged(node, parts, query.since_ns)])
 
 
 def is_logged_as(view: StateView) -> Callable[[str], set[str]]:

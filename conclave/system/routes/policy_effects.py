@@ -16,7 +16,7 @@ from conclave.core.local_node import LocalNode
 from conclave.core.policy.store import NAME_CHARACTERS_MAX, RESERVED
 from conclave.sdk.engine import Later, Operation, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
-from conclave.sdk.fields.marks import MULTILINE
+from conclave.sdk.fields.marks import MULTILINE, normalized
 from conclave.system.access.policy_holders import usage
 from conclave.system.access.reader import Reader
 from conclave.system.routes.policy_checks import PolicyCheck, PolicyCheckOperations
@@ -25,7 +25,7 @@ from conclave.system.routes.policy_checks import PolicyCheck, PolicyCheckOperati
 class PolicyName(Struct):
     """A policy."""
 
-    name: Annotated[str, Meta(description="The policy's name.")] = ""
+    name: Annotated[str, Meta(description="The policy's name."), normalized(lambda name: name.lower().strip("/"))] = ""
 
 
 class PolicyHolders(PolicyName):

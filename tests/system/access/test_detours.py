@@ -56,10 +56,14 @@ def test_a_block_does_not_reveal_a_hidden_role_id(vault):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("namespace", ["", "team"])
-def test_a_token_in_a_child_namespace_makes_the_list_incomplete(audited, namespace):
+def test_a_child_token_counts_for_its_person_in_any_namespace(audited, namespace):
     audited.write("sys/namespaces/team")
-    log_in(audited).in_namespace(namespace).write("auth/token/create", {"policies": ["default"]})
-    assert ("child namespaces" in str(ask(audited)["incomplete"])) == bool(namespace)
+    there = log_in(audited).in_namespace(namespace)
+    there.with_token(there.write("auth/token/create", {"policies": ["default"]}).auth.client_token).write(
+        "cubbyhole/a", {"k": "v"}
+    )
+    found = audited.read("sys/audit-search", {"who": "shop", "path": f"{namespace}/cubbyhole/a"}).data
+    assert [each["who"] for each in found["requests"]] == ["shop"]
 
 
 @pytest.mark.parametrize("route", ["access/revoke", "policies/dry-run"])

@@ -35,6 +35,7 @@ class _Auth(Struct, frozen=True):
     accessor: str = ""
     display_name: str = ""
     entity_id: str = ""
+    creator_entity_id: str = ""
     policies: tuple[str, ...] | None = None
     metadata: dict[str, str] | None = None
     policy_results: _Results = _Results()
@@ -152,7 +153,7 @@ class Record(Struct):
             path=request.path,
             operation=request.operation,
             outcome=outcome,
-            entity_id=auth.entity_id,
+            entity_id=auth.entity_id or auth.creator_entity_id,
             name=next(iter(self.names()), ""),
             display_name=auth.display_name,
             policies=auth.policies or (),

@@ -101,7 +101,8 @@ class Scanner:
             return
         if query.paths and not any(map(self._fits, record.paths())):
             return
-        is_named = not query.who or auth.entity_id in self._who or auth.display_name in self._display_names
+        entity_id = auth.entity_id or auth.creator_entity_id
+        is_named = not query.who or entity_id in self._who or auth.display_name in self._display_names
         if not is_named and self._who.isdisjoint(record.names()):
             return
         row = record.row()

@@ -147,7 +147,9 @@ def _is_from(view: StateView, token: TokenRecord, role: Login) -> bool:
     return lease is not None and role.name == (lease.role or (token.meta or {}).get("role", "")).lower()
 
 
-async def leases_held(reader: Reader, tokens: Iterable[TokenRecord]) -> AsyncIterator[LeaseRecord]:
+async def leases_held(
+    reader: Reader, tokens: Iterable[TokenRecord], *, with_hidden: bool = False
+) -> AsyncIterator[LeaseRecord]:
     """Yield the leases of secrets that end with these tokens."""
     readers = {each.view.namespace.id: each async for each in reader.downwards()}
     async for token in cooperatively(tokens, PIECE):
@@ -156,7 +158,7 @@ async def leases_held(reader: Reader, tokens: Iterable[TokenRecord]) -> AsyncIte
             lease_id = (held.get(f"{token.name}/{name}") or b"").decode()
             there = readers.get(namespace_id_in(lease_id))
             lease = leases_of(there.view).lookup(lease_id) if there else None
-            if there and lease and _may_see(there, lease):
+            if there and lease and (with_hidden or _may_see(there, lease)):
                 yield lease
 
 

@@ -74,9 +74,12 @@ async def endings(reader: Reader, person: Person) -> AsyncIterator[Action]:
     else:
         reader.note("Your token may not list all requests for approval. Those of a blocked person cannot run.")
     own = {each.name: (each, top) async for each in tokens_of(reader, person) if (top := login_token(view, each, ids))}
-    leases = [each async for each in leases_held(reader, (token for token, _ in own.values()))]
-    guarded = {own[it.token][1].name async for it in cooperatively(leases, PIECE) if _is_lease_guarded(reader.ctx, it)}
-    async for lease in cooperatively(leases, PIECE):
+    tokens = [token for token, _ in own.values()]
+    leases = leases_held(reader, tokens, with_hidden=True)
+    guarded = {own[each.token][1].name async for each in leases if _is_lease_guarded(reader.ctx, each)}
+    if guarded:
+        reader.note("Your policies deny sys/leases/revoke for some of their leases, or demand an approval for it.")
+    async for lease in leases_held(reader, tokens):
         may_revoke = partial(_may_revoke, own[lease.token][1], guarded)
         yield Action("lease", lease.id, "revoke", may_revoke, partial(_end, lease.id), lease)
     async for token, top in cooperatively(own.values(), PIECE):
@@ -165,8 +168,13 @@ def _withdraw(accessor: str, ctx: RequestContext) -> None:
 
 
 def _is_lease_guarded(ctx: RequestContext, lease: LeaseRecord) -> bool:
+    """Tell whether a rule withholds one route that revokes a lease, and none grants the other."""
     below = (ctx.view.view_of_id(lease.id) or ctx.view).namespace.path.removeprefix(ctx.view.namespace.path)
-    return not permits(ctx, f"{below}sys/leases/revoke/{lease.id}", Operation.UPDATE, is_granted=True)
+    routes = (
+        partial(permits, ctx, f"{below}sys/leases/revoke", Operation.UPDATE, {"lease_id": lease.id}),
+        partial(permits, ctx, f"{below}sys/leases/revoke/{lease.id}", Operation.UPDATE),
+    )
+    return not all(may(is_granted=True) for may in routes) and not any(may() for may in routes)
 
 
 def _may_revoke(token: TokenRecord, guarded: set[str], ctx: RequestContext) -> bool:

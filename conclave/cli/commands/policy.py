@@ -8,7 +8,7 @@ from typing import IO, Any
 from conclave.cli.answers import LIST_FORMAT, show_answer
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.commands.policy_effects import show_dry_run, show_remains
-from conclave.cli.flags import Flag, Kind
+from conclave.cli.flags import Flag, Kind, setting
 from conclave.cli.hints.absence import missing_policy, noting_absence, probed
 from conclave.cli.output import change, show_document, show_warnings
 from conclave.cli.reading import document, text
@@ -21,7 +21,7 @@ from conclave.formats.text import TextError, printable
     "policy write [options] NAME PATH",
     Flag("dry-run", "Write nothing. Show the difference, and who would gain and lose what.", Kind.BOOLEAN),
     Flag("since", "With -dry-run: also list the requests since then (7d, or RFC 3339) that would be denied."),
-    LIST_FORMAT,
+    LIST_FORMAT._replace(variable=""),  # Only a dry run reads VAULT_FORMAT.
     arguments=(2, 2),
     own_formats=("csv",),
     has_trailing_flags=True,
@@ -44,6 +44,7 @@ def write(call: Call) -> int:
         call.warn(f'Policy name was converted from "{given}" to "{name}"')
     rules = _content(call, call.argument(1), text)
     if is_dry_run:
+        call.flags = call.flags.with_defaults({"format": setting(call.environment, "FORMAT") or "table"})
         show_dry_run(call, name, rules)
         return EXIT_OK
     with doing("Error uploading policy"):

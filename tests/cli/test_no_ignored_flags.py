@@ -57,6 +57,7 @@ WORDS = {
 """Words behind the flag that let each flag of a command matter; for others, as many arguments as it takes, two at most."""
 ENVELOPE = {"request_id": "", "lease_id": ""}
 NOT_HERE = {
+    "access revoke": "needs somebody to revoke: tests/e2e/processes/test_leaving_page.py",
     "agent": "runs until it is stopped: tests/agent/",
     "proxy": "runs until it is stopped: tests/agent/",
     "kubernetes signer": "runs until it is stopped: tests/kubernetes/plugins/",

@@ -1,6 +1,5 @@
 """The package's rule for the audit log, with the real logrotate and a stand-in for systemctl."""
 
-import json
 import os
 import subprocess
 from pathlib import Path
@@ -48,7 +47,7 @@ def test_a_chain_stays_intact_through_rotations_under_load(tmp_path):
 
 @pytest.mark.programs("jq")
 def test_the_guide_finds_a_person_in_rotated_files_and_behind_a_child_token(tmp_path):
-    [search] = [each.commands for each in blocks_of("guides/operate/audit.md") if "jq" in each.commands]
+    [search] = [each.commands for each in blocks_of("guides/operate/audit.md") if "-who=" in each.commands]
     with audited(tmp_path, 1) as cluster:
         node = cluster.leader()
         token = administrator(node.address, cluster.token)
@@ -60,10 +59,11 @@ def test_the_guide_finds_a_person_in_rotated_files_and_behind_a_child_token(tmp_
             max(tmp_path.glob("audit.log-*")).rename(tmp_path / f"audit.log-2001091{day}-100000000{day}")
 
         variables = environment(tmp_path, VAULT_ADDR=node.address, VAULT_TOKEN=token)
-        lines = follow(search.replace("/var/log/conclave", str(tmp_path)), variables).stdout.splitlines()
+        search = search.replace("/var/log/conclave", str(tmp_path)).replace("> alice.csv", "")
+        lines = follow(search, variables).stdout.splitlines()
 
     assert list(tmp_path.glob("audit.log-*.gz"))
-    assert [json.loads(line)[1] for line in lines if line.startswith("[")] == [child["entity_id"]] * 3
+    assert [child["entity_id"] in line for line in lines if ",read,secret/data/shop/db," in line] == [True] * 2
 
 
 @pytest.mark.parametrize(

@@ -32,6 +32,7 @@ ACTIONS = {
         "sys: replication/dr/readiness",
         "sys: replication/dr/secondary/generate-operation-token/attempt",
         "sys: take-over",
+        *("sys: access/policy", "sys: access/show", "sys: access/who"),
         "sys: wrapping/lookup",
         "sys: plugins/pins/{kind}/{name}",
         "totp: code/{name}",

@@ -175,6 +175,8 @@ def _shown(ask: Ask, body: Any) -> Any:
     rejection = str(body.get("errors"))
     if "invalid token" in rejection:  # Vault's words for a dead token
         body = {"errors": ["permission denied"]}
+    own = re.compile("disabling it blocks no login|belongs to another entity, which")  # Only Conclave warns of these.
+    body = body | {"warnings": [each for each in body.get("warnings") or () if not own.search(each)] or None}
     return next(
         (meaning for words, meaning in _REJECTIONS.items() if re.search(words, rejection)),
         {key: body.get(key) for key in ("data", "errors", "warnings")},

@@ -109,7 +109,8 @@ class Here:
         auth = outcome.auth
         plain = None if auth is None else {name: getattr(auth, name) for name in auth.__struct_fields__}
         data = data_of(outcome)
-        return _respond(204 if data is None and auth is None and not outcome.warnings else 200, data, plain, None)
+        has_warnings = outcome.warnings and not outcome.has_only_advice  # Advice goes into a header.
+        return _respond(204 if data is None and auth is None and not has_warnings else 200, data, plain, None)
 
 
 # -- sequences --

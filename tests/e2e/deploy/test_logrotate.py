@@ -63,7 +63,7 @@ def test_the_guide_finds_a_person_in_rotated_files_and_behind_a_child_token(tmp_
         lines = follow(search, variables).stdout.splitlines()
 
     assert list(tmp_path.glob("audit.log-*.gz"))
-    assert [child["entity_id"] in line for line in lines if ",read,secret/data/shop/db," in line] == [True] * 2
+    assert [child["entity_id"] in line for line in lines if "secret/data/shop/db" in line] == [True] * 2
 
 
 @pytest.mark.parametrize(

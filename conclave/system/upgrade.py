@@ -122,7 +122,7 @@ class _Timer:
                         await finish_unless_held(node)
             except StorageError as error:
                 node.failure(error)
-            await asyncio.sleep(CHECK_SECONDS)
+            await asyncio.sleep(CHECK_SECONDS)  # The members' versions and seals are polled.
         log.info("the upgrade is finished; older versions cannot run any more", extra={"protocol": PROTOCOL})
 
     async def _count(self) -> float:

@@ -228,7 +228,7 @@ class Joiner:
                 break
             if clock() >= deadline:
                 self._report(NOT_REACHED if replica.leader is None else NOT_CONNECTED)
-            await asyncio.sleep(POLL_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)  # No event announces a connection to the leader.
         self.clear_fault()
 
     def _failed(self, reason: str) -> None:

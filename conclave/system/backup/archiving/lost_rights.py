@@ -50,7 +50,7 @@ def _authorize(node: LocalNode, ctx: RequestContext, changes: dict[bytes, bytes 
 
 
 async def _lost_changes(archive: Archive, lack: Lack, watched: set[bytes]) -> dict[bytes, bytes | None]:
-    checksum = lack.checksum  # Whoever can write to the bucket may have replaced segments since the stop.
+    checksum = lack.checksum  # Any writer to the bucket may have replaced segments since the stop.
     changes: dict[bytes, bytes | None] = {}
     async with contextlib.aclosing(download(archive, range(lack.last_segment, lack.first_segment - 1, -1))) as segments:
         async for segment in segments:

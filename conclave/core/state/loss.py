@@ -63,8 +63,8 @@ class Loss(Struct, array_like=True, frozen=True):
         is_an_end = self.ends_at(time_ns)
         return [name for name, it in self.lacks.items() if is_an_end and it.time_ns <= time_ns and not it.revoked]
 
-    def is_continued_by(self, time_ns: int, restored_ns: int) -> bool:
-        """Tell whether a backup of this time has every write of this cluster, whose last restore was at `restored_ns`."""
+    def may_be_continued_by(self, time_ns: int, restored_ns: int) -> bool:
+        """Tell whether a backup's time follows every write of this cluster, whose last restore was at `restored_ns`."""
         end_ns = max((it.time_ns for it in self.lacks.values()), default=0)
         is_later = self.state is State.STOPPED and 0 < self.served_until_ns < time_ns
         return is_later and (time_ns == end_ns or restored_ns < time_ns < end_ns)

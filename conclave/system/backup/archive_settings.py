@@ -14,6 +14,9 @@ from conclave.formats.retention import matching_schedule
 from conclave.storage.state.transaction import Transaction
 
 PAIRINGS_KEY: Final = replication_key("pairings")
+BREAKS_KEY: Final = replication_key("breaks of the log")
+BREAKS_MAX: Final = 256
+"""More than the elections during one outage of a bucket."""
 NAME: Final = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
 NAME_RULE: Final = "has at most 128 letters, digits, `_`, `-` and `.`"
 RETAIN_MAX: Final = 10_000
@@ -109,3 +112,8 @@ def keep_pairings(view: StateView, kept: dict[str, Pairing]) -> None:
     """End the other pairings. An empty record stays, because a secondary that has missed its revocation can be promoted."""
     if has_been_paired(view.transaction):
         store_fixed(view, PAIRINGS_KEY, kept)
+
+
+def read_breaks(view: StateView) -> dict[int, int]:
+    """Return the stored breaks of the log; see `archiving/history.py`."""
+    return read_fixed(view, BREAKS_KEY, dict[int, int]) or {}

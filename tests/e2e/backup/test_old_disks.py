@@ -120,3 +120,46 @@ def test_the_newer_backup_loses_nothing_unless_the_old_disk_has_accepted_a_write
         assert "revoke them" not in report
         assert ("Nothing is lost" in report) is (own_write == "none")
         assert ("secret/own" in report) is ("secret/deleted" in report) is (own_write != "none")
+
+
+@pytest.mark.parametrize("abandoned_by", ["a restore", "a take-over", "an outage"])
+def test_the_writes_of_a_disk_from_an_abandoned_branch_are_reported_as_lost(tmp_path, bucket, abandoned_by):
+    with started(tmp_path, "a", is_forked=True) as cluster:
+        (node,) = cluster.nodes
+
+        def command(*arguments):
+            done = run(tmp_path, *arguments, VAULT_ADDR=node.address, VAULT_TOKEN=cluster.token, **bucket.variables)
+            assert done.returncode == 0, done
+            return " ".join(done.stderr.split())
+
+        def go_back(name):
+            cluster.stop()
+            start_on(cluster, tmp_path / name)
+            wait_until(lambda: "lost_writes" in node.conditions(), "the node stops")
+
+        write(cluster, CONFIG, **bucket.config(retain=10))
+        command("operator", "raft", "snapshot", "save", tmp_path / "early.snap")
+        wait_archived(cluster)
+        if abandoned_by == "an outage":
+            bucket.fail()
+        copy_disks(cluster, tmp_path / "early")
+        write(cluster, "secret/data/abandoned", data={"a": "b"})
+        copy_disks(cluster, tmp_path / "abandoned")
+        if abandoned_by == "a restore":
+            command("operator", "raft", "snapshot", "restore", tmp_path / "early.snap")
+        elif abandoned_by == "a take-over":
+            wait_archived(cluster)
+            go_back("early")
+            command("operator", "take-over", "-yes")
+        else:
+            cluster.stop()
+            bucket.mend()
+            start_on(cluster, tmp_path / "early")
+        write(cluster, "secret/data/later", data={"a": "b"})
+        wait_archived(cluster)
+        go_back("abandoned")
+
+        report = command("backup", "restore", "-yes")
+
+        assert "Nothing is lost" not in report
+        assert "secret/abandoned" in report

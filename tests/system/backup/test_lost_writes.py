@@ -460,7 +460,7 @@ async def test_a_subscription_waits_for_the_first_look_but_a_repair_does_not(tmp
 def test_only_a_backup_from_after_the_last_write_loses_nothing(served_until_ns, restored_ns, time_ns, is_continued):
     loss = Loss({ARCHIVE: Lack(9, 9)}, served_until_ns=served_until_ns)
 
-    assert loss.is_continued_by(time_ns, restored_ns) is is_continued
+    assert loss.may_be_continued_by(time_ns, restored_ns) is is_continued
 
 
 @on_loop

@@ -9,11 +9,10 @@ from conclave.core.state.state_machine import ReplicatedState
 from conclave.storage.archive.segment import ENTRIES_BYTES_MAX, Entry, Position, entry_of
 from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.storage.state.writeset import KEY_BYTES_MIN
+from conclave.system.backup.archive_settings import BREAKS_MAX
 
 BUFFER_BYTES_MAX: Final = 64 << 20
 """Beyond this, the oldest entries are dropped, and an archive that lacks them gets a gap."""
-BREAKS_MAX: Final = 256
-"""More than the elections during one outage of a bucket."""
 _ENTRY_OVERHEAD_BYTES: Final = 200
 
 

@@ -10,13 +10,19 @@ from typing import Final
 from msgspec import structs
 
 from conclave.core.local_node import LocalNode
-from conclave.core.state.local_records import read_fixed, replication_key, store_fixed
+from conclave.core.state.local_records import store_fixed
 from conclave.core.state.view import StateView
 from conclave.storage.archive.segment import Header
-from conclave.system.backup.archive_settings import ArchiveSettings, read_archives, store_archives
-from conclave.system.backup.archiving.buffer import BREAKS_MAX, Buffer
+from conclave.system.backup.archive_settings import (
+    BREAKS_KEY,
+    BREAKS_MAX,
+    ArchiveSettings,
+    read_archives,
+    read_breaks,
+    store_archives,
+)
+from conclave.system.backup.archiving.buffer import Buffer
 
-BREAKS_KEY: Final = replication_key("breaks of the log")
 _EVERYTHING_NS: Final = 2**63 - 1
 """The archiver lowers it as soon as an archive continues the log."""
 
@@ -37,7 +43,7 @@ def lacks(header: Header, time_ns: int) -> bool:
 
 
 def stored_breaks(node: LocalNode) -> dict[int, int]:
-    return _stored(node.reading())
+    return read_breaks(node.reading())
 
 
 def is_in_break(time_ns: int, breaks: dict[int, int]) -> bool:
@@ -46,7 +52,7 @@ def is_in_break(time_ns: int, breaks: dict[int, int]) -> bool:
 
 def store_breaks(buffer: Buffer, view: StateView) -> None:
     """Add the buffer's breaks to the stored ones."""
-    stored = _stored(view)
+    stored = read_breaks(view)
     if (breaks := dict(sorted((stored | buffer.breaks).items())[-BREAKS_MAX:])) != stored:
         store_fixed(view, BREAKS_KEY, breaks)
 
@@ -56,7 +62,3 @@ def abandon_history(view: StateView) -> None:
     store_fixed(view, BREAKS_KEY, None)
     archives = read_archives(view)
     store_archives(view, {name: structs.replace(it, abandoned_ns=_EVERYTHING_NS) for name, it in archives.items()})
-
-
-def _stored(view: StateView) -> dict[int, int]:
-    return read_fixed(view, BREAKS_KEY, dict[int, int]) or {}

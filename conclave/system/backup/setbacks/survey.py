@@ -36,7 +36,7 @@ from conclave.sdk.engine.restores import Loss
 from conclave.storage.errors import Corrupt, StorageError
 from conclave.storage.state.event_rows import EVENT_TABLE
 from conclave.storage.state.scratch import no_space
-from conclave.system.backup.archive_settings import read_archives
+from conclave.system.backup.archive_settings import BREAKS_MAX, read_archives, read_breaks
 from conclave.system.backup.dropped_leases import DroppedLeases, paths_below, with_key
 from conclave.system.backup.opening import StateCopy
 from conclave.system.backup.setbacks.audit import compare_devices
@@ -104,8 +104,22 @@ async def find_setbacks(
 def _sentences(live: StateView, copy: StateCopy) -> Mapping[Kind | Loss, str]:
     with contextlib.suppress(Corrupt):
         if (loss := read_loss(live)).lacks:
-            return CONTINUED if loss.is_continued_by(copy.time_ns, last_restore(live).time_ns) else DIVERGED
+            is_later = loss.may_be_continued_by(copy.time_ns, last_restore(live).time_ns)
+            return CONTINUED if is_later and _share_history(live, copy.view(), loss.served_until_ns) else DIVERGED
     return CERTAIN
+
+
+def _share_history(one: StateView, other: StateView, until_ns: int) -> bool:
+    """Tell whether two states of a cluster come from one log up to a time, and neither has gone back alone.
+
+    A branch begins with a restore, a take-over, or a break that the other log lacks. A full record may have dropped it.
+    """
+
+    def marks(view: StateView) -> object:
+        abandoned = {name: it.abandoned_ns for name, it in read_archives(view).items()}
+        return last_restore(view).time_ns, abandoned, {it for it in read_breaks(view).items() if it[0] < until_ns}
+
+    return marks(one) == marks(other) and all(len(read_breaks(it)) < BREAKS_MAX for it in (one, other))
 
 
 def _fully_rotated_ns(view: StateView) -> int:

@@ -5,6 +5,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from conclave.core.leases.disabled_mounts import disabled_mounts
+from conclave.core.leases.jobs import FAILING_ATTEMPTS
 from conclave.sdk.connectors.ldap_client import DirectoryRejection, connected
 from conclave.sdk.errors import Unavailable
 from conclave.sdk.rotation import PasswordRotation
@@ -166,6 +167,23 @@ def test_a_waiting_revocation_follows_a_later_rotation(vault, database):
     pass_time(vault, 200)
 
     assert not logs_in(database, issued)
+
+
+def test_a_revocation_whose_copy_has_missed_a_rotation_is_a_fault(vault, database):
+    content = mount(vault, database)
+    write(vault, "db/roles/newer", db_name="pg", creation_statements=CREATE)
+    issued = vault.read("db/creds/newer")
+    write(vault, "db/reset/pg")
+    database.ask("ALTER ROLE keeper NOLOGIN")
+    go_back(vault, content)
+    database.ask("ALTER ROLE keeper LOGIN")
+
+    rotate(vault)
+    for _ in range(FAILING_ATTEMPTS):
+        pass_time(vault, 60)
+
+    assert "Leases of db/ cannot be revoked" in [each["title"] for each in vault.data("sys/cluster-status")["faults"]]
+    assert vault.data("sys/leases", query={"type": "irrevocable"})["leases"][0]["lease_id"] == issued.lease.lease_id
 
 
 def test_an_unfinished_rotation_is_finished(vault, database, monkeypatch):

@@ -21,6 +21,7 @@ class Lack(Struct, array_like=True, frozen=True):
         revoked: the secondaries that those writes may have revoked.
         first_segment, last_segment: the readable ones with such writes.
         checksum: that of the last.
+        shared_ns: the time of the last entry on the old disks, if the archive has that entry; otherwise 0.
     """
 
     time_ns: int
@@ -29,6 +30,7 @@ class Lack(Struct, array_like=True, frozen=True):
     first_segment: int = 1
     last_segment: int = 0
     checksum: bytes = b""
+    shared_ns: int = 0
 
 
 class Loss(Struct, array_like=True, frozen=True):

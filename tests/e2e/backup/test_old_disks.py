@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from tests.e2e.backup.archives import CONFIG, run, wait_archived, write
+from tests.e2e.backup.archives import CONFIG, run, wait_archived, wait_status, write
 from tests.support.harness import started, wait_until
 from tests.support.servers import postgres_server
 
@@ -157,9 +157,13 @@ def test_the_writes_of_a_disk_from_an_abandoned_branch_are_reported_as_lost(tmp_
             start_on(cluster, tmp_path / "early")
         write(cluster, "secret/data/later", data={"a": "b"})
         wait_archived(cluster)
+        # After a quick restart, the archive's dates can be ahead of this clock.
+        index = cluster.insist(node, "GET", "sys/leader")["raft_applied_index"]
+        wait_status(cluster, lambda found: found["archived_index"] >= index, "the write is archived")
         go_back("abandoned")
 
         report = command("backup", "restore", "-yes")
 
         assert "Nothing is lost" not in report
         assert "secret/abandoned" in report
+        assert "secret/later" in report

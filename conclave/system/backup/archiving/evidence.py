@@ -7,6 +7,7 @@ from conclave.core.state.loss import Lack
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Header, Segment
 from conclave.storage.errors import Corrupt, InColdStorage, ReadDenied
+from conclave.storage.state.writeset import WriteSet
 from conclave.system.backup.archive_settings import Pairing
 from conclave.system.backup.archiving.ownership import revoked_pairings
 
@@ -16,11 +17,12 @@ async def proven_lack(
     pairings: dict[str, Pairing],
     is_ahead: Callable[[Header], bool],
     is_proof: Callable[[Segment], bool],
+    inherited_ns: int,
 ) -> Lack | None:
     """Find the first segment that is ahead, and judge those on the way: the lost writes may have brought new keys."""
     if (newest := await newest_header(archive)) is None or not is_ahead(newest):
         return None
-    segment, low = await archive.require(newest.number), 1
+    segment, low, previous = await archive.require(newest.number), 1, None
     is_proven, checksum = is_proof(segment), segment.checksum
     while low < segment.header.number:
         middle, found = (low + segment.header.number) // 2, None
@@ -29,13 +31,27 @@ async def proven_lack(
         if found and is_ahead(found.header):
             segment, is_proven = found, is_proven or is_proof(found)
         else:
-            low = middle + 1
+            low, previous = middle + 1, found
     if not is_proven:
         return None
     revoked = await revoked_pairings(archive, pairings) if pairings else ()
+    is_shared = any(it and is_proof(it) and _has_entry(it, inherited_ns) for it in (previous, segment))
     return Lack(
-        newest.last.time_ns, newest.until_ns, tuple(sorted(revoked)), segment.header.number, newest.number, checksum
+        newest.last.time_ns,
+        newest.until_ns,
+        tuple(sorted(revoked)),
+        segment.header.number,
+        newest.number,
+        checksum,
+        inherited_ns if is_shared else 0,
     )
+
+
+def _has_entry(segment: Segment, time_ns: int) -> bool:
+    with contextlib.suppress(Corrupt):
+        times = (WriteSet.decode(it.data).time_ns for it in segment.entries)
+        return segment.header.last.time_ns == time_ns or time_ns in times
+    return False
 
 
 async def newest_header(archive: Archive) -> Header | None:

@@ -262,7 +262,9 @@ class Writer:
             await self._confirmed_date_ns()
             if str(error) == BEHIND:
                 pairings = read_pairings(self._vault.reading()) if self.is_replicated else {}
-                self.lack = await proven_lack(self._chain.archive, pairings, self.is_ahead, self._proves_loss)
+                self.lack = await proven_lack(
+                    self._chain.archive, pairings, self.is_ahead, self._proves_loss, self._buffer.inherited_ns
+                )
                 await self._confirmed_date_ns()
             self.status.pause = str(error)
             self.on_looked()

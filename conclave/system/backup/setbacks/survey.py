@@ -105,7 +105,10 @@ def _sentences(live: StateView, copy: StateCopy) -> Mapping[Kind | Loss, str]:
     with contextlib.suppress(Corrupt):
         if (loss := read_loss(live)).lacks:
             is_later = loss.may_be_continued_by(copy.time_ns, last_restore(live).time_ns)
-            return CONTINUED if is_later and _share_history(live, copy.view(), loss.served_until_ns) else DIVERGED
+            is_archived = all(it.shared_ns == loss.served_until_ns for it in loss.lacks.values())
+            if is_later and is_archived and _share_history(live, copy.view(), loss.served_until_ns):
+                return CONTINUED
+            return DIVERGED
     return CERTAIN
 
 

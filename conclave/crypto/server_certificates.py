@@ -64,10 +64,8 @@ def server_name(text: str) -> str:
     raise ValueError(f"{text[:_NAME_CHARACTERS_MAX]!r} is neither a host name in ASCII nor an IP address")
 
 
-def _builder(
-    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, *, is_ca: bool
-) -> x509.CertificateBuilder:
-    usage = x509.KeyUsage(
+def key_usage(*, is_ca: bool) -> x509.KeyUsage:
+    return x509.KeyUsage(
         digital_signature=not is_ca,
         key_cert_sign=is_ca,
         crl_sign=is_ca,
@@ -78,11 +76,16 @@ def _builder(
         encipher_only=False,
         decipher_only=False,
     )
+
+
+def _builder(
+    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, *, is_ca: bool
+) -> x509.CertificateBuilder:
     return (
         x509.CertificateBuilder(issuer, subject, key, x509.random_serial_number())
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
         .add_extension(x509.BasicConstraints(ca=is_ca, path_length=0 if is_ca else None), critical=True)
-        .add_extension(usage, critical=True)
+        .add_extension(key_usage(is_ca=is_ca), critical=True)
     )
 
 

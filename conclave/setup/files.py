@@ -42,8 +42,7 @@ def configuration(machine: Machine, progress: Progress) -> File:
         for each in (admission.api_addresses if admission else ())
         if each != progress.address
     ]
-    # Debian resolves a machine's own name to a loopback address.
-    bound = host if re.fullmatch(r"[\d.]+|.*:.*|localhost", host) else "0.0.0.0"  # noqa: S104
+    bound = host if re.fullmatch(r"[\d.]+|.*:.*|localhost", host) else "0.0.0.0"  # noqa: S104  (Debian resolves its own name to loopback)
     listener: dict[str, object] = {"address": join(bound, port), "cluster_address": join(bound, port + 1)}
     if progress.is_tls_managed:
         listener |= {"tls_cert_file": machine.tls / "node.pem", "tls_managed": True}

@@ -28,6 +28,7 @@ NAME: Final = "conclave"
 PROGRAM: Final = (sys.executable, "-P", "-m", "conclave")
 STOP_SECONDS_MAX: Final = 60
 PAUSE_SECONDS: Final = 0.1
+"""Between checks of the server. It is not a child process, so `setup` has to poll."""
 LOG_LINES: Final = 10
 _UNIT_DIRECTORIES: Final = ("/etc/systemd/system", "/lib/systemd/system", "/usr/lib/systemd/system")
 

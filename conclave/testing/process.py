@@ -71,5 +71,5 @@ def _started(process: subprocess.Popen[bytes], details: Path, log: Path) -> Runn
         with contextlib.suppress(FileNotFoundError, ValueError):  # it is not written yet
             found = json.loads(details.read_bytes())
             return RunningServer(found["nodes"][0]["api_address"], found["root_token"])
-        time.sleep(0.01)
+        time.sleep(0.01)  # Only the file shows that the server is ready.
     raise RuntimeError(f"the Conclave server did not start:\n{log.read_text('utf-8', 'replace')}")

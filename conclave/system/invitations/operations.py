@@ -113,9 +113,8 @@ class InvitationOperations:
         await machine.call_back(invited.host, invited.port, body.secret, body.public_key)
         seal = await ctx.in_thread(lambda: describe_seal(self.lifecycle.node.seal_blocks))
         replaced, _ = self._members(invited)
-        if (
-            replaced and replaced == invited.replaces and not invited.key_hash
-        ):  # At a repeat, it may be the new machine.
+        # At a repeat, the member at this address may be the new machine.
+        if replaced and replaced == invited.replaces and not invited.key_hash:
             await self._remove_replaced(replaced)
 
         def admit(view: StateView) -> Response:

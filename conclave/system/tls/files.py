@@ -19,7 +19,7 @@ NOT_OURS: Final = "tls_managed does not replace your own certificate in {path}; 
 
 
 def read(path: Path) -> tuple[Issued | None, list[x509.Certificate]]:
-    """Return the certificate and the trusted CAs, without what is missing or damaged.
+    """Return the certificate and the trusted CAs, except for missing or damaged ones.
 
     Raises:
         OSError: a file cannot be read.

@@ -1,4 +1,4 @@
-"""The records of `AREA_CLUSTER` that lead to membership, key shares or the root key.
+"""The records of `AREA_CLUSTER` that lead to membership, a listener's certificate, key shares or the root key.
 
 A secondary has the keyring, and reads every record of its primary in the archive. It lacks the root key, so that key wraps
 these records. The entry with a new root key wraps them again. Those of an older release stay unwrapped until every member

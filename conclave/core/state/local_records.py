@@ -22,13 +22,14 @@ AUTHORITY_KEY: Final = "authority-key"
 AUTOPILOT_RULES: Final = "autopilot"
 CLUSTER_INFO: Final = "info"
 JOIN_KEY: Final = "join-key"
+LISTENER_CA: Final = "listener-ca"
 RECOVERY_KEYS_BACKUP: Final = "recovery-keys-backup"
 REKEY_RESULT: Final = "last-answer"
 ROOT_KEYS: Final = "root-keys"
 UNSEAL_KEYS_BACKUP: Final = "unseal-keys-backup"
 UNSEAL_PUBLIC_KEY: Final = "unseal-lock"
 
-MEMBER_SECRETS: Final = (JOIN_KEY, UNSEAL_PUBLIC_KEY, AUTHORITY_KEY, ROOT_KEYS, REKEY_RESULT)
+MEMBER_SECRETS: Final = (JOIN_KEY, UNSEAL_PUBLIC_KEY, AUTHORITY_KEY, ROOT_KEYS, REKEY_RESULT, LISTENER_CA)
 """The root key wraps them: see `core/seal/member_secrets.py`."""
 OWN_RECORDS: Final = (*MEMBER_SECRETS, ACCEPTED, GAPS)
 """The cluster's own records, which a restore does not replace."""

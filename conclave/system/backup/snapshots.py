@@ -56,9 +56,9 @@ from conclave.core.state.clock import has_other_pause, note_restore
 from conclave.core.state.local_records import (
     AUTHORITY_KEY,
     CLUSTER_INFO,
+    LISTENER_CA,
     REPLICATION_DIRECTORY,
     cluster_key,
-    store_fixed,
 )
 from conclave.core.state.state_machine import RESTORING, ReplicatedState
 from conclave.formats.durations import NANOSECONDS
@@ -97,7 +97,7 @@ from conclave.system.backup.staging import (
 )
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.seals.choice import Seals
-from conclave.system.tls.records import LISTENER_CA_KEY, known_listener_ca, read_listener_ca
+from conclave.system.tls.records import known_listener_ca, read_listener_ca, store_listener_ca
 from conclave.system.unseal.foreign_seal import open_root_key, unable_members
 
 if TYPE_CHECKING:
@@ -349,9 +349,10 @@ class Snapshots:
             keyring = copy.barrier.keyring.restored_over(keys.barrier.keyring, store.now_ns())
             copy.adopt(keyring)
             own = own_records(vault, store.writing(), keyring)
-            own.setdefault(LISTENER_CA_KEY, None)  # The snapshot's may have been replaced, or be another cluster's.
+            ca_key = cluster_key(copy.barrier, LISTENER_CA)
+            own.setdefault(ca_key, None)  # The snapshot's may have been replaced, or be another cluster's.
             if vault.role_gate.loss.ends_at(copy.time_ns):  # Then it is the newer one.
-                del own[LISTENER_CA_KEY]
+                del own[ca_key]
             await keep_seals(vault, copy.view())
             setbacks = await self._compare(copy)
             note_restore(copy.view())
@@ -395,11 +396,11 @@ class Snapshots:
                 live = vault.view(keys, store.reading())
                 authority_key, is_exposed = read_secret(live, keys, AUTHORITY_KEY), was_exposed(live, AUTHORITY_KEY)
                 assert authority_key is not None, "written when the cluster was founded"
-                store_secret(
-                    copy.view(), Keys(root_key, copy.barrier), AUTHORITY_KEY, authority_key, is_exposed=is_exposed
-                )
+                new_keys = Keys(root_key, copy.barrier)
+                store_secret(copy.view(), new_keys, AUTHORITY_KEY, authority_key, is_exposed=is_exposed)
                 note_restore(copy.view())
-                store_fixed(copy.view(), LISTENER_CA_KEY, read_listener_ca(copy.view()) or known_listener_ca(vault))
+                if not read_listener_ca(copy.view(), new_keys) and (ca := known_listener_ca(vault)):
+                    store_listener_ca(copy.view(), new_keys, ca)
                 close_earlier_terms(copy.view(), keyring)
                 setbacks = await self._compare(None)
                 staging.before_swap = partial(self._require_no_new_member, members)
@@ -448,15 +449,8 @@ async def _chunks_of(copy: StateCopy) -> AsyncIterator[Pairs]:
 
 
 def _restorable(pairs: Pairs) -> Pairs:
-    """Drop a snapshot's events, and its role in replication: a copy must not act as the original.
-
-    The listeners' CA stays, because the clients of a lost cluster trust it.
-    """
-    return [
-        pair
-        for pair in without_events(pairs)
-        if pair[0] == LISTENER_CA_KEY or not pair[0].startswith(REPLICATION_DIRECTORY)
-    ]
+    """Drop a snapshot's events, and its role in replication: a copy must not act as the original."""
+    return [pair for pair in without_events(pairs) if not pair[0].startswith(REPLICATION_DIRECTORY)]
 
 
 def _temporary_directory() -> Path:

@@ -15,6 +15,7 @@ from conclave.core.node.forwarding import UNKNOWN_OUTCOME
 from conclave.core.node.vault import Vault
 from conclave.core.state.local_records import (
     ARCHIVES_KEY,
+    LISTENER_CA,
     LOCAL_NAMES,
     OWN_RECORDS,
     REPLICATION_DIRECTORY,
@@ -180,7 +181,11 @@ def own_records(vault: Vault, state: Transaction, keyring: Keyring) -> dict[byte
     for name in LOCAL_NAMES if is_replicated else (*OWN_RECORDS, *SHARE_BACKUPS):
         key, new_key = cluster_key(old, name), cluster_key(new, name)
         if is_replicated or name in SHARE_BACKUPS or state.get(key) is not None:
-            keep(key, new_key)
+            try:
+                keep(key, new_key)
+            except Corrupt:  # A restore goes on without the CA, because an operator can create another.
+                if name != LISTENER_CA or vault.role.is_secondary:
+                    raise
     for key in (ARCHIVES_KEY, *state.keys(REPLICATION_DIRECTORY)):
         try:
             keep(key, key)

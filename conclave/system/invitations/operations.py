@@ -13,7 +13,7 @@ from conclave.cluster.replica import Peer
 from conclave.config.addresses import join
 from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext, core_context
-from conclave.core.local_node import LocalNode
+from conclave.core.core_node import CoreNode
 from conclave.core.state.loss import require_no_stop
 from conclave.core.state.view import StateView
 from conclave.core.tokens.operation_tokens import OPERATION_TOKEN
@@ -55,7 +55,7 @@ class Acceptance(Struct):
 class InvitationOperations:
     """The part of `sys/` about invitations."""
 
-    node: LocalNode
+    node: CoreNode
     lifecycle: Lifecycle
 
     @operation(
@@ -157,7 +157,7 @@ class InvitationOperations:
             raise InvalidRequest("invitations need TLS, but the active node's api_addr does not start with https://")
         if not info.is_tls_managed:
             return None
-        if (ca := read_listener_ca(view)) is None:
+        if (ca := read_listener_ca(view, self.node.serving_keys())) is None:
             raise InvalidRequest("this cluster has no CA yet; run `conclave operator tls enable`")
         return ca
 

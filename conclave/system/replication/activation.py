@@ -48,7 +48,6 @@ from conclave.system.replication.records import (
 )
 from conclave.system.replication.service import NOT_A_SECONDARY, Replication
 from conclave.system.replication.settings import ADOPTED_KEY, different_fields
-from conclave.system.tls.records import LISTENER_CA_KEY
 from conclave.system.upgrade import TRIAL_KEY
 
 NEW_PRIVATE_KEY: Final = replication_key("new private key")
@@ -163,7 +162,6 @@ def _store_pairing(view: StateView, token: PairingToken, wrapped_key: bytes) -> 
         CONSENSUS_KEY,
         DISCARDED_KEY,
         ENDED_KEY,
-        LISTENER_CA_KEY,
         OPERATION_TOKENS_KEY,
         TRIAL_KEY,
     }:

@@ -7,8 +7,7 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct, structs
 
 from conclave.core.context.request_context import RequestContext
-from conclave.core.local_node import LocalNode
-from conclave.core.state.local_records import store_fixed
+from conclave.core.core_node import CoreNode
 from conclave.core.state.loss import require_no_stop
 from conclave.core.tokens.operation_tokens import OPERATION_TOKEN
 from conclave.crypto.server_certificates import Ca, server_name
@@ -19,7 +18,7 @@ from conclave.sdk.fields.marks import normalized
 from conclave.sdk.hints import hints
 from conclave.system.routes.provided import Provided
 from conclave.system.tls.issuing import fingerprint, new_ca
-from conclave.system.tls.records import LISTENER_CA_KEY, ListenerCa, known_listener_ca, read_listener_ca
+from conclave.system.tls.records import ListenerCa, known_listener_ca, read_listener_ca, store_listener_ca
 
 NAMES_MAX: Final = 100
 """Each handshake carries them all."""
@@ -40,7 +39,7 @@ class TlsConfig(Struct, frozen=True):
 class TlsOperations:
     """The part of `sys/` about the listeners' CA."""
 
-    node: LocalNode
+    node: CoreNode
     provided: Provided
 
     @operation(
@@ -58,7 +57,7 @@ class TlsOperations:
     @hints(title="Listener certificates")
     def read_tls_config(self, ctx: RequestContext) -> Response:
         """Show the listeners' CA, and the names that all nodes share."""
-        if (record := read_listener_ca(ctx.view)) is None:
+        if (record := self._read(ctx)) is None:
             raise NotFound(NO_CA)
         return _shown(record)
 
@@ -66,27 +65,36 @@ class TlsOperations:
     def write_tls_config(self, ctx: RequestContext, body: TlsConfig) -> Response:
         """Set the names that all nodes share. The first write creates the CA."""
         ctx.require(Feature.LISTENER_CA)
-        record = read_listener_ca(ctx.view) or ListenerCa(_new_ca(ctx))
-        return _store(ctx, record if body.names is None else structs.replace(record, names=_names(body.names)))
+        record = self._read(ctx) or ListenerCa(_new_ca(ctx))
+        return self._store(ctx, record if body.names is None else structs.replace(record, names=_names(body.names)))
 
     @operation("tls/rotate", update=True, sudo=True, applies_locally=True, works=Works.ON_SECONDARY)
     @hints(title="Create the next CA")
     def rotate_tls_ca(self, ctx: RequestContext) -> Response:
         """Create the next CA, for clients to trust. It signs nothing before `sys/tls/rotate/finish`."""
-        if (record := read_listener_ca(ctx.view)) is None:
+        if (record := self._read(ctx)) is None:
             raise InvalidRequest(NO_CA)
         if record.next:
             ctx.warn("the next CA exists already, and stays the same")
-        return _store(ctx, structs.replace(record, next=record.next or _new_ca(ctx)))
+        return self._store(ctx, structs.replace(record, next=record.next or _new_ca(ctx)))
 
     @operation("tls/rotate/finish", update=True, sudo=True, applies_locally=True, works=Works.ON_SECONDARY)
     @hints(title="Switch to the next CA", destroys="Clients that do not trust the next CA cannot connect afterwards.")
     def finish_tls_rotation(self, ctx: RequestContext) -> Response:
         """Let the next CA sign, and delete the old one."""
-        record = read_listener_ca(ctx.view)
+        record = self._read(ctx)
         if record is None or record.next is None:
             raise InvalidRequest("there is no next CA; `conclave operator tls rotate` creates one")
-        return _store(ctx, structs.replace(record, active=record.next, next=None))
+        return self._store(ctx, structs.replace(record, active=record.next, next=None))
+
+    def _read(self, ctx: RequestContext) -> ListenerCa | None:
+        return read_listener_ca(ctx.view, self.node.serving_keys())
+
+    def _store(self, ctx: RequestContext, record: ListenerCa) -> Response:
+        if ctx.token_record is not OPERATION_TOKEN:
+            require_no_stop(ctx.view)
+        store_listener_ca(ctx.view, self.node.serving_keys(), record)
+        return _shown(record)
 
 
 def _names(given: list[str]) -> tuple[str, ...]:
@@ -100,13 +108,6 @@ def _names(given: list[str]) -> tuple[str, ...]:
 
 def _new_ca(ctx: RequestContext) -> Ca:
     return new_ca(datetime.fromtimestamp(ctx.wall_ns // NANOSECONDS, UTC))
-
-
-def _store(ctx: RequestContext, record: ListenerCa) -> Response:
-    if ctx.token_record is not OPERATION_TOKEN:
-        require_no_stop(ctx.view)
-    store_fixed(ctx.view, LISTENER_CA_KEY, record)
-    return _shown(record)
 
 
 def _shown(record: ListenerCa) -> Response:

@@ -1,22 +1,21 @@
-"""The CA of the listeners' certificates, as a local record. See docs/internals/adr/0053-setup.md."""
+"""The CA of the listeners' certificates, as a member secret. See docs/internals/adr/0053-setup.md."""
 
 import contextlib
-from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, msgpack
 
-from conclave.core.local_node import LocalNode
-from conclave.core.state.local_records import read_fixed, replication_key
+from conclave.core.core_node import CoreNode
+from conclave.core.seal.keys import Keys
+from conclave.core.seal.member_secrets import read_secret, store_secret
+from conclave.core.state.local_records import LISTENER_CA
 from conclave.core.state.view import StateView
 from conclave.crypto.server_certificates import Ca
 from conclave.sdk.errors import RequestError
 from conclave.storage.errors import StorageError
 
-LISTENER_CA_KEY: Final = replication_key("listener ca")
-
 
 class ListenerCa(Struct, frozen=True, array_like=True):
-    """The record `LISTENER_CA_KEY`. New fields go last, with defaults.
+    """The record `LISTENER_CA`. New fields go last, with defaults.
 
     Attributes:
         names: in every node's certificate, beside its own address.
@@ -33,12 +32,17 @@ class ListenerCa(Struct, frozen=True, array_like=True):
         return self.active.certificate + (self.next.certificate if self.next else "")
 
 
-def read_listener_ca(view: StateView) -> ListenerCa | None:
-    return read_fixed(view, LISTENER_CA_KEY, ListenerCa)
+def read_listener_ca(view: StateView, keys: Keys) -> ListenerCa | None:
+    stored = read_secret(view, keys, LISTENER_CA)
+    return None if stored is None else msgpack.decode(stored, type=ListenerCa)
 
 
-def known_listener_ca(node: LocalNode) -> ListenerCa | None:
+def store_listener_ca(view: StateView, keys: Keys, record: ListenerCa) -> None:
+    store_secret(view, keys, LISTENER_CA, msgpack.encode(record))
+
+
+def known_listener_ca(node: CoreNode) -> ListenerCa | None:
     """Return the record as far as this node knows; None also while it is sealed, or cannot read its state."""
     with contextlib.suppress(RequestError, StorageError):
-        return read_listener_ca(node.reading()) if node.store.gate.is_open else None
+        return read_listener_ca(node.reading(), node.serving_keys()) if node.store.gate.is_open else None
     return None

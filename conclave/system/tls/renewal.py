@@ -8,17 +8,19 @@ A client on this machine must never meet a certificate that `ca.pem` does not co
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-from conclave.core.local_node import Event, LocalNode
+from conclave.core.core_node import CoreNode
+from conclave.core.local_node import Event
 from conclave.core.scope import Scope
-from conclave.core.state.local_records import REPLICATION_DIRECTORY
+from conclave.core.state.local_records import LISTENER_CA, cluster_key
+from conclave.core.state.view import AREA_CLUSTER, area_id
 from conclave.system.tls import files
 from conclave.system.tls.issuing import as_pem, is_temporary, parse, renewed
-from conclave.system.tls.records import LISTENER_CA_KEY, known_listener_ca
+from conclave.system.tls.records import known_listener_ca
 
 log = logging.getLogger(__name__)
 
@@ -37,7 +39,7 @@ class ManagedCertificate:
 
     def __init__(
         self,
-        node: LocalNode,
+        node: CoreNode,
         path: Path,
         names: Sequence[str],
         now: Callable[[], datetime] = lambda: datetime.now(UTC),
@@ -85,33 +87,44 @@ class ManagedCertificate:
     async def run(self, scope: Scope, load: Callable[[], Awaitable[None]], report: Callable[[], None]) -> None:
         """Renew until the scope ends. After each check, `load` gives the file to the listeners, and `report` is called."""
         node, changed = self._node, asyncio.Event()
-
-        def written(_index: int, key: bytes) -> None:
-            if key == LISTENER_CA_KEY:
-                changed.set()
-
-        scope.defer(node.store.overlay.subscribe(REPLICATION_DIRECTORY, written))
         for event in (Event.RULES_CHANGED, Event.STATE_REPLACED):  # The first one follows an unseal.
             node.subscribe(scope, event, changed.set)
         while True:
             changed.clear()
-            is_new, is_unchecked = False, not node.is_sealed and not node.store.gate.is_open
-            try:
-                is_new = await self._refresh(GRACE_SECONDS)
-                await load()
-                self._failure = ""
-            except Exception as error:  # noqa: BLE001  (if this loop ended, the certificate would expire)
-                reason = (error.strerror if isinstance(error, OSError) else str(error)) or repr(error)
-                if reason != self._failure:
-                    log.warning("cannot renew the certificate", extra={"path": str(self.path), "reason": reason})
-                self._failure = reason
-            report()
-            if is_new or is_unchecked:
-                await asyncio.sleep(GRACE_SECONDS)
-                continue
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(CHECK_SECONDS):
-                    await changed.wait()
+            with self._watching(changed):
+                is_unchecked = not node.is_sealed and not node.store.gate.is_open
+                is_new = await self._check(load)
+                report()
+                if is_new or is_unchecked:
+                    await asyncio.sleep(GRACE_SECONDS)
+                    continue
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(CHECK_SECONDS):
+                        await changed.wait()
+
+    @contextlib.contextmanager
+    def _watching(self, changed: asyncio.Event) -> Iterator[None]:
+        """Set the event at each write of the record. Its storage key depends on the present barrier."""
+        with contextlib.ExitStack() as stack:
+            if keys := self._node.keys:
+                area, key = area_id(keys.barrier, AREA_CLUSTER), cluster_key(keys.barrier, LISTENER_CA)
+                overlay = self._node.store.overlay
+                stack.callback(overlay.subscribe(area, lambda _, each: changed.set() if each == key else None))
+            yield
+
+    async def _check(self, load: Callable[[], Awaitable[None]]) -> bool:
+        """Refresh and load the files, and note any failure; return whether the certificate is new."""
+        is_new = False
+        try:
+            is_new = await self._refresh(GRACE_SECONDS)
+            await load()
+            self._failure = ""
+        except Exception as error:  # noqa: BLE001  (if this loop ended, the certificate would expire)
+            reason = (error.strerror if isinstance(error, OSError) else str(error)) or repr(error)
+            if reason != self._failure:
+                log.warning("cannot renew the certificate", extra={"path": str(self.path), "reason": reason})
+            self._failure = reason
+        return is_new
 
     async def _refresh(self, grace_seconds: float) -> bool:
         """Bring the files up to date; return whether the certificate is new."""

@@ -9,7 +9,7 @@ from conclave.core.state.view import AREA_CLUSTER
 from tests.support.bare_state import store_keyring
 from tests.support.keyrings import ROOT_KEY, key_from, unwrapped
 
-NAMES = ["join-key", "unseal-lock", "authority-key", "root-keys", "last-answer"]
+NAMES = ["join-key", "unseal-lock", "authority-key", "root-keys", "last-answer", "listener-ca"]
 NEW_KEY = key_from(20)
 
 

@@ -9,13 +9,13 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec import structs
 
-from conclave.core.state.local_records import read_fixed, store_fixed
+from conclave.core.state.local_records import read_fixed
 from conclave.crypto.server_certificates import SKEW, Ca, new_key
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.system.invitations import machine
 from conclave.system.invitations.records import INVITATIONS_KEY, INVITATIONS_MAX
-from conclave.system.tls.records import LISTENER_CA_KEY, ListenerCa
+from conclave.system.tls.records import ListenerCa, store_listener_ca
 from conclave.testing.vault import data_of
 from tests.support.fakes import started_standby, started_vault
 from tests.support.loops import on_loop
@@ -42,7 +42,7 @@ async def inviting(*, has_ca=True, **info):
         fake.lifecycle.node = structs.replace(fake.lifecycle.node, **managed | info)
         if has_ca:
             view, ca = fake.view(), Ca.generate("test", datetime(2020, 1, 1, tzinfo=UTC), timedelta(days=9000))
-            store_fixed(view, LISTENER_CA_KEY, ListenerCa(ca, ("vault.example.com",)))
+            store_listener_ca(view, fake.vault.keys, ListenerCa(ca, ("vault.example.com",)))
             await fake.commit(view)
         yield fake
 

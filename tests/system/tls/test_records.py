@@ -2,6 +2,8 @@
 
 import pytest
 
+from conclave.core.state.local_records import LISTENER_CA, cluster_key
+from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.system.tls.records import read_listener_ca
 from tests.support.fakes import data_of, on_loop, started_vault
@@ -94,9 +96,47 @@ async def test_pairing_leaves_the_ca_of_a_secondary_as_it_is(tmp_path, has_ca):
         await primary.become_primary()
         if has_ca:
             await secondary.write(CONFIG)
-        own = read_listener_ca(secondary.fake.view())
+        own = read_listener_ca(secondary.fake.view(), secondary.fake.vault.keys)
 
         for _ in range(2):
             await secondary.follow(primary)
 
-            assert read_listener_ca(secondary.fake.view()) == own
+            assert read_listener_ca(secondary.fake.view(), secondary.fake.vault.keys) == own
+
+
+@on_loop
+async def test_the_keys_of_a_secondary_do_not_open_the_ca_of_its_primary(tmp_path):
+    async with paired(tmp_path) as (primary, secondary):
+        await primary.write(CONFIG)
+        await primary.write("sys/tls/rotate")
+        view = primary.fake.view()
+
+        assert b"PRIVATE KEY" not in view.area(AREA_CLUSTER).get(LISTENER_CA)
+        assert read_listener_ca(view, secondary.fake.vault.keys) is None
+
+
+@pytest.mark.parametrize("path", ["sys/rotate/root", "sys/rotate/all"])
+@on_loop
+async def test_a_new_root_key_opens_the_ca(path):
+    async with started_vault() as fake:
+        config = data_of(await fake.write(CONFIG))
+
+        data_of(await fake.write(path))
+        fake.vault.seal()
+        await fake.unseal()
+
+        assert data_of(await fake.read(CONFIG)) == config
+
+
+@on_loop
+async def test_a_damaged_ca_does_not_prevent_a_restore():
+    async with started_vault() as fake:
+        await fake.write(CONFIG)
+        file, view = await saved(fake), fake.view()
+        key = cluster_key(view.barrier, LISTENER_CA)
+        view.transaction.put(key, view.transaction.get(key)[:-1])
+        await fake.commit(view)
+
+        data_of(await restore(fake, file))
+
+        assert isinstance(await fake.read(CONFIG), NotFound)

@@ -6,7 +6,8 @@ from msgspec import structs
 from conclave.core.standing import STOPPED
 from conclave.core.state.loss import Lack, Loss, store_loss
 from conclave.core.tokens.operation_tokens import add_operation_token
-from tests.support.fakes import data_of, on_loop, started_vault
+from conclave.system.tls.records import known_listener_ca
+from tests.support.fakes import data_of, on_loop, started_vault, until
 from tests.system.snapshot_files import restore, saved
 
 WRITES = {
@@ -44,4 +45,19 @@ async def test_the_lost_writes_bring_their_ca():
 
         await restore(fake, file)
 
+        assert data_of(await fake.read("sys/tls/config")) == archived
+
+
+@on_loop
+async def test_the_lost_writes_bring_a_ca_from_the_time_of_an_earlier_root_key():
+    async with started_vault() as fake:
+        archived = data_of(await fake.write("sys/tls/config"))
+        time_ns, file = fake.overlay.now_ns, await saved(fake)
+        await fake.write("sys/rotate/all")
+        store_loss(view := fake.view(), Loss({"main": Lack(time_ns, 1)}))
+        await fake.commit(view)
+
+        data_of(await restore(fake, file))
+
+        await until(lambda: known_listener_ca(fake.vault))
         assert data_of(await fake.read("sys/tls/config")) == archived

@@ -12,7 +12,7 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest
 from conclave.system.access.paths import absence, resolve
-from conclave.system.access.people import Person, display_name, find_people, find_person
+from conclave.system.access.people import Person, display_name, find_people, only_person
 from conclave.system.access.reader import PIECE, Reader
 from conclave.system.audit_search.members import SECONDS_MAX, search_members
 
@@ -48,7 +48,8 @@ async def _of_name(node: LocalNode, ctx: RequestContext, query: Query, name: str
     reader = await Reader.open(ctx)
     if namespace.id and within:
         reader, name = await reader.at(ctx.view.within(namespace)), within
-    person = await find_person(reader, name) if await find_people(reader, name) else None
+    named = await find_people(reader, name)
+    person = only_person(named, name) if named else None
     if person and person.entity:
         return await _of_entity(node, query, person, reader.view.namespace.id)
     if person and not person.logins[0].alias_name:

@@ -57,7 +57,11 @@ async def find_person(reader: Reader, name: str) -> Person:
     """
     if not name.strip():
         raise InvalidRequest("missing name")
-    found = await find_people(reader, name.strip())
+    return only_person(await find_people(reader, name.strip()), name)
+
+
+def only_person(found: list[Person], name: str) -> Person:
+    """Return the one result of `find_people`; raises `InvalidRequest` for none, or several."""
     if not found:
         raise InvalidRequest(f"there is no user, role or entity named {name!r} that your token may read")
     if len(found) > 1:

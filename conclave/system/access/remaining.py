@@ -13,7 +13,7 @@ from conclave.core.local_node import LocalNode
 from conclave.sdk.cooperative import cooperatively
 from conclave.system.access.exposure import Exposure, Left, command_in
 from conclave.system.access.people import Person, tokens_of
-from conclave.system.access.reader import PIECE, Reader, context_in
+from conclave.system.access.reader import PIECE, Reader
 from conclave.system.access.revocation import login_token
 from conclave.system.audit_search.members import search_cluster
 
@@ -56,11 +56,10 @@ async def remaining(node: LocalNode, reader: Reader, person: Person) -> list[Lef
 async def _search(node: LocalNode, reader: Reader, person: Person) -> tuple[list[Row], dict[str, int]]:
     """Return what a person got, and the times of the last writes to those secrets that store no time."""
     who, written = tuple(sorted(person.entity_ids)), dict[str, int]()
-    ctx = context_in(reader.ctx, reader.view.root)  # Only policies of the root namespace permit a search.
-    seconds = min(SEARCH_SECONDS_MAX, ctx.request.seconds_max / 3)
+    seconds = min(SEARCH_SECONDS_MAX, reader.ctx.request.seconds_max / 3)
 
     async def found(query: Query, seconds: float) -> list[Row]:
-        result = await search_cluster(node, ctx, structs.replace(query, limit=ROWS_MAX), seconds)
+        result = await search_cluster(node, reader.ctx, structs.replace(query, limit=ROWS_MAX), seconds)
         for sentence in result.incomplete:
             reader.note(sentence)
         return result.rows

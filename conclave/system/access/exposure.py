@@ -25,8 +25,7 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation
 from conclave.sdk.engine.reports import Certificates
 from conclave.sdk.errors import NotFound, RequestError
-from conclave.sdk.fields.bodies import convert_fields
-from conclave.system.access.reader import PIECE, Reader
+from conclave.system.access.reader import PIECE, Reader, run_handler
 from conclave.system.audit_search.members import is_logged_as
 
 _STATIC: Final = {"database": ("static-creds", "static-roles"), "ldap": ("static-cred", "static-role")}
@@ -183,9 +182,7 @@ class Exposure:
             if (match := read.route(requested)) and permits(
                 self._reader.ctx, self._mount.path + path, requested, fields
             ):
-                declared = match.declaration
-                body = {"body": convert_fields(declared.fields, fields)} if declared.fields else {}
-                outcome = read.engine.handler_named(declared.handler_name)(read, **match.arguments, **body)
+                outcome = run_handler(read.engine, match, read, fields)
                 data = (await outcome if inspect.isawaitable(outcome) else outcome).data
                 return json.Decoder(float_hook=float).decode(json.encode(data)) or {}
         except NotFound:

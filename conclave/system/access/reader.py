@@ -16,8 +16,9 @@ from conclave.core.seal.batch_keys import read_bounds
 from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS, StateView
 from conclave.core.tokens.store import ACCESSOR_DIRECTORIES, TokenRecord, Tokens, listed_accessor
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Operation
+from conclave.sdk.engine import Engine, Match, Operation
 from conclave.sdk.errors import NotFound, RequestError, UnsupportedOperation
+from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.listing import all_paths, names_in
 from conclave.sdk.names import ROOT
 
@@ -157,13 +158,18 @@ class Reader:
                 return {}
             if is_shown and not self.may("users and roles", mount.path + path, requested):
                 return {}
-            body = {"body": match.declaration.fields()} if match.declaration.fields else {}
-            handler = engine.handler_named(match.declaration.handler_name)
-            outcome = handler(self.ctx.for_mount(mount), **match.arguments, **body)
+            outcome = run_handler(engine, match, self.ctx.for_mount(mount), {})
             data = (await outcome if inspect.isawaitable(outcome) else outcome).data
         except (NotFound, UnsupportedOperation):
             return {}
         return data if isinstance(data, dict) else {}
+
+
+def run_handler(engine: Engine, match: Match, ctx: RequestContext, fields: dict[str, Any]) -> Any:
+    """Return the outcome of a route, which may be awaitable. It checks no permission."""
+    declared = match.declaration
+    body = {"body": convert_fields(declared.fields, fields)} if declared.fields else {}
+    return engine.handler_named(declared.handler_name)(ctx, **match.arguments, **body)
 
 
 def context_in(ctx: RequestContext, view: StateView) -> RequestContext:

@@ -21,6 +21,7 @@ from conclave.system.access.revocation import CHANGED_AT_ONCE, Action
 _FOR_PEOPLE: Final = frozenset({"github", "ldap", "oidc", "okta", "radius"})
 _NOT_DONE: Final = {
     ("login", "refused"): "The logins stay open: your token may not disable the entity, or needs an approval for that.",
+    ("secret-id", "refused"): "Secret ids stay: your token may not destroy them, or needs an approval.",
     ("token", "refused"): "Tokens and their leases stay: your token may not revoke them, or needs an approval.",
     ("approval", "refused"): "Your token may not withdraw requests for approval. Those of a blocked person cannot run.",
     ("lease", "failed"): "The accounts of some leases are not removed yet. The server keeps trying.",

@@ -1,4 +1,4 @@
-"""Blocks a person, and ends their tokens, leases and requests for approval.
+"""Blocks a person, and ends their secret ids, tokens, leases and requests for approval.
 
 The entity is disabled first, so that it gets nothing new meanwhile. No progress is stored: after a failover, a repeat finds
 what is left. Each step checks the client's right to the single request with the same effect.
@@ -26,8 +26,10 @@ from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.core.tokens.store import TokenRecord, Tokens
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation
+from conclave.sdk.errors import NotFound
+from conclave.system.access.logins import Login
 from conclave.system.access.people import Person, leases_held, tokens_of
-from conclave.system.access.reader import PIECE, Reader
+from conclave.system.access.reader import PIECE, Reader, run_handler
 
 CHANGED_AT_ONCE: Final = 16
 LEASES_SECONDS_MAX: Final = 5
@@ -65,6 +67,9 @@ def blocking(person: Person) -> list[Action]:
 async def endings(reader: Reader, person: Person) -> AsyncIterator[Action]:
     """Yield the actions that end what a person holds. Tokens come last, because a repeat finds the leases by them."""
     view, ids = reader.view, person.entity_ids
+    for role in (each for each in person.logins if each.mount.type == "approle" and each.is_usable):
+        async for action in _secret_ids(reader, role):
+            yield action
     if _is_inbox_open(reader.ctx):
         async for accessor in cooperatively(accessors(view), PIECE):
             held = find_request(view, accessor)
@@ -150,6 +155,28 @@ def _block(person: Person, ctx: RequestContext) -> None:
         alias = identities.new_alias(name=login.alias_name, mount_accessor=login.mount.accessor, entity_id=entity.id)
         metadata = {"role_name": login.name} if login.kind == "role" else alias.metadata
         identities.save_alias(structs.replace(alias, metadata=metadata))
+
+
+async def _secret_ids(reader: Reader, role: Login) -> AsyncIterator[Action]:
+    """A new role id gets an enabled entity, with which the old secret ids would log in again."""
+    if not reader.may("secret ids", f"{role.path}/secret-id/", Operation.LIST):
+        return
+    listed = await reader.call(role.mount, f"role/{role.name}/secret-id/", Operation.LIST)
+    path = f"{role.path}/secret-id-accessor/destroy"
+    async for accessor in cooperatively(listed.get("keys", ()), PIECE):
+        fields = {"secret_id_accessor": accessor}
+        may_destroy = partial(permits, path=path, operation=Operation.UPDATE, fields=fields)
+        destroy = partial(_destroy, role, fields)
+        yield Action("secret-id", accessor, f"destroy: of {role.spelling}", may_destroy, destroy)
+
+
+def _destroy(role: Login, fields: dict[str, str], ctx: RequestContext) -> None:
+    mount = ctx.view.router.auth_mounts.get(role.mount.accessor)
+    if mount and (engine := ctx.view.engine_of(mount)):
+        match = engine.match(f"role/{role.name}/secret-id-accessor/destroy", Operation.UPDATE)
+        assert match is not None, "AppRole has this route"
+        with suppress(NotFound):  # It is already gone.
+            run_handler(engine, match, ctx.for_mount(mount), fields)
 
 
 def _is_inbox_open(ctx: RequestContext) -> bool:

@@ -3,7 +3,7 @@
 import pytest
 
 from conclave.core.audit.search.parsing import record_of
-from conclave.sdk.errors import PermissionDenied
+from conclave.sdk.errors import PermissionDenied, RequestError
 from conclave.testing.server import Server
 
 ALL = 'path "*" { capabilities = ["create", "read", "update", "delete", "list", "sudo"] }\n'
@@ -83,3 +83,21 @@ def test_the_keys_of_a_secret_do_not_hide_its_read(keys):
 def test_a_copy_from_a_snapshot_has_the_path_of_its_source():
     line = b'{"type":"response","request":{"path":"kv/data/mine","recover_source_path":"kv/data/db"}}'
     assert {"kv/db", "kv/data/db", "kv/mine"} <= set(record_of(line).paths())
+
+
+def test_a_new_role_id_does_not_revive_secret_ids(vault):
+    secret = vault.write(f"{ROLE}/secret-id").data
+    action = ask(vault.with_policy(ALL))["actions"][-1]
+    vault.write(f"{ROLE}/role-id", {"role_id": "second"})
+
+    assert (action["name"], action["status"]) == (secret["secret_id_accessor"], "done")
+    with pytest.raises(RequestError, match="invalid"):
+        vault.login("auth/approle/login", {"role_id": "second", "secret_id": secret["secret_id"]})
+
+
+@pytest.mark.parametrize("route", ["secret-id/*", "secret-id-accessor/destroy"])
+def test_guarded_secret_ids_stay_and_are_reported(vault, route):
+    vault.write(f"{ROLE}/secret-id")
+    answer = ask(vault.with_policy(f'{ALL}path "{ROLE}/{route}" {{ capabilities = ["deny"] }}'))
+    assert "secret ids" in str(answer["incomplete"]).lower()
+    assert vault.list(f"{ROLE}/secret-id")

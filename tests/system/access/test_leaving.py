@@ -95,8 +95,9 @@ def test_a_user_who_has_never_logged_in_is_blocked(vault):
 def test_an_approle_is_blocked_without_showing_its_role_id(vault):
     vault.enable_auth("approle")
     vault.write("auth/approle/role/web", {"role_id": "hidden"})
-    secret_id = vault.write("auth/approle/role/web/secret-id").data["secret_id"]
+    vault.write("auth/approle/role/web/secret-id")
     assert "hidden" not in str([revoke(vault, "web"), revoke(vault, "web")])
+    secret_id = vault.write("auth/approle/role/web/secret-id").data["secret_id"]
     with pytest.raises(PermissionDenied):
         vault.login("auth/approle/login", {"role_id": "hidden", "secret_id": secret_id})
 

@@ -151,19 +151,22 @@ def _is_from(view: StateView, token: TokenRecord, role: Login) -> bool:
     return lease is not None and role.name == (lease.role or (token.meta or {}).get("role", "")).lower()
 
 
-async def leases_held(
-    reader: Reader, tokens: Iterable[TokenRecord], *, with_hidden: bool = False
-) -> AsyncIterator[LeaseRecord]:
+async def lease_ids_held(view: StateView, tokens: Iterable[TokenRecord]) -> AsyncIterator[tuple[TokenRecord, str]]:
+    """Yield each token with the id of each of its leases, also in sealed namespaces. It checks no permission."""
+    async for token in cooperatively(tokens, PIECE):
+        held = view.above(token.namespace_id).area(AREA_HELD)
+        async for name in cooperatively(all_paths(held, token.name), PIECE):
+            yield token, (held.get(f"{token.name}/{name}") or b"").decode()
+
+
+async def leases_held(reader: Reader, tokens: Iterable[TokenRecord]) -> AsyncIterator[LeaseRecord]:
     """Yield the leases of secrets that end with these tokens."""
     readers = {each.view.namespace.id: each async for each in reader.downwards()}
-    async for token in cooperatively(tokens, PIECE):
-        held = reader.view.above(token.namespace_id).area(AREA_HELD)
-        async for name in cooperatively(all_paths(held, token.name), PIECE):
-            lease_id = (held.get(f"{token.name}/{name}") or b"").decode()
-            there = readers.get(namespace_id_in(lease_id))
-            lease = leases_of(there.view).lookup(lease_id) if there else None
-            if there and lease and (with_hidden or _may_see(there, lease)):
-                yield lease
+    async for _, lease_id in lease_ids_held(reader.view, tokens):
+        there = readers.get(namespace_id_in(lease_id))
+        lease = leases_of(there.view).lookup(lease_id) if there else None
+        if there and lease and _may_see(there, lease):
+            yield lease
 
 
 def _may_see(reader: Reader, lease: LeaseRecord) -> bool:

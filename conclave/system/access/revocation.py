@@ -28,7 +28,7 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import NotFound
 from conclave.system.access.logins import Login
-from conclave.system.access.people import Person, leases_held, tokens_of
+from conclave.system.access.people import Person, lease_ids_held, leases_held, tokens_of
 from conclave.system.access.reader import PIECE, Reader, run_handler
 
 CHANGED_AT_ONCE: Final = 16
@@ -80,8 +80,8 @@ async def endings(reader: Reader, person: Person) -> AsyncIterator[Action]:
         reader.note("Your token may not list all requests for approval. Those of a blocked person cannot run.")
     own = {each.name: (each, top) async for each in tokens_of(reader, person) if (top := login_token(view, each, ids))}
     tokens = [token for token, _ in own.values()]
-    leases = leases_held(reader, tokens, with_hidden=True)
-    guarded = {own[each.token][1].name async for each in leases if _is_lease_guarded(reader.ctx, each)}
+    leases = lease_ids_held(view, tokens)
+    guarded = {own[token.name][1].name async for token, each in leases if _is_lease_guarded(reader.ctx, each)}
     if guarded:
         reader.note("Your policies deny sys/leases/revoke for some of their leases, or demand an approval for it.")
     async for lease in leases_held(reader, tokens):
@@ -194,14 +194,23 @@ def _withdraw(accessor: str, ctx: RequestContext) -> None:
         held.emit("control-group/withdraw")
 
 
-def _is_lease_guarded(ctx: RequestContext, lease: LeaseRecord) -> bool:
-    """Tell whether a rule withholds one route that revokes a lease, and none grants the other."""
-    below = (ctx.view.view_of_id(lease.id) or ctx.view).namespace.path.removeprefix(ctx.view.namespace.path)
-    routes = (
-        partial(permits, ctx, f"{below}sys/leases/revoke", Operation.UPDATE, {"lease_id": lease.id}),
-        partial(permits, ctx, f"{below}sys/leases/revoke/{lease.id}", Operation.UPDATE),
+def _is_lease_guarded(ctx: RequestContext, lease_id: str) -> bool:
+    """Tell whether a rule withholds a route that revokes a lease, and none grants one at `sys/leases/revoke`."""
+    view = ctx.view.view_of_id(lease_id)
+    if view is None or not (view.is_sealed or leases_of(view).lookup(lease_id)):
+        return False
+    below = view.namespace.path.removeprefix(ctx.view.namespace.path)
+    routes, older = (
+        (
+            partial(permits, ctx, below + path, Operation.UPDATE, {"lease_id": lease_id}),
+            partial(permits, ctx, f"{below}{path}/{lease_id}", Operation.UPDATE),
+        )
+        for path in ("sys/leases/revoke", "sys/revoke")
     )
-    return not all(may(is_granted=True) for may in routes) and not any(may() for may in routes)
+    if all(may(is_granted=True) for may in routes + older):
+        return False
+    # A sealed namespace shows no routes, so `permits` cannot weigh a grant at one against a guard at another.
+    return view.is_sealed or not any(may() for may in routes)
 
 
 def _may_revoke(token: TokenRecord, guarded: set[str], ctx: RequestContext) -> bool:

@@ -28,11 +28,15 @@ def vault():
         yield server
 
 
-def revoke(vault, rules, namespace=""):
-    """Revoke a person with one lease. Return the results, and whether the lease is left."""
+def take_lease(vault, namespace):
     vault.in_namespace(namespace).mount("ssh")
     vault.write(f"{namespace}ssh/roles/a", {"key_type": "otp", "default_user": "a", "cidr_list": "127.0.0.0/8"})
     vault.login("auth/userpass/login/dave", {"password": "p"}).write(f"{namespace}ssh/creds/a", {"ip": "127.0.0.1"})
+
+
+def revoke(vault, rules, namespace=""):
+    """Revoke a person with one lease. Return the results, and whether the lease is left."""
+    take_lease(vault, namespace)
     answer = vault.with_policy(rules).write("sys/access/revoke", {"name": "dave"}).data
     vault.advance(5)
     try:
@@ -43,7 +47,9 @@ def revoke(vault, rules, namespace=""):
 
 
 @pytest.mark.parametrize("guard", [DENY, APPROVAL], ids=["deny", "approval"])
-@pytest.mark.parametrize("path", ["sys/leases/revoke", "sys/leases/revoke/ssh/*", "sys/leases/*"])
+@pytest.mark.parametrize(
+    "path", ["sys/leases/revoke", "sys/leases/revoke/ssh/*", "sys/leases/*", "sys/revoke", "sys/revoke/ssh/*"]
+)
 @pytest.mark.parametrize("namespace", ["", "team/"])
 def test_a_guarded_lease_stays_with_its_token(vault, namespace, path, guard):
     rules = f'{OFFBOARDING}path "{namespace}{path}" {{ {guard} }}'
@@ -74,3 +80,17 @@ def test_the_right_to_revoke_leases_yields_only_to_a_narrower_guard(vault, denie
 def test_a_guard_holds_in_a_namespace_that_the_caller_may_not_list(vault):
     rules = f'path "sys/namespaces/*" {{ {DENY} }}\npath "team/*" {{ {DENY} }}'
     assert revoke(vault, OFFBOARDING + rules, "team/")[1]
+
+
+@pytest.mark.parametrize("closing", ["safe/seal", "api-lock/lock/safe"])
+@pytest.mark.parametrize(("mount", "status"), [("ssh", "refused"), ("db", "done")])
+def test_a_guard_holds_in_a_sealed_or_locked_namespace(vault, closing, mount, status):
+    made = vault.write("sys/namespaces/safe", {"seal": 'seal "shamir" { shares = 1 threshold = 1 }'}).data
+    vault.write("sys/namespaces/safe/unseal", {"key": made["key_shares"][0]})
+    take_lease(vault, "safe/")
+    vault.write(f"sys/namespaces/{closing}")
+    rules = f'path "safe/*" {{ capabilities = ["update"] }}\npath "safe/sys/leases/revoke/{mount}/*" {{ {DENY} }}'
+
+    answer = vault.with_policy(OFFBOARDING + rules).write("sys/access/revoke", {"name": "dave"}).data
+
+    assert {each["kind"]: each["status"] for each in answer["actions"]} == {"login": "done", "token": status}

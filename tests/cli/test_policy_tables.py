@@ -24,3 +24,27 @@ def test_only_a_granted_api_path_passes_without_a_route(served, tmp_path, line, 
     run = served("policy", "test", str(tmp_path / "app.test"))
 
     assert (run.code, "Warning" in run.err) == (code, True)
+
+
+@pytest.mark.parametrize(
+    ("rule", "path", "code"),
+    [
+        ("absent/creds/a", "absent/creds/b", 0),
+        ("absent/creds/a", "absent/creds/a", 1),
+        ("absent/creds/a", "absnet/creds/a", 1),
+        ("absent/data/a", "absent/data/b", 0),
+        ("absent/data/a", "absent/metadata/a", 0),
+        ("absent/data/pay/api", "absent/pay/api", 1),
+        ("absent/kv/data/a", "absent/vk/data/a", 1),
+        ("auth/absent/role/a", "auth/absent/role/b", 0),
+        ("auth/absent/role/a", "auth/absnet/role/a", 1),
+        ("+/creds/a", "absent/creds/b", 1),
+    ],
+)
+def test_a_denied_api_path_needs_no_mount_if_the_policy_names_it(served, tmp_path, rule, path, code):
+    (tmp_path / "app.hcl").write_text(f'path "{rule}" {{ capabilities = ["read"] }}')
+    (tmp_path / "app.test").write_text(f"file app.hcl\ndeny read {path}")
+
+    run = served("policy", "test", str(tmp_path / "app.test"))
+
+    assert (run.code, "Nothing is mounted" in run.err) == (code, True)

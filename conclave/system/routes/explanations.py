@@ -32,7 +32,7 @@ from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.system.access.decisions import denial, query_for, rank_of
 from conclave.system.access.holders import Holder, login_holder
 from conclave.system.access.logins import Logins
-from conclave.system.access.paths import Resolved, resolve
+from conclave.system.access.paths import Resolved, lacks_only_mount, resolve
 from conclave.system.access.people import Person, find_person, person_of
 from conclave.system.access.reader import Reader, context_in
 from conclave.system.routes.access import Access
@@ -110,6 +110,9 @@ class _Question(Struct, frozen=True):
         mistakes += [f"There is no such policy: {name!r}." for name in unknown]
         for mistake in mistakes:
             self.ctx.warn(mistake)
+        rule_paths = (owner.path + rule.path for policy in query.policies for rule in policy.rules)
+        if self.request.problem and lacks_only_mount(self.request, rule_paths):
+            mistakes.remove(self.request.problem)  # A test server need not have the mount.
         if self.request.correction and found.is_allowed:
             self.ctx.warn("Only that API path is allowed. An application that requests the path as you typed it fails.")
         return Response(

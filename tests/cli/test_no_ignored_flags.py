@@ -10,8 +10,9 @@ from tests.cli.conftest import Shell
 from tests.support.fake_api import FakeServer
 
 MOUNT = {"path": "secret/", "type": "kv", "options": {"version": "2"}}
+REVOCATION = {"is_self": False, "actions": [{"kind": "login", "status": "done"}], "remaining": [], "incomplete": []}
 RESPONSE = {
-    "data": {**MOUNT, "keys": ["a"], "policy": "x", "nonce": "n", "started": True},
+    "data": {**MOUNT, **REVOCATION, "keys": ["a"], "policy": "x", "nonce": "n", "started": True},
     "auth": {"client_token": "t", "accessor": "a", "policies": []},
     "recovery_seal": True,
     "t": 1,
@@ -57,7 +58,6 @@ WORDS = {
 """Words behind the flag that let each flag of a command matter; for others, as many arguments as it takes, two at most."""
 ENVELOPE = {"request_id": "", "lease_id": ""}
 NOT_HERE = {
-    "access revoke": "needs somebody to revoke: tests/e2e/processes/test_leaving_page.py",
     "agent": "runs until it is stopped: tests/agent/",
     "proxy": "runs until it is stopped: tests/agent/",
     "kubernetes signer": "runs until it is stopped: tests/kubernetes/plugins/",

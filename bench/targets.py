@@ -126,7 +126,7 @@ def main(words: Sequence[str]) -> int:
     if benchmark is None:
         print("make bench NAME=… ARGS=…, with one of these names:")
         for known, each in BENCHMARKS.items():
-            print(f"  {known or '(none)':12}{each.summary}", *(f"({variable})" for variable in each.flags))
+            print(f"  {known or '(none)':12} {each.summary}", *(f"({variable})" for variable in each.flags))
         return 0 if name == "help" else 2
     commands = commands_of(benchmark, arguments, os.environ)
     if arguments and not name:  # The arguments choose what to measure.

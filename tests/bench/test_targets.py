@@ -31,3 +31,8 @@ def test_every_command_is_a_module():
 def test_an_unknown_name_fails_and_lists_the_names(capsys):
     assert main(["nothing"]) == 2
     assert "\n  idle " in capsys.readouterr().out
+
+
+def test_the_help_separates_each_name_from_its_summary(capsys):
+    main(["help"])
+    assert set(BENCHMARKS) - {""} <= set(capsys.readouterr().out.split())

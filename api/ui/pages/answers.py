@@ -64,7 +64,7 @@ async def csv_file(answer: Answer, name: str) -> tuple[str, str]:
     pieces = [csv_lines([columns])]
     for start in range(0, len(rows), ROWS_MAX):
         pieces.append(csv_lines([_cell(row.get(each)) for each in columns] for row in rows[start : start + ROWS_MAX]))
-        await asyncio.sleep(0)
+        await asyncio.sleep(0)  # Other requests run between the pieces.
     filename = f"incomplete-{name}.csv" if answer.data["incomplete"] else f"{name}.csv"
     return filename, "".join(pieces)
 

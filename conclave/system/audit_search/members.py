@@ -81,7 +81,7 @@ async def search_members(node: LocalNode, query: Query, seconds: float) -> Found
         incomplete += part.incomplete
         for row in part.rows:
             rows.add(row)
-        await asyncio.sleep(0)
+        await asyncio.sleep(0)  # Each member can send thousands of rows.
     return rows.found([*incomplete, *_unlogged(node, parts, query.since_ns)])
 
 

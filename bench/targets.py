@@ -101,7 +101,7 @@ BENCHMARKS: Final = {
     "stress": Benchmark("large data sets; needs 20 minutes and 15 GB of disk", ["bench --stress"]),
     "barrier": Benchmark("the barrier beside bare AES-GCM, and each layer above it", ["bench.barrier"]),
     "namespaces": Benchmark("one namespace beside many", ["bench.namespaces"]),
-    "access": Benchmark("`access who` with 5,000 and 50,000 entities", ["bench.access"]),
+    "access": Benchmark("`access who` with 5,000 and 50,000 entities", ["bench.access"], ()),
     "search": Benchmark("search in 100,000 secrets", ["bench.search"]),
     "lists": Benchmark("pages of a large and a small folder", ["bench.comparisons.lists"]),
     "import": Benchmark("the import of 100,000 secrets and tokens", ["bench.importing"]),

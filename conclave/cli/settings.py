@@ -50,6 +50,8 @@ def client_settings(
     """
     name = chosen_server(flags, environment, warn, is_script=is_script)
     settings = server_settings(flags, environment, name)
+    if not (name or flags.is_typed("address") or settings.ca_cert or settings.ca_cert_text or settings.ca_path):
+        settings = settings._replace(ca_cert=_saved_ca(environment, settings.address))
     warn_of_conflicts(flags, environment, settings, warn)
     if flags.is_typed("address") and _comparable(clean_value(flags.text("address"))) != _comparable(settings.address):
         warn(f"Warning: -address is ignored; requests go to {settings.shown_address}")
@@ -85,8 +87,7 @@ def chosen_server(
         return flags.text("server")
     if flags.is_typed("address") or flags.is_typed("agent-address"):
         return ""
-    name = variable(environment, SERVER_VARIABLE)[1] or NamedServers(environment).default()
-    if name in ("", NO_SERVER):
+    if not (name := _selected(environment)):
         return ""
     named = server_settings(flags, environment, name)
     others = _contradicting(flags, environment, named)
@@ -112,6 +113,20 @@ def chosen_server(
             f"To use the variables, set {SERVER_VARIABLE}={NO_SERVER}, or add -address."
         )
     return name
+
+
+def _selected(environment: Mapping[str, str]) -> str:
+    """Return the name of the server for commands without a flag; "" if there is none."""
+    name = variable(environment, SERVER_VARIABLE)[1] or NamedServers(environment).default()
+    return "" if name == NO_SERVER else name
+
+
+def _saved_ca(environment: Mapping[str, str], address: str) -> str:
+    """Return the CA file of the selected server, if the variables have its address."""
+    servers, name = NamedServers(environment), _selected(environment)
+    saved = servers.read(name) if name and name in servers.names() else {}
+    is_same = _comparable(str(saved.get("address", ""))) == _comparable(address)
+    return str(saved.get("ca-cert", "")) if is_same else ""
 
 
 def _contradicting(flags: Values, environment: Mapping[str, str], named: Settings) -> list[str]:

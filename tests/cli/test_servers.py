@@ -9,6 +9,7 @@ import pytest
 from conclave.agent.config_reader import load
 from conclave.agent.options import Options
 from conclave.agent.server_settings import Upstreams
+from conclave.client.named_servers import NamedServers
 from conclave.client.settings import Settings
 from conclave.client.stored_token import ForeignToken
 from conclave.server import dev
@@ -358,6 +359,27 @@ def test_variables_that_agree_with_the_server_cause_no_warning(named, server, mo
 
     assert [named(*each.split()).err for each in ("read a", "read -server=prod a", "servers list")] == [""] * 3
     assert (sent(server), sent(server, "Namespace")) == (["hvs.prod"] * 2, ["shop/"] * 2)
+
+
+@pytest.mark.parametrize(
+    ("variables", "is_trusted"),
+    [
+        ({}, True),
+        ({"VAULT_TOKEN": "hvs.job"}, True),
+        ({"VAULT_CACERT": "own.pem"}, False),
+        ({"VAULT_ADDR": "https://other.invalid"}, False),
+        ({"CONCLAVE_SERVER": "-"}, False),
+    ],
+)
+def test_the_servers_ca_serves_its_address_in_a_variable_before_the_first_login(shell, variables, is_trusted):
+    NamedServers({"HOME": str(shell.home)}).write("prod", {"address": "https://vault.invalid", "ca-cert": "/prod/ca.pem"})
+    shell.unset("BAO_ADDR")
+    shell("servers", "use", "prod")
+    shell.set(**{"VAULT_ADDR": "https://vault.invalid/"} | variables)
+
+    run = shell("read", "-output-curl-string", "a")
+
+    assert (run.code, "/prod/ca.pem" in run.out) == (0, is_trusted)
 
 
 def test_another_token_for_the_same_server_is_used_with_a_warning(named, server):

@@ -211,7 +211,7 @@ def _of_snapshots(status: Status, now_seconds: float) -> Iterator[Problem]:
     last, interval_seconds = status.last_snapshot, status.snapshot_interval_seconds
     if (status.archives or status.replication.is_secondary) and not interval_seconds:  # these are judged above
         return
-    schedule = "check the nodes with a schedule" if interval_seconds else "set up an archive"
+    schedule = "check the nodes with a schedule" if interval_seconds else "run `conclave backup enable URL`"
     remedy = f"Only a backup restores a lost cluster. Download a snapshot now, and {schedule}."
     age_seconds_max = interval_seconds + SNAPSHOT_DELAY_SECONDS_MAX if interval_seconds else SNAPSHOT_AGE_SECONDS_MAX
     if last is None:

@@ -23,8 +23,8 @@ from conclave.system.backup.archiving.ownership import owned
 from conclave.system.backup.schedule import NoSpace, require_space
 
 NOT_ALLOWED: Final = (
-    'path_prefix must be an absolute path without "..", and lie in a directory of allowed_paths, '
-    "in the snapshots block of the server's configuration"
+    'the directory (path_prefix) must be an absolute path without "..", within allowed_paths; '
+    "set that in the snapshots block of each node's configuration, and restart the nodes"
 )
 NO_CONDITIONS: Final = (
     "this server ignores or rejects conditional writes (If-None-Match), so two writers could overwrite each other; "

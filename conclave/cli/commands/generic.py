@@ -133,6 +133,9 @@ def delete(call: Call) -> int:
     params = parse_params(call.arguments[1:], call.stdin, call.warn)
     with doing(f"Error deleting {path}"), noting_absence(call, partial(missing_entry, path)):
         secret = call.client.delete(path, params)
+    is_role = path.startswith("auth/") and "/users/" not in path
+    if is_role and secret is not None and not (secret.request_id or secret.data or call.wants_advice):
+        secret = None  # A script gets Vault's output. Only a deleted user, who keeps access, is worth a warning there.
     return show_written(call, secret, f"Success! Data deleted (if it existed) at: {path}")
 
 

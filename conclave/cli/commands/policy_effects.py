@@ -46,7 +46,10 @@ def show_remains(call: Call, name: str, warnings: list[str]) -> None:
         except Rejected as error:
             if error.cause.endswith("nothing names it"):
                 return
-    if holders := answer.get("holders"):
+    holders = answer.get("holders") or []
+    if not call.wants_advice and all(each["kind"] == "token" for each in holders):
+        return  # Tokens expire by themselves, so a script gets Vault's output.
+    if holders:
         lines = [f"Incomplete: {printable(each)}" for each in answer["incomplete"]]
         lines += [
             printable(answer["summary"]),

@@ -48,3 +48,10 @@ def test_a_denied_api_path_needs_no_mount_if_the_policy_names_it(served, tmp_pat
     run = served("policy", "test", str(tmp_path / "app.test"))
 
     assert (run.code, "Nothing is mounted" in run.err) == (code, True)
+
+
+def test_a_typo_that_was_copied_from_a_denying_rule_fails(served, tmp_path):
+    (tmp_path / "app.hcl").write_text('path "secrte/data/hr/*" { capabilities = ["deny"] }')
+    (tmp_path / "app.test").write_text("file app.hcl\ndeny read secrte/data/hr/pay")
+
+    assert served("policy", "test", str(tmp_path / "app.test")).code == 1

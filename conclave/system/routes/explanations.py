@@ -110,7 +110,8 @@ class _Question(Struct, frozen=True):
         mistakes += [f"There is no such policy: {name!r}." for name in unknown]
         for mistake in mistakes:
             self.ctx.warn(mistake)
-        rule_paths = (owner.path + rule.path for policy in query.policies for rule in policy.rules)
+        rules = (rule for policy in query.policies for rule in policy.rules)
+        rule_paths = (owner.path + rule.path for rule in rules if "deny" not in rule.capabilities)
         if self.request.problem and lacks_only_mount(self.request, rule_paths):
             mistakes.remove(self.request.problem)  # A test server need not have the mount.
         if self.request.correction and found.is_allowed:

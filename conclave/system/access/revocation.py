@@ -160,6 +160,7 @@ def _block(person: Person, ctx: RequestContext) -> None:
 async def _secret_ids(reader: Reader, role: Login) -> AsyncIterator[Action]:
     """A new role id gets an enabled entity, with which the old secret ids would log in again."""
     if not reader.may("secret ids", f"{role.path}/secret-id/", Operation.LIST):
+        yield Action("secret-id", "all", f"destroy: of {role.spelling}", lambda _: False, lambda _: None)
         return
     listed = await reader.call(role.mount, f"role/{role.name}/secret-id/", Operation.LIST)
     path = f"{role.path}/secret-id-accessor/destroy"

@@ -99,5 +99,6 @@ def test_a_new_role_id_does_not_revive_secret_ids(vault):
 def test_guarded_secret_ids_stay_and_are_reported(vault, route):
     vault.write(f"{ROLE}/secret-id")
     answer = ask(vault.with_policy(f'{ALL}path "{ROLE}/{route}" {{ capabilities = ["deny"] }}'))
-    assert "secret ids" in str(answer["incomplete"]).lower()
+    assert "Secret ids stay" in str(answer["incomplete"])
+    assert [each["status"] for each in answer["actions"] if each["kind"] == "secret-id"] == ["refused"]
     assert vault.list(f"{ROLE}/secret-id")

@@ -87,6 +87,12 @@ BUDGET: Final = Budget()
 """The budget of this process."""
 
 
+class _Sizes(dict[K, int]):
+    """A plain dictionary leaves the garbage collector and returns to it. So it is never frozen, and slows each collection."""
+
+    __slots__ = ()
+
+
 class Cache(dict[K, V]):
     """A dictionary within a budget. Read it with `get`; change it only with `put`, `drop` and `clear`."""
 
@@ -96,7 +102,7 @@ class Cache(dict[K, V]):
         super().__init__()
         self.size_bytes = 0
         self._budget = budget
-        self._sizes: dict[K, int] = {}
+        self._sizes: _Sizes[K] = _Sizes()
         self._victims: list[K] = []
         budget.add(self)
 
@@ -127,7 +133,7 @@ class Cache(dict[K, V]):
     def clear(self) -> None:
         with self._budget.lock:
             super().clear()
-            self._sizes, self._victims, self.size_bytes = {}, [], 0
+            self._sizes, self._victims, self.size_bytes = _Sizes(), [], 0
 
     def sample(self, share: int) -> list[K]:
         """Return one of `share` keys; each has the same chance."""

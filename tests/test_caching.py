@@ -1,5 +1,6 @@
 """Caches within one budget."""
 
+import gc
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from random import Random
@@ -134,3 +135,12 @@ def test_threads_keep_the_count_of_bytes_exact():
         list(threads.map(work, map(Random, range(4))))
 
     assert counted_bytes(caches) == budget.used_bytes <= budget.limit_bytes
+
+
+def test_a_frozen_cache_is_not_examined_by_later_collections():
+    cache = Cache(Budget())
+    cache.put((b"a", "b"), 1, 10)
+    gc.collect()
+    gc.collect()
+
+    assert gc.is_tracked(cache._sizes)  # Otherwise `gc.freeze` misses it.

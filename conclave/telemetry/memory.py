@@ -35,8 +35,9 @@ async def release_memory(forget_unused: Callable[[], None]) -> None:
     """Run until cancelled; `forget_unused` drops the cache entries."""
     blocks = thawed_blocks = first_blocks = sys.getallocatedblocks()
     for check in itertools.count(1):
-        await asyncio.sleep(CHECK_SECONDS)
+        await asyncio.sleep(CHECK_SECONDS / 2)
         BUDGET.decay()
+        await asyncio.sleep(CHECK_SECONDS / 2)  # With full caches, each of the two is a long step.
         is_round = check % CHECKS_PER_ROUND == 0
         if is_round:
             forget_unused()

@@ -1,10 +1,12 @@
 """Measures how `access who` grows with the entities, and how long it stalls other clients, in CPU time of the node.
 
 Every tenth entity has an AppRole and a live token. All can read one path, and one in a hundred another. The caller is an
-administrator, whose policies are checked for each record.
+administrator, whose policies are checked for each record. The node restarts before each question, because only the smaller
+number of entities would fit into its caches.
 """
 
 import argparse
+import signal
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
@@ -77,6 +79,11 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
             with ThreadPoolExecutor(WRITERS) as threads:
                 list(threads.map(partial(_fill, node, cluster.token, numbers), range(WRITERS)))
             for share, path in PATHS.items():
+                node.end(signal.SIGTERM)
+                cluster.restart(node)
+                cluster.wait("an active node", node.is_active)
+                for record in ("identity/entity/id?list=true&limit=1", "auth/approle/role/app-0", "secret/config"):
+                    cluster.request("GET", record)  # This imports the engines.
                 seconds, longest_ms = _ask(node, token, path)
                 say(f"{numbers.stop} entities, {share}: {seconds:.2f} s, {longest_ms:.0f} ms")
                 rows.append((numbers.stop, share, seconds, seconds / first.setdefault(share, seconds), longest_ms))

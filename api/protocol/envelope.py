@@ -218,7 +218,7 @@ def _bare(data: Any) -> bytes:
 
 
 def _envelope(request: Request, outcome: Response) -> bytes:
-    data = b"null" if outcome.data is None else json_text(outcome.data)
+    data = outcome.data if isinstance(outcome.data, msgspec.Raw) else json_text(outcome.data)  # no copy of a text
     lease = outcome.lease
     if lease is None:
         lease_text = b'"lease_id":"","renewable":false,"lease_duration":0'
@@ -229,7 +229,7 @@ def _envelope(request: Request, outcome: Response) -> bytes:
             lease.duration_seconds,
         )
     text = b'{%b"request_id":"%b",%b,"data":%b,"wrap_info":%b,"warnings":%b,"auth":%b,"mount_type":"%b"}\n' % (
-        _doubled(data) if outcome.is_doubled else b"",
+        _doubled(bytes(data)) if outcome.is_doubled else b"",
         b"" if outcome.wrap_info is not None else request.id.encode(),
         lease_text,
         data,

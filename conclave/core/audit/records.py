@@ -471,7 +471,8 @@ def request_data(request: Request) -> dict[str, Any]:
 
 def _response_data(subject: Subject, response: Response, style: Style, clear: Collection[str]) -> Any:
     data = response.data
-    if isinstance(data, dict) and subject.request.path in _REPORTS:
+    if isinstance(data, Raw | dict) and subject.request.path in _REPORTS:
+        data = msgspec.json.decode(data, type=dict[str, list[Raw] | str]) if isinstance(data, Raw) else data
         lengths = {key: len(value) for key, value in data.items() if isinstance(value, list)}
         data = data | {key: length for key, length in lengths.items() if length > REPORTED_ROWS_MAX}
     try:

@@ -18,9 +18,9 @@ _ORDER: Final = ("user", "role", "token", "entity", "token role", "auth method",
 _SORTED_AT_ONCE: Final = 1024
 
 
-async def who_can(reader: Reader, request: Resolved, limit: int) -> dict[str, Any]:
+async def who_can(reader: Reader, request: Resolved, limit: int) -> Raw:
     """Return the data of the response; a limit of 0 is none."""
-    rows: list[Raw] = []  # Encoding all at the end would be one long step.
+    rows: list[bytes] = []  # Encoding all at the end would be one long step.
     order: list[tuple[str, int]] = []  # a heap, which sorts in steps
     async for there in (await reader.at(request.view)).upwards():
         judge = Judge(there, request)
@@ -31,16 +31,16 @@ async def who_can(reader: Reader, request: Resolved, limit: int) -> dict[str, An
             if result_of(found) != "deny":
                 key = f"{_ORDER.index(holder.kind)}{holder.name}\0{there.view.namespace.path}\0{holder.path}"
                 heappush(order, (key, len(rows)))
-                rows.append(Raw(json_text(_row(holder, found))))
+                rows.append(json_text(_row(holder, found)))
     count = min(limit or len(rows), len(rows))
     if count < len(rows):
         reader.note(f"Only the first {count} of {len(rows)} holders are shown.")
-    return {
-        "incomplete": reader.incomplete,
-        "path": request.path,
-        "operation": request.operation.value,
-        "holders": [rows[heappop(order)[1]] async for _ in cooperatively(range(count), _SORTED_AT_ONCE)],
-    }
+    text = bytearray(b'{"holders":[')
+    async for position in cooperatively(range(count), _SORTED_AT_ONCE):
+        text += b"," * bool(position) + rows[heappop(order)[1]]
+    others = {"incomplete": reader.incomplete, "path": request.path, "operation": request.operation.value}
+    text += b"]," + json_text(others).removeprefix(b"{")
+    return Raw(text)
 
 
 def _may_grant(judge: Judge, holder: Holder, request: Resolved) -> bool:

@@ -13,8 +13,9 @@ from tests.clients import client
 
 def test_the_holders_are_encoded_before_the_last_step():
     with client() as vault:
-        holders = vault.write("sys/access/who", {"path": "cubbyhole/a"}).data["holders"]
-    assert set(map(type, holders)) == {Raw}
+        data = vault.write("sys/access/who", {"path": "cubbyhole/a"}).data
+    assert isinstance(data, Raw)
+    assert json.loads(bytes(data))["holders"]
 
 
 def test_a_long_list_is_logged_as_its_length(tmp_path, monkeypatch):

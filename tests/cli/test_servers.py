@@ -372,7 +372,9 @@ def test_variables_that_agree_with_the_server_cause_no_warning(named, server, mo
     ],
 )
 def test_the_servers_ca_serves_its_address_in_a_variable_before_the_first_login(shell, variables, is_trusted):
-    NamedServers({"HOME": str(shell.home)}).write("prod", {"address": "https://vault.invalid", "ca-cert": "/prod/ca.pem"})
+    NamedServers({"HOME": str(shell.home)}).write(
+        "prod", {"address": "https://vault.invalid", "ca-cert": "/prod/ca.pem"}
+    )
     shell.unset("BAO_ADDR")
     shell("servers", "use", "prod")
     shell.set(**{"VAULT_ADDR": "https://vault.invalid/"} | variables)

@@ -1,7 +1,7 @@
 """The number of workers of a configuration, and the memory of their caches.
 
 The default and "auto" count the cores that this process may use, within the CPU limit of its container or service. The
-default also respects the memory limit. Source: the kernel's documentation of control groups, versions 1 and 2.
+default also respects its memory. Source: the kernel's documentation of control groups, versions 1 and 2.
 """
 
 import contextlib
@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
-from conclave.config.schema import DEFAULT_WORKERS_MAX, WORKERS_MAX, ServerConfig
+from conclave.config.schema import WORKERS_MAX, ServerConfig
 
 PROCESS_BYTES: Final = 512 << 20
-"""The default has one process for this much of a memory limit. A worker takes about 30 MB, but a limit that was chosen for
+"""The default has one process for this much memory. A worker takes about 30 MB, but a limit that was chosen for
 one process may have little room left."""
 PREPARING_CORES_MIN: Final = 3
 """A write that a worker prepares relieves the main process, but takes about a third more processor time in all."""
@@ -34,27 +34,33 @@ def worker_count(config: ServerConfig) -> int:
         return int(config.workers)
     if sys.platform != "linux":
         return 1
-    root, cores = Path("/"), len(os.sched_getaffinity(0))
     if config.workers == "auto":
-        return min(WORKERS_MAX, cores, *cpu_limits(root))
+        return min(WORKERS_MAX, usable_cores())
     # Two processes need more processor time than one, so a fraction of a core is no reason for another.
-    limits = [*cpu_limits(root, math.floor), *(limit // PROCESS_BYTES for limit in memory_limits(root))]
-    return max(1, min(DEFAULT_WORKERS_MAX, cores, *limits))
+    return max(1, min(WORKERS_MAX, usable_cores(math.floor), _memory_bytes() // PROCESS_BYTES))
 
 
 def workers_prepare_writes(config: ServerConfig) -> bool:
     """Tell whether workers execute writes, instead of relaying them. A number in `workers` implies enough cores."""
-    if config.workers.isdigit():
-        return True
-    return min([len(os.sched_getaffinity(0)), *cpu_limits(Path("/"), math.floor)]) >= PREPARING_CORES_MIN
+    return config.workers.isdigit() or usable_cores(math.floor) >= PREPARING_CORES_MIN
 
 
 def process_cache_bytes(config: ServerConfig, processes: int) -> int:
     """Return the cache budget of each of a node's processes."""
     if config.cache_bytes:
         return config.cache_bytes // processes
-    memory_bytes = min([os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"), *memory_limits(Path("/"))])
-    return min(max(memory_bytes // CACHE_SHARE // processes, DEFAULT_CACHE_BYTES_MIN), DEFAULT_CACHE_BYTES_MAX)
+    return min(max(_memory_bytes() // CACHE_SHARE // processes, DEFAULT_CACHE_BYTES_MIN), DEFAULT_CACHE_BYTES_MAX)
+
+
+def usable_cores(rounded: Callable[[float], int] = math.ceil) -> int:
+    """Return the number of cores that this process may use."""
+    if sys.platform != "linux":
+        return os.cpu_count() or 1
+    return min([len(os.sched_getaffinity(0)), *cpu_limits(Path("/"), rounded)])
+
+
+def _memory_bytes() -> int:
+    return min([os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"), *memory_limits(Path("/"))])
 
 
 def cpu_limits(root: Path, rounded: Callable[[float], int] = math.ceil) -> Iterator[int]:

@@ -37,8 +37,6 @@ HOPS_MAX: Final = 100
 """More proxies than any request passes."""
 WORKERS_MAX: Final = 32
 """Beyond this, the main process is the limit; each worker also takes a reader slot of LMDB."""
-DEFAULT_WORKERS_MAX: Final = 4
-"""Without the key, a node on a large machine takes no more than this."""
 LOG_FILES_MAX: Final = 10_000
 PROMETHEUS_SECONDS: Final = 24 * 3600.0
 SECONDS_MAX: Final = 100 * 366 * 24 * 3600
@@ -610,7 +608,7 @@ class ServerConfig(Struct, frozen=True):
         str,
         Meta(
             description='Processes that serve clients: 1 to 32, or "auto" for one per usable core. Default: one per usable '
-            "core, at most 4, and at most one per 512 MiB of a memory limit."
+            "core, but at most one per 512 MiB of memory."
         ),
     ] = ""
     cache_bytes: Annotated[

@@ -54,7 +54,7 @@ def test_storage_in_memory_has_one_process(count):
 )
 def test_auto_takes_the_lowest_limit(count, monkeypatch, usable, limits, expected):
     monkeypatch.setattr("os.sched_getaffinity", lambda _: set(range(usable)))
-    monkeypatch.setattr(cpu_count, "cpu_limits", lambda _: limits)
+    monkeypatch.setattr(cpu_count, "cpu_limits", lambda *_: limits)
 
     assert count('workers = "auto"') == expected
 
@@ -64,7 +64,8 @@ def test_auto_takes_the_lowest_limit(count, monkeypatch, usable, limits, expecte
     ("usable", "files", "expected"),
     [
         (2, {}, 2),
-        (64, {"memory.max": "max"}, 4),
+        (12, {"memory.max": "max"}, 12),
+        (64, {"memory.max": "max"}, 20),
         (64, {"cpu.max": "250000 100000"}, 2),
         (64, {"cpu.max": "50000 100000"}, 1),
         (64, {"memory.max": 256 << 20}, 1),
@@ -76,6 +77,7 @@ def test_the_default_stays_within_cores_and_memory(count, monkeypatch, tmp_path,
     for name, text in files.items():
         (tmp_path / name).write_text(f"{text}\n")
     monkeypatch.setattr("os.sched_getaffinity", lambda _: set(range(usable)))
+    monkeypatch.setattr("os.sysconf", {"SC_PHYS_PAGES": 10 << 10, "SC_PAGE_SIZE": 1 << 20}.get)
     monkeypatch.setattr(cpu_count, "_groups", lambda _: [tmp_path])
 
     assert count(line) == expected

@@ -30,7 +30,7 @@ from conclave.cluster.external.node import CUT_OFF_SILENCES
 from conclave.cluster.external.stores.postgresql import statements, table
 from conclave.cluster.external.timing import StoreTiming
 from conclave.config.cpu_count import PROCESS_BYTES
-from conclave.config.schema import DEFAULT_WORKERS_MAX, REQUEST_SECONDS_MAX, WORKERS_MAX, Listener, Traces
+from conclave.config.schema import REQUEST_SECONDS_MAX, WORKERS_MAX, Listener, Traces
 from conclave.core.audit import broker
 from conclave.core.audit.chain import files as chain_files
 from conclave.core.audit.chain import verdict
@@ -199,7 +199,7 @@ FIGURES: dict[str, list[float]] = {
         admission.SHORT_QUEUE_SECONDS_MAX,
     ],
     "requests that wait while a leader checks its state": [gate.HELD_MAX],
-    "[workers](../guides/operate/workers.md)": [WORKERS_MAX, DEFAULT_WORKERS_MAX, PROCESS_BYTES],
+    "[workers](../guides/operate/workers.md)": [WORKERS_MAX, PROCESS_BYTES],
     "`sys/capabilities`": [PATHS_MAX],
     "path or lease id in a body": [targets.PATH_CHARACTERS_MAX, targets.PATH_SEGMENTS_MAX],
     "random bytes": [RANDOM_BYTES_MAX],

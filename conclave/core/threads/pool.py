@@ -5,13 +5,13 @@ password hash. The queue of the others is limited by the number of connections.
 """
 
 import asyncio
-import os
 import threading
 import time
 from collections.abc import Callable, Hashable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
+from conclave.config.cpu_count import usable_cores
 from conclave.core.threads.fair_queue import JobQueue
 from conclave.sdk.errors import InvalidCredentials, TooManyRequests
 
@@ -21,8 +21,9 @@ _Job: TypeAlias = tuple[Callable[[], Any], "Future[Any]"]
 NewExecutor: TypeAlias = Callable[[int, str], Executor]
 """Creates at most a number of threads, with a name. Tests on virtual time run the work on the event loop instead."""
 
-THREADS_EACH_MAX: Final = 4
-"""Threads that one namespace can occupy with each kind of request."""
+THREADS_EACH_MIN: Final = 4
+"""A namespace can occupy a thread for each core with each kind of request. With a token, it gets at least this many, so that
+short computations do not wait for an RSA key."""
 SPARE_THREADS: Final = 2
 """Further threads of each kind, which remain for the other namespaces."""
 WAITING_EACH_MAX: Final = 256
@@ -57,12 +58,12 @@ class Threads:
     """
 
     def __init__(self, new_executor: NewExecutor = new_threads, seconds: Callable[[], float] = time.monotonic) -> None:
-        threads = THREADS_EACH_MAX + SPARE_THREADS
-        hashing = min(THREADS_EACH_MAX, os.cpu_count() or 1)  # More would only slow all other work down.
-        self._executor = new_executor(2 * threads, "arithmetic")
+        cores = usable_cores()
+        usual = max(THREADS_EACH_MIN, cores)
+        self._executor = new_executor(usual + cores + 2 * SPARE_THREADS, "arithmetic")
         self._seconds = seconds
-        self._usual = JobQueue[_Job](threads, THREADS_EACH_MAX)
-        self._anonymous = JobQueue[_Job](hashing + SPARE_THREADS, hashing, WAITING_EACH_MAX)
+        self._usual = JobQueue[_Job](usual + SPARE_THREADS, usual)
+        self._anonymous = JobQueue[_Job](cores + SPARE_THREADS, cores, WAITING_EACH_MAX)
         self._lock = threading.Lock()  # A thread takes its next job itself, without waiting for the event loop.
 
     async def run(self, work: Callable[[], T], requester: Requester) -> T:

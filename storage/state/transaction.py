@@ -7,7 +7,7 @@ on the event loop, so its view cannot change.
 
 from collections.abc import Callable, Collection, Iterable, MutableMapping
 from collections.abc import Set as AbstractSet
-from typing import Final, NoReturn, Protocol, TypeVar, TypeVarTuple
+from typing import Any, Final, NoReturn, Protocol, TypeVar, TypeVarTuple
 
 from msgspec import Struct
 from typing_extensions import override
@@ -73,10 +73,21 @@ class Transaction:
     Attributes:
         is_writable: whether `put` and `delete` are allowed, and proposed changes are seen.
         events: the encoded events of its changes. They get their storage key only when they are proposed.
+        count_changes: in a prepared write, the changes of counters that the leader applies; otherwise None.
         revision: that of the overlay, if its owner knows that it sees only committed records, and notes no reads.
     """
 
-    __slots__ = ("_changes", "_last_put", "_overlay", "_reads", "_swapped_at", "events", "is_writable", "revision")
+    __slots__ = (
+        "_changes",
+        "_last_put",
+        "_overlay",
+        "_reads",
+        "_swapped_at",
+        "count_changes",
+        "events",
+        "is_writable",
+        "revision",
+    )
 
     def __init__(self, overlay: Underlying, *, uncommitted: bool) -> None:
         """Begin. With `uncommitted`, the transaction sees proposed changes and may write; otherwise neither."""
@@ -87,6 +98,7 @@ class Transaction:
         self._last_put = b""
         self._reads: Reads | None = None  # during `record`; any access that `confirms` cannot repeat resets it
         self.events: list[bytes] = []
+        self.count_changes: list[Any] | None = None
         self.revision = _UNKNOWN
 
     @property

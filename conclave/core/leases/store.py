@@ -267,7 +267,7 @@ class Leases:
 
 def leases_of(view: StateView) -> Leases:
     """Return the leases of a namespace, within this transaction."""
-    quotas = LeaseQuotas(view.root.area(AREA_LEASE_QUOTAS), view.namespace.path)
+    quotas = LeaseQuotas(view.root.area(AREA_LEASE_QUOTAS), view.namespace.path, view.transaction.count_changes)
     return Leases(view.area(AREA_LEASES), view.expiry, quotas, view)
 
 

@@ -4,7 +4,7 @@ Check and proposal are one step on the event loop, and the batch is one transact
 request, whose outcome is the list of verdicts: it happens exactly once, like any other (`forwarding.py`).
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -16,6 +16,7 @@ from conclave.core.audit.broker import AuditBroker
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.attempts import Attempt
 from conclave.core.core_node import CoreNode
+from conclave.core.leases.store import leases_of
 from conclave.core.levels import Level
 from conclave.core.node.execution import Execution, Settled
 from conclave.core.node.forwarding import Reply, Validator
@@ -97,13 +98,24 @@ class Validation(Validator):
                 return Verdict.REDO
             if not (self._agrees_with_memory(write) and self.read_sets.holds(write.read_set, batch)):
                 return Verdict.REDO
+            if (count_leases := self._lease_counting(write, batch)) is None:
+                return Verdict.REDO
             if write.records is not None:
                 self._broker.request_lines(write.records.request)
+            count_leases()
         except (RequestError, StorageError):  # The usual path has the right response.
             return Verdict.REDO
         barrier.encryption_count += write.encryptions
         batch.adopt(write.puts, write.deletes, write.events)
         return Verdict.COMMITTED
+
+    def _lease_counting(self, write: PreparedWrite, batch: Transaction) -> Callable[[], None] | None:
+        """Return a function that counts the leases of a write for their quotas; None if one is full."""
+        if not write.lease_counts:
+            return lambda: None
+        quotas = leases_of(self._node.view(self._node.serving_keys(), batch)).quotas
+        counts = quotas.counts_after(write.lease_counts)
+        return None if counts is None else partial(quotas.set_counts, counts)
 
     def _agrees_with_memory(self, write: PreparedWrite) -> bool:
         """Check what only the leader knows: its resources, its plugins and the failed logins."""

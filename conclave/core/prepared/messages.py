@@ -10,6 +10,7 @@ import conclave
 from conclave.cluster.features import PROTOCOL
 from conclave.core.audit.broker import AuditDevice
 from conclave.core.prepared.read_set import ReadSet
+from conclave.core.quotas.lease_counts import CountChange
 from conclave.core.state.view import Limits
 from conclave.sdk.connectors.resources import Copy, Substitute
 from conclave.storage.barrier.cipher import Barrier
@@ -40,6 +41,7 @@ class PreparedWrite(Struct, array_like=True, gc=False):
     plugin: tuple[bool, str, str] | None  # whether it is an auth method, its key and its version
     tokens: list[tuple[str, ...]]  # labels of created tokens, for the metrics
     records: RecordPair | None
+    lease_counts: list[CountChange] = []
 
 
 class Verdict(IntEnum):

@@ -59,11 +59,21 @@ class Prepared(NamedTuple):
 class Preparer:
     """Prepares the writes of one process.
 
+    Args:
+        audited_bytes_max: a longer body is left to the leader, which hashes it in a thread.
+
     Attributes:
         clock_shift_ns: the leader's time minus this node's.
     """
 
-    def __init__(self, pipeline: Pipeline, borrow: Borrow, is_leading: Callable[[], bool] = lambda: False) -> None:
+    def __init__(
+        self,
+        pipeline: Pipeline,
+        borrow: Borrow,
+        is_leading: Callable[[], bool] = lambda: False,
+        audited_bytes_max: int = LARGE_BODY_BYTES,
+    ) -> None:
+        self._audited_bytes_max = audited_bytes_max
         self.clock_shift_ns = 0
         self._pipeline = pipeline
         self._is_leading = is_leading
@@ -131,8 +141,9 @@ class Preparer:
         watched = WatchedOverlay(basis.overlay)
         watched.read_set.areas.add(area_id(barrier, AREA_AUDIT))
         root = pipeline.view(Transaction(watched, uncommitted=True), barrier, now_ns)
+        root.transaction.count_changes = []
         plan, request, view = pipeline.planner.route(request, root)
-        if not plan.is_preparable or (styles is not None and len(request.body) > LARGE_BODY_BYTES):
+        if not plan.is_preparable or (styles is not None and len(request.body) > self._audited_bytes_max):
             raise NeedsLeader
         # A revocation by prefix compares times, so a lease must not be older than a revocation that precedes it in the log.
         view.area(AREA_TOKENS).recall(REVOKED_PREFIXES, RevokedPrefixes)
@@ -164,6 +175,7 @@ class Preparer:
             plugin=_plugin_of(plan, view),
             tokens=self._tokens,
             records=records,
+            lease_counts=root.transaction.count_changes,
         )
         return Prepared(write, response, plan, seconds * 1e3, self._runtime.uses)
 

@@ -7,14 +7,17 @@ A lease counts for its narrowest quota only (`scopes.py`). When the scopes chang
 limited steps, in the order of the table. Rows before the cursor are counted; changes to later rows are left to those steps.
 Until the end, counts are too low, never too high.
 
+A prepared write does not read a count, because it would conflict with every other one. It notes its changes, and the leader
+applies them to the newest counts.
+
 Area `lease-quotas`: `rules` while there are quotas, `cursor` during a count, the table in `quotas/`, and `counts/NAME`. Until
 `Feature.RAISED_LIMITS`, the quotas are in `rules`, and their counts in `count/POSITION`.
 Source: Vault's API page "sys/quotas/lease-count".
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import cached_property
-from typing import Final
+from typing import Final, TypeAlias
 from urllib.parse import quote
 
 from msgspec import Struct
@@ -37,6 +40,10 @@ class LeaseQuota(Struct, array_like=True, frozen=True):
     role: str
     max_leases: int
     inheritable: bool | None = None
+
+
+CountChange: TypeAlias = tuple[LeaseQuota, int]
+"""A change of 0 stands for a check that the quota has room."""
 
 
 class _Rules(Struct, array_like=True, frozen=True, dict=True):
@@ -63,11 +70,13 @@ class LeaseQuotas:
     Args:
         storage: their directory.
         namespace: the path of the namespace whose leases are counted.
+        noted: in a prepared write, gets the checks and changes of counts.
     """
 
-    __slots__ = ("_namespace", "_rules", "_storage")
+    __slots__ = ("_namespace", "_noted", "_rules", "_storage")
 
-    def __init__(self, storage: Records, namespace: str = "") -> None:
+    def __init__(self, storage: Records, namespace: str = "", noted: list[CountChange] | None = None) -> None:
+        self._noted = noted
         self._namespace = namespace
         self._storage = storage
         self._rules = storage.recall(RULES, _Rules) or _NO_RULES
@@ -104,8 +113,19 @@ class LeaseQuotas:
             TooManyRequests: its quota is full.
         """
         quota = self.of(path, role)
-        if quota is not None and self.count(quota) >= quota.max_leases:
+        if quota is not None and self._noted is not None:
+            self._noted.append((quota, 0))
+        elif quota is not None and self.count(quota) >= quota.max_leases:
             raise TooManyRequests(f'request path "{path}": lease count quota exceeded')
+
+    def counts_after(self, changes: Sequence[CountChange]) -> dict[LeaseQuota, int] | None:
+        """Return the counts after the changes of a prepared write; None if a quota has no room for it."""
+        counts = {quota: self.count(quota) for quota in dict(changes)}
+        for quota, change in changes:
+            if not change and counts[quota] >= quota.max_leases:
+                return None
+            counts[quota] = max(0, counts[quota] + change)
+        return counts
 
     def count(self, quota: LeaseQuota) -> int:
         """Return the number of a quota's leases."""
@@ -115,9 +135,16 @@ class LeaseQuotas:
 
     def add(self, quota: LeaseQuota, change: int) -> None:
         """Change the number of a quota's leases."""
-        count = max(0, self.count(quota) + change)
+        if self._noted is None:
+            self.set_counts({quota: max(0, self.count(quota) + change)})
+        else:
+            self._noted.append((quota, change))
+
+    def set_counts(self, counts: Mapping[LeaseQuota, int]) -> None:
+        """Store the numbers of some quotas' leases."""
         generation = self._rules.generation.to_bytes(_COUNT_BYTES, "big") if self._rules.generation else b""
-        self._storage.put(self._count_path(quota.name), count.to_bytes(_COUNT_BYTES, "big") + generation)
+        for quota, count in counts.items():
+            self._storage.put(self._count_path(quota.name), count.to_bytes(_COUNT_BYTES, "big") + generation)
 
     def _count_path(self, name: str) -> str:
         return "counts/" + quote(name, safe="") if self._rules.generation else self._rules.count_paths[name]

@@ -8,7 +8,7 @@ Source: RFC 5280, section 6.
 """
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Generator, Iterable, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Final
 
@@ -30,7 +30,7 @@ from conclave.methods.cert.certificates import (
 )
 from conclave.methods.cert.roles import Role
 from conclave.sdk import InvalidRequest
-from conclave.sdk.auth.patterns import any_cooperatively, glob_steps
+from conclave.sdk.auth.patterns import glob_steps
 from conclave.sdk.formats import matches_glob
 from conclave.sdk.x509 import Certificate, unknown_critical
 
@@ -106,8 +106,11 @@ def _for_openssl(certificate: Certificate) -> "X509":
 _FOR_OPENSSL: Final = Memo(_for_openssl, lambda certificate, _: 2 * parsed_bytes(certificate))
 
 
-async def meets_constraints(certificate: Certificate, role: Role) -> bool:
-    """Whether each list of patterns in the role matches one value, and every required extension matches."""
+def constraint_steps(certificate: Certificate, role: Role) -> Generator[None, None, bool]:
+    """Return whether each list of patterns in the role matches one value, and every required extension matches.
+
+    It yields after each step, because the work grows with the product of patterns and values.
+    """
     names = extension(certificate, x509.SubjectAlternativeName) or ()
     common = [_common_name(certificate)]
     kinds = x509.DNSName, x509.RFC822Name, x509.UniformResourceIdentifier
@@ -122,9 +125,17 @@ async def meets_constraints(certificate: Certificate, role: Role) -> bool:
         (role.allowed_organizations, _subject(certificate, NameOID.ORGANIZATION_NAME)),
     )
     for patterns, values in constraints:
-        if patterns and not await any_cooperatively(glob_steps(patterns, values)):
+        if patterns and not (yield from _any(glob_steps(patterns, values))):
             return False
-    return not await any_cooperatively(not _has_extension(certificate, each) for each in role.required_extensions or ())
+    return not (yield from _any(not _has_extension(certificate, each) for each in role.required_extensions or ()))
+
+
+def _any(steps: Iterable[bool]) -> Generator[None, None, bool]:
+    for is_found in steps:
+        if is_found:
+            return True
+        yield
+    return False
 
 
 def _has_extension(certificate: Certificate, required: str) -> bool:

@@ -1,7 +1,8 @@
 """The operations of the cert auth method."""
 
-import asyncio
-from collections.abc import Sequence
+import itertools
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import Annotated, Final, NamedTuple
 
@@ -17,6 +18,7 @@ from conclave.sdk import (
     Feature,
     InvalidRequest,
     IssuedToken,
+    Later,
     Login,
     MountContext,
     Records,
@@ -27,21 +29,25 @@ from conclave.sdk import (
     TokenParameters,
     Unavailable,
     keeps_omitted,
-    names_in,
     operation,
 )
 from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged, overwritten, shown_fields
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.auth.remains import AFTER_ROLE
 from conclave.sdk.connectors.deadlines import seconds_left
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.bodies import decode_fields
+from conclave.sdk.listing import all_paths
 from conclave.sdk.x509 import Certificate
 
 ROLES_MAX: Final = 4096
 """Limit of the roles of a mount: a login without a role's name tries them all."""
+STEPS_AT_ONCE: Final = 256
+"""A longer search continues in a coroutine, like one that needs OCSP. Only the leader runs those."""
+STEPS_PER_ROLE: Final = 16
 CACHE_MAX: Final = 100_000
 OCSP_CACHE_DEFAULT: Final = 100
 BY_KEY_IDS: Final = "key ids"
@@ -107,16 +113,17 @@ class Cert(RevocationListOperations):
     only_reads_outside = True
     reads_certificates = True
     has_roles = True
+    preparable = frozenset({"login"})
 
     @operation("login", update=CertificateLogin, authenticated=False)
-    async def login(self, ctx: MountContext, body: CertificateLogin) -> Response:
+    def login(self, ctx: MountContext, body: CertificateLogin) -> Response | Later:
         """Log in with the client certificate of the connection."""
-        try:
-            return await _login(ctx, body.name.lower())
-        except RequestError as error:
-            if _config(ctx).enable_metadata_on_failures and ctx.request.client_certificates:
-                error.data = chains.unproven_metadata(ctx.request.client_certificates[0])
-            raise
+        search = _search(ctx, body.name.lower())
+        with _naming_certificate(ctx):
+            match = next(filter(None, itertools.islice(search, STEPS_AT_ONCE)), None)
+            if match is not None and not match.role.ocsp_enabled:
+                return _login(ctx, match)
+        return _login_later(ctx, itertools.chain([match], search))
 
     def login_role(self, ctx: Context, path: str) -> str:
         """Return the role that a login names. The limit of another role applies once the login has found it."""
@@ -129,7 +136,7 @@ class Cert(RevocationListOperations):
         if role is None:
             raise InvalidRequest(f"role {name} does not exist during renewal")
         if not _config(ctx).disable_binding:
-            match = await _match(ctx, name)
+            match = await _match(ctx, _search(ctx, name))
             if not _is_of_login(match.chain[0], token):
                 raise InvalidRequest("client identity during renewal not matching client identity used during login")
         check_same_policies(token, role.parameters)
@@ -184,8 +191,24 @@ class Cert(RevocationListOperations):
     list_roles = ROLES.lister("List the roles.", title="Trusted certificates")
 
 
-async def _login(ctx: MountContext, wanted: str) -> Response:
-    name, role, chain = await _match(ctx, wanted)
+@contextmanager
+def _naming_certificate(ctx: MountContext) -> Iterator[None]:
+    """Add the certificate's metadata to a rejection, if the configuration says so."""
+    try:
+        yield
+    except RequestError as error:
+        if _config(ctx).enable_metadata_on_failures and ctx.request.client_certificates:
+            error.data = chains.unproven_metadata(ctx.request.client_certificates[0])
+        raise
+
+
+async def _login_later(ctx: MountContext, search: Iterator[_Match | None]) -> Response:
+    with _naming_certificate(ctx):
+        return _login(ctx, await _match(ctx, search))
+
+
+def _login(ctx: MountContext, match: _Match) -> Response:
+    name, role, chain = match
     check_origin(ctx, role.parameters)
     metadata = chains.metadata(chain[0], role) | {"cert_name": name}
     if not metadata["common_name"]:
@@ -216,26 +239,46 @@ def _is_of_login(certificate: Certificate, token: IssuedToken) -> bool:
     return all(shown[key] == token.metadata.get(key) for key in ("subject_key_id", "authority_key_id", "common_name"))
 
 
-async def _match(ctx: MountContext, wanted: str) -> _Match:
-    """Return the named role if it accepts the client's certificate; without a name, the first role that does.
+def _search(ctx: MountContext, wanted: str) -> Iterator[_Match | None]:
+    """Yield the named role, or else each role, if it accepts the client's certificate apart from OCSP.
+
+    None marks the end of a step; a role counts as several.
 
     Raises:
-        InvalidRequest: there is no such role.
+        InvalidRequest: after the last role.
     """
-    now = datetime.fromtimestamp(ctx.wall_ns / 1e9, UTC)
-    presented = chains.presented(ctx.request.client_certificates, now)
-    rejection = _UNTRUSTED
-    for name in [wanted] if wanted else [each async for each in names_in(ctx.storage, ROLES.directory)]:
+    presented = chains.presented(ctx.request.client_certificates, _now(ctx))
+    rejection, names = _UNTRUSTED, []
+    for name in [wanted] if wanted else all_paths(ctx.storage, ROLES.directory):
+        names.append(name)
+        yield None
+    for name in sorted(names):
         role = ctx.storage.recall(ROLES.path(name), Role) if "/" not in name else None
-        if role is not None and (chain := chains.trusted_chain(presented, role, now)):
+        if role is not None and (trusted := chains.trusted_chain(presented, role, _now(ctx))):
             rejection = _NO_MATCH
-            if await chains.meets_constraints(chain[0], role) and not is_revoked(ctx.storage, chain):
-                problem = await _ocsp_problem(ctx, name, role, chain, now) if role.ocsp_enabled else ""
-                if not problem:
-                    return _Match(name, role, chain)
-                rejection = f"{_NO_MATCH}: {problem}"
-        await asyncio.sleep(0)  # Other requests run between the roles.
+            if (yield from chains.constraint_steps(trusted[0], role)) and not is_revoked(ctx.storage, trusted):
+                yield _Match(name, role, trusted)
+        yield from itertools.repeat(None, STEPS_PER_ROLE)
     raise InvalidRequest(rejection)
+
+
+async def _match(ctx: MountContext, search: Iterator[_Match | None]) -> _Match:
+    """Return the first role of a search that OCSP does not forbid. Other requests run between the steps."""
+    problem = ""
+    try:
+        async for match in cooperatively(search, STEPS_AT_ONCE):
+            if match is not None:
+                problem = await _ocsp_problem(ctx, *match, _now(ctx)) if match.role.ocsp_enabled else ""
+                if not problem:
+                    return match
+    except InvalidRequest:
+        if not problem:
+            raise
+    raise InvalidRequest(f"{_NO_MATCH}: {problem}")
+
+
+def _now(ctx: Context) -> datetime:
+    return datetime.fromtimestamp(ctx.wall_ns / 1e9, UTC)
 
 
 async def _ocsp_problem(

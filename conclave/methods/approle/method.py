@@ -197,7 +197,7 @@ class AppRole(Engine):
     reported = (roles_in("role/", is_lower_case=True),)
     importer = "conclave.methods.approle.importing:AppRoleImporter"
     unlisted = ("role/{role_name}/{field}",)
-    preparable = frozenset({"login", "renewal"})
+    preparable = frozenset({"login", "renewal", "generate_secret_id", "set_secret_id"})
     has_roles = True
     spellings = (Spelling("role/{role_name}", str.lower),)
     swept = "secret/"

@@ -38,6 +38,8 @@ from conclave.sdk.engine import Match
 from conclave.sdk.formats import NANOSECONDS
 
 Result: TypeAlias = Response | Coroutine[Any, Any, Step]
+AT_ONCE_BITS_MAX: Final = 4096
+"""A larger RSA key signs in a thread."""
 _NAME_FIELDS: Final = ("common_name", "alt_names", "ip_sans", "uri_sans", "other_sans", "serial_number", "user_ids")
 
 
@@ -112,7 +114,7 @@ class IssuingOperations(Engine):
         wanted = KeySpec(kind, body.format, body.private_key_format)
         if catalog.external_ref(issuer):
             return issuance.with_new_key(ctx, draft, wanted)
-        if kind.is_quick and issuer.kind.is_quick:
+        if kind.is_quick and _signs_at_once(issuer):
             return issuance.respond(ctx, catalog, *_certified(draft, issuer.spare_keys.take(wanted, ctx.now_ns)))
         return ctx.in_thread(lambda: issuance.last_step(*_certified(draft, *new_keys(wanted, 1))))
 
@@ -196,9 +198,14 @@ def _sign(
     issuer = _issuer_for(ctx, catalog, issuer_ref or role.issuer_ref, body)
     csr = parse_csr(body.csr)
     draft, issuance = build_draft(ctx, issuer, role, body, csr), _Issuance(issuer, role, body)
-    if issuer.kind.is_quick and not catalog.external_ref(issuer):
+    if _signs_at_once(issuer) and not catalog.external_ref(issuer):
         return issuance.respond(ctx, catalog, draft.sign_at_once(csr.key))
     return issuance.with_key(ctx, draft, csr.key)
+
+
+def _signs_at_once(issuer: Issuer) -> bool:
+    """Only a handler without a thread can be prepared. These signatures take a few milliseconds at most."""
+    return issuer.kind.bits <= AT_ONCE_BITS_MAX
 
 
 def _certified(draft: Draft, key: NewKey) -> tuple[Issued, NewKey]:

@@ -170,7 +170,7 @@ class Server:
         """Keep the workers up to date, until the node has stopped."""
         vault, scope = self.vault, self.vault.scope(Level.CREATED)
         self.node.replica.on_read_lease = pool.feed.show_read_lease
-        scope.defer(vault.store.follow_entries(pool.feed.applied, pool.feed.reloaded))
+        scope.defer(vault.store.follow_entries(pool.applied, pool.feed.reloaded))
         vault.subscribe(scope, Event.RULES_CHANGED, pool.sync_config)
         vault.subscribe(scope, Event.CLOCK_STEERED, pool.feed.publish)
         vault.http_rules.listeners.append(pool.in_flight)

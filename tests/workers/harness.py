@@ -78,7 +78,7 @@ class Worker(Client):
             mirror,
             pipeline,
             fake.clock.wall_ns,
-            lambda number: self.local.use(number, self._rules),
+            lambda number: (self.local.use(number, self._rules), runtime.use(self._rules)),
             AuditFiles(Slots(fake.vault.audit_broker.share())),
         )
         self.wire = Wire(theirs)

@@ -295,7 +295,9 @@ class Reader(ABC):
 
 
 def fits_batch(result: Outcome | Later, read: Read) -> TypeGuard[Outcome]:
-    """Tell whether a result is complete, and quick to hash."""
+    """Tell whether a result is complete, and it and its request are quick to hash."""
+    if read.subject is not None and len(read.request.body) > LARGE_BODY_BYTES:
+        return False
     if isinstance(result, Response):
         return read.subject is None or (result.download is None and not is_large_response(result))
     return isinstance(result, RequestError)

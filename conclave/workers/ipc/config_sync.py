@@ -16,6 +16,7 @@ from typing import TypeVar
 from msgspec import Struct
 
 from conclave.api.listener import ListenerState
+from conclave.cluster.features import PROTOCOL
 from conclave.config.schema import Traces
 from conclave.core.audit.broker import AuditDevice
 from conclave.core.node.vault import Vault
@@ -41,6 +42,8 @@ class VaultRules(Struct, frozen=True):
     default_lease_ttl_seconds: int
     max_lease_ttl_seconds: int
     records_uses: bool = False
+    is_upgraded: bool = False  # Once it is true, it cannot become outdated.
+    leader_address: str = ""
 
     def __repr__(self) -> str:
         return "VaultRules()"
@@ -64,7 +67,7 @@ class WorkerConfig(Struct, frozen=True):
 
 def rules_of(vault: Vault, known_revision: int | None = None) -> VaultRules:
     """Return a node's current keys and settings, for a worker that knows this revision of the rate limits."""
-    devices, pipeline = vault.audit_broker.devices, vault.pipeline
+    devices, pipeline, leader = vault.audit_broker.devices, vault.pipeline, vault.replica.leader
     may_serve = devices is not None and vault.store.gate.is_serving and not vault.role.is_secondary
     return VaultRules(
         vault.keys.barrier.keyring if vault.keys and may_serve else None,
@@ -76,6 +79,8 @@ def rules_of(vault: Vault, known_revision: int | None = None) -> VaultRules:
         pipeline.limits.default_lease_ttl_seconds,
         pipeline.limits.max_lease_ttl_seconds,
         records_uses=pipeline.runtime.uses is not None,
+        is_upgraded=may_serve and vault.membership.cluster_version() == PROTOCOL,
+        leader_address="" if leader is None else leader.api_address.rstrip("/"),
     )
 
 

@@ -121,6 +121,12 @@ class Pool:
             keeper.cancel()
         await asyncio.gather(*self._keepers, return_exceptions=True)
 
+    def applied(self, index: int, data: bytes) -> None:
+        """Pass an applied entry on. A new leader's first one is empty, and precedes every read of its term."""
+        self.feed.applied(index, data)
+        if not data and self._config is not None:
+            self.sync_config()
+
     def sync_config(self) -> None:
         """Send keys and settings to all workers, if they have changed."""
         rules, level = config_sync.rules_of(self._vault, self._vault.rate_limiter.revision), logging.getLogger().level

@@ -172,7 +172,7 @@ class Worker:
 
     def _use(self, generation: int, given: config_sync.WorkerConfig) -> None:
         self._local.use(generation, given.rules)
-        self._runtime.record_uses(is_on=given.rules.records_uses)
+        self._runtime.use(given.rules)
         self._listeners.use(given.listeners)
         logging.getLogger().setLevel(given.log_level)
         BUDGET.resize(given.cache_bytes)

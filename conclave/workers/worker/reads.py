@@ -113,29 +113,43 @@ class WorkerReads(Reader):
 
     @override
     def _finish_alone(self, read: Read, result: Outcome | Later) -> None:
-        if isinstance(result, (Response, RequestError)):  # The main process hashes it in a thread.
-            self._worker.relay(read.request, read.done)
-        else:
-            self._worker.spawn(self._slow_log.watch(self._await(read, result, self._version), read.request))
+        self._worker.spawn(self._slow_log.watch(self._finish(read, result, self._version), read.request))
 
-    async def _await(self, read: Read, work: Later, version: tuple[int, int]) -> None:
-        outcome: Outcome
+    async def _finish(self, read: Read, result: Outcome | Later, version: tuple[int, int]) -> None:
+        """Wait for an outcome, and give it a batch of its own. A thread hashes a large one."""
         try:
-            try:
-                outcome = await work
-            except RequestError as error:
-                forget_frames(error)
-                outcome = error
-            if (batch := self._begin()) is None or self._version != version or not fits_batch(outcome, read):
-                self._worker.relay(read.request, read.done)
-                return
-            batch.add(read, outcome, batch.view.wall_ns)
+            outcome = await _outcome_of(result)
+            batch = self._begin_in(version)
+            add = partial(batch.add, read, outcome, batch.view.wall_ns)
+            if fits_batch(outcome, read):
+                add()
+            else:
+                await self._pipeline.runtime.in_thread(add)
+                self._begin_in(version)
         except (Exception, SystemExit) as error:  # noqa: BLE001  # the edge of a request
             is_same_state = version == (self._local.generation, self._local.mirror.resets)
             self._fail(read, error if is_same_state else NeedsLeader())
         else:
             self._end(batch)
 
+    def _begin_in(self, version: tuple[int, int]) -> Batch:
+        """Return an empty batch; raise `NeedsLeader` if keys or audit devices have changed, or the state was replaced."""
+        if (batch := self._begin()) is None or self._version != version:
+            raise NeedsLeader
+        return batch
+
     @override
     def _fail(self, read: Read, error: BaseException) -> None:
         self._worker.give_up(read.request, read.done, error)
+
+
+async def _outcome_of(result: Outcome | Later) -> Outcome:
+    try:
+        outcome = result if isinstance(result, (Response, RequestError)) else await result
+    except RequestError as error:
+        forget_frames(error)
+        return error
+    if isinstance(outcome, Response) and outcome.download is not None:  # Only the main process streams.
+        outcome.download.close()
+        raise NeedsLeader
+    return outcome

@@ -3,9 +3,11 @@
 from collections.abc import Callable
 from typing import NoReturn, TypeVar
 
+from conclave.cluster.features import PROTOCOL
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.threads.pool import NODE, Requester, Threads
 from conclave.core.uses.notes import Notes
+from conclave.workers.ipc.config_sync import VaultRules
 from conclave.workers.ipc.messages import Used
 
 T = TypeVar("T")
@@ -18,10 +20,21 @@ class WorkerRuntime:
         self.uses: Notes | None = None
         self._dropped_uses = 0
         self._threads = Threads()
+        self._is_upgraded, self._leader_address = False, ""
 
-    def record_uses(self, *, is_on: bool) -> None:
-        """Start or stop to note the reads of secrets."""
-        self.uses = (self.uses or Notes(lambda: None, self._count_dropped)) if is_on else None
+    def use(self, rules: VaultRules) -> None:
+        """Adopt the settings of a configuration."""
+        self.uses = (self.uses or Notes(lambda: None, self._count_dropped)) if rules.records_uses else None
+        self._is_upgraded, self._leader_address = rules.is_upgraded, rules.leader_address
+
+    @property
+    def cluster_version(self) -> int:
+        """During an upgrade, only the main process knows it."""
+        return PROTOCOL if self._is_upgraded else self._reject()
+
+    @property
+    def leader_address(self) -> str:
+        return self._leader_address or self._reject()
 
     def _count_dropped(self, count: int) -> None:
         self._dropped_uses += count
@@ -41,4 +54,4 @@ class WorkerRuntime:
         raise NeedsLeader
 
     atomically = external_key = prefetched = is_write_guarded = require_leader = _reject
-    leader_services = leader_address = cluster_version = property(_reject)
+    leader_services = property(_reject)

@@ -17,7 +17,6 @@ from typing import Any, Final
 
 from msgspec import structs
 
-from conclave.core.audit.large_records import LARGE_BODY_BYTES
 from conclave.core.context.plans import Plan
 from conclave.core.prepared.prefetch import Prefetcher
 from conclave.core.prepared.preparer import Preparer
@@ -46,6 +45,8 @@ log = logging.getLogger(__name__)
 
 KNOWN_WRITES_MAX: Final = 64
 """Starts of paths that are relayed without a plan. The main process serves any request, so a wrong one only costs time."""
+PREPARED_BYTES_MAX: Final = 2 << 20
+"""The body of the largest secret. A worker hashes it for the audit log at once, because it delays no heartbeat."""
 _RESULTS: Final = {Verdict.DONE: "committed", Verdict.REJECTED: "rejected", Verdict.REDO: "repeated"}
 
 
@@ -75,7 +76,7 @@ class Serving:
         self._channel = channel
         system = local.pipeline.engines[SYSTEM_ENGINE]
         self._system_paths = tuple(SYSTEM_PATH + each.pattern.partition("{")[0] for each in system.declarations())
-        self.preparer = Preparer(local.pipeline, self._borrow, lambda: local.is_leading)
+        self.preparer = Preparer(local.pipeline, self._borrow, lambda: local.is_leading, PREPARED_BYTES_MAX)
         self._prefetcher = Prefetcher(self.spawn)
         self.pacer = Pacer(time.monotonic)
         self.slow_log = SlowLog(time.monotonic, self._place_of, local.pipeline.metrics.slow_steps.add)
@@ -139,7 +140,6 @@ class Serving:
             or plan.is_local
             or request.arrived_sealed
             or (routed is not request and self._is_for_main(routed))
-            or (local.styles is not None and len(request.body) > LARGE_BODY_BYTES)
             or (plan.writes and not self._prepares(plan, request))
         ):
             self.relay(request, done)

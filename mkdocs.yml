@@ -329,6 +329,7 @@ nav:
           - "0050: the leader calls the holders of external keys": internals/adr/0050-external-keys.md
           - "0052: an upgrade has a trial period": internals/adr/0052-upgrade-trial.md
           - "0053: set-up, and the listeners' certificates": internals/adr/0053-setup.md
+          - "0054: writes in stages": internals/adr/0054-writes-in-stages.md
 plugins:
   - search
   - redirects:

@@ -349,7 +349,7 @@ class Metrics:
         self.tokens_issued = Counter("token.issued", "All tokens that were created; starts at 0, so rates miss none.")
         self.prepared_writes = LabelledCounter(
             "core.prepared_writes",
-            "Writes prepared on a standby, or by the leader's workers. The leader counts them, and executes refused ones.",
+            "Writes prepared on a standby, a worker or the leader. The leader counts them, and executes refused ones.",
             "origin",
             "verdict",
         )

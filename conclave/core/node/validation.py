@@ -58,9 +58,9 @@ class Validation(Validator):
             writes = _decode_batch(batch)
         except msgspec.DecodeError:  # from another version
             writes = []
-        self.commit(writes, request_id, done)
+        self.commit(writes, request_id, done, "standby")
 
-    def commit(self, writes: Sequence[PreparedWrite], request_id: bytes, done: Settled) -> None:
+    def commit(self, writes: Sequence[PreparedWrite], request_id: bytes, done: Settled, origin: str) -> None:
         """Propose the valid writes of a batch. Once they are committed, `done` gets `Verdicts` as a raw response."""
         node = self._node
         if not node.leads:
@@ -78,7 +78,7 @@ class Validation(Validator):
         rules = self.rules_id() if is_able else b""
         verdicts = Verdicts(now_ns, [self._verdict_on(each, batch, rules, now_ns) for each in writes])
         response = _response_with(verdicts)
-        settled = partial(self._settled, writes, verdicts, done, "standby" if request_id else "worker")
+        settled = partial(self._settled, writes, verdicts, done, origin)
         if Verdict.COMMITTED in verdicts.verdicts:
             self._execution.conclude(
                 batch, Attempt(request_id, node.scope(Level.LEADING)), response, settled, may_share=True

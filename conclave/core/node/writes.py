@@ -17,6 +17,7 @@ from conclave.core.local_node import VAULT_IS_SEALED
 from conclave.core.node.execution import Execution
 from conclave.core.node.forwarding import NO_LEADER, UNKNOWN_OUTCOME, Forwarder, Reply
 from conclave.core.node.runner import STOPPING, Runner
+from conclave.core.node.staging import Ready, Stages, Staging
 from conclave.core.node.submissions import Submissions
 from conclave.core.node.validation import Validation
 from conclave.core.prepared.prefetch import Prefetcher
@@ -47,12 +48,22 @@ class Writes:
         self.submissions = Submissions(node, validation, forwarder)
         self.preparer = Preparer(node.pipeline, self.submissions.borrow)
         self._prefetcher = Prefetcher(node.spawn)
+        self._own = Submissions(node, validation, forwarder, origin="leader")
+        self._staging = Staging(runner.slow_log, self._stages, self._resume, self._commit_own)
+
+    def start_all(self) -> None:
+        """Start all waiting writes at once, so that a node that stops can reject them."""
+        self._staging.start_all()
+        self.submissions.flush()
 
     def pace(self, plan: Plan, request: Request, done: Done) -> None:
         """Start a write now, or in a later iteration of the event loop if there is a burst of them."""
         pacer = self._node.pacer
         is_paced = plan.is_preparable or (plan.is_costly and self._node.leads)
-        if not is_paced or pacer.admit(is_costly=plan.is_costly):
+        may_stage = plan.is_preparable and self._node.leads and self._node.pipeline.observer is None
+        if may_stage and not (plan.is_costly and pacer.is_reading):
+            self._staging.add(plan, request, done)
+        elif not is_paced or pacer.admit(is_costly=plan.is_costly):
             self.start(plan, request, done)
         else:
             pacer.defer(partial(self._resume, plan, request, done), is_costly=plan.is_costly)
@@ -89,27 +100,40 @@ class Writes:
         else:
             done(self._node.unavailable(UNKNOWN_OUTCOME))
 
-    # -- on a standby --
+    # -- prepared writes --
 
     def _prepare(self, plan: Plan, request: Request) -> Prepared | NeedsPrefetch | None:
         """Execute a write on this node's state; return None if the leader has to."""
+        try:
+            return next(filter(None, self._stages(plan, request)), None)
+        except NeedsPrefetch as need:
+            return need
+
+    def _stages(self, plan: Plan, request: Request) -> Stages:
+        """Yield the stages of a preparation. They end without a result if the leader has to execute the write."""
         node, broker = self._node, self._runner.broker
         if not (node.store.gate.is_serving and self.preparer.wants(plan, request) and self.submissions.is_possible):
-            return None
+            return
         styles = broker.styles if broker.has_devices else None
         self.preparer.clock_shift_ns = self.submissions.clock_shift_ns
         try:
             barrier, rules_id = node.serving_keys().barrier, self._validation.rules_id()
-            return self.preparer.prepare(
+            yield from self.preparer.stages(
                 request, Basis(node.store.overlay, barrier, node.store.now_ns(), rules_id, styles)
             )
-        except NeedsPrefetch as need:
-            return need
+        except NeedsPrefetch:
+            if not node.leads:
+                raise
+            self.preparer.wasted(request)
         except (NeedsLeader, RequestError, LimitExceeded):  # This state may be outdated, so only the leader rejects.
-            return None
+            return
         except (Exception, SystemExit) as error:  # noqa: BLE001  # The leader may still succeed, e.g. if a record is corrupt here.
             node.failure(error, request.id)
-            return None
+
+    def _commit_own(self, ready: list[Ready]) -> None:
+        for prepared, request, done in ready:
+            self._own.submit(prepared.write, partial(self._submitted, prepared, request, done))
+        self._own.flush()
 
     def _submitted(
         self, prepared: Prepared, request: Request, done: Done, result: bool | RequestError

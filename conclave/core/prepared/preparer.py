@@ -5,8 +5,10 @@ the leader executes the request itself. Only handlers in `Engine.preparable` run
 """
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Final, NamedTuple
+
+from msgspec import Struct
 
 from conclave.caching import Cache
 from conclave.core.audit.large_records import LARGE_BODY_BYTES, is_large_response
@@ -54,6 +56,15 @@ class Prepared(NamedTuple):
     plan: Plan
     milliseconds: float
     uses: Notes | None  # these count only after the commit
+
+
+class _Cost(Struct):
+    """What the stages of one write have used so far."""
+
+    seconds: float = 0
+    encryptions: int = 0
+    borrowed: list[tuple[str, str, bytes]] = []
+    tokens: list[tuple[str, ...]] = []
 
 
 class Preparer:
@@ -106,17 +117,26 @@ class Preparer:
             NeedsLeader, RequestError: the leader must execute it.
             NeedsPrefetch: it can be prepared after a call.
         """
-        barrier, runtime = basis.barrier, self._runtime
-        runtime.borrowed, self._tokens = [], []
-        runtime.uses = None if self._pipeline.runtime.uses is None else Notes(lambda: None, lambda _: None)
-        own_count, barrier.encryption_count = barrier.encryption_count, 0  # The leader counts them.
-        try:
-            return self._execute(request, basis)
-        except NeedsLeader:
-            self._wasted(request, has_borrowed=bool(runtime.borrowed))
-            raise
-        finally:
-            barrier.encryption_count = own_count
+        return next(filter(None, self.stages(request, basis)))
+
+    def stages(self, request: Request, basis: Basis) -> Iterator[Prepared | None]:
+        """Do the same as `prepare`, but yield None between the stages. Those of other writes may run meanwhile."""
+        barrier, runtime, cost = basis.barrier, self._runtime, _Cost()
+        uses = None if self._pipeline.runtime.uses is None else Notes(lambda: None, lambda _: None)
+        steps = self._execute(request, basis, cost)
+        while True:
+            runtime.borrowed, self._tokens, runtime.uses = cost.borrowed, cost.tokens, uses
+            own_count, barrier.encryption_count = barrier.encryption_count, cost.encryptions  # The leader counts them.
+            began_seconds = time.perf_counter()
+            try:
+                prepared = next(steps)
+            except NeedsLeader:
+                self.wasted(request, has_borrowed=bool(cost.borrowed))
+                raise
+            finally:
+                cost.encryptions, barrier.encryption_count = barrier.encryption_count, own_count
+                cost.seconds += time.perf_counter() - began_seconds
+            yield prepared
 
     def committed(self, prepared: Prepared) -> None:
         """Count a write that the leader has committed."""
@@ -127,16 +147,17 @@ class Preparer:
 
     def refused(self, request: Request, prepared: Prepared) -> None:
         """Note that the leader has to execute a request after all."""
-        self._wasted(request, has_borrowed=bool(prepared.write.borrowed))
+        self.wasted(request, has_borrowed=bool(prepared.write.borrowed))
 
-    def _wasted(self, request: Request, *, has_borrowed: bool) -> None:
+    def wasted(self, request: Request, *, has_borrowed: bool = False) -> None:
+        """Leave the next writes to this path to the leader."""
         key = hash(request.path)
         self._skips.put(key, min(SKIPS_MAX, self._skips.get(key, 0) + SKIPS_PER_FAILURE), _SKIPS_BYTES)
         if has_borrowed:  # The copy may lack a new key.
             self._runtime.forget_copies()
 
-    def _execute(self, request: Request, basis: Basis) -> Prepared:
-        pipeline, barrier, styles, began_seconds = self._pipeline, basis.barrier, basis.styles, time.perf_counter()
+    def _execute(self, request: Request, basis: Basis, cost: _Cost) -> Iterator[Prepared | None]:
+        pipeline, barrier, styles = self._pipeline, basis.barrier, basis.styles
         now_ns = max(basis.now_ns + self.clock_shift_ns, basis.overlay.now_ns)
         watched = WatchedOverlay(basis.overlay)
         watched.read_set.areas.add(area_id(barrier, AREA_AUDIT))
@@ -148,13 +169,14 @@ class Preparer:
         # A revocation by prefix compares times, so a lease must not be older than a revocation that precedes it in the log.
         view.area(AREA_TOKENS).recall(REVOKED_PREFIXES, RevokedPrefixes)
         audit = DeferredAudit(is_audited=styles is not None)
+        yield None
         try:
-            response, login = pipeline.prepare(plan, request, view, audit, self._runtime, self._completion)
+            response, login = yield from pipeline.prepare(plan, request, view, audit, self._runtime, self._completion)
         finally:
             audit.denial = None  # It refers to this frame. The leader denies the request again, and records that.
-        seconds = time.perf_counter() - began_seconds
+        yield None
         changes = view.transaction.write_set(now_ns) or WriteSet(now_ns)
-        began_ns, ended_ns = view.wall_ns, view.wall_ns + int(seconds * 1e9)
+        began_ns, ended_ns = view.wall_ns, view.wall_ns + int(cost.seconds * 1e9)
         records = None
         if styles is not None and audit.subject is not None:
             if is_large_response(response):  # The leader hashes it in a thread.
@@ -171,13 +193,13 @@ class Preparer:
             events=view.transaction.events,
             encryptions=barrier.encryption_count,
             login=login,
-            borrowed=self._runtime.borrowed,
+            borrowed=cost.borrowed,
             plugin=_plugin_of(plan, view),
-            tokens=self._tokens,
+            tokens=cost.tokens,
             records=records,
             lease_counts=root.transaction.count_changes,
         )
-        return Prepared(write, response, plan, seconds * 1e3, self._runtime.uses)
+        yield Prepared(write, response, plan, cost.seconds * 1e3, self._runtime.uses)
 
 
 def _plugin_of(plan: Plan, view: StateView) -> tuple[bool, str, str] | None:

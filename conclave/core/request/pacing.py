@@ -4,7 +4,8 @@ Writing clients send in bursts, because one commit releases all their responses.
 event loop, reads would wait for all of it, and followers and workers would be idle. So each iteration executes a slice
 of about ten milliseconds. A certificate takes several times as long as other writes, so such writes have their own queue,
 with smaller slices. Beside many reads, that queue rests after each burst. The next burst is larger then, and needs
-fewer commits.
+fewer commits. Without that queue, reads beside certificates take three times as long. The leader's main process runs its
+preparable writes in stages instead (`core/node/staging.py`), except costly ones beside reads.
 
 Thousands of leases can expire at once. While the leader is busy with reads, it revokes them one by one, with pauses.
 """
@@ -56,6 +57,14 @@ class Pacer:
         self.forwarded = _Queue(self, SLICE_WRITES_MAX, SLICE_WRITES_MAX)
         self._usual = _Queue(self, FIRST_WRITES, SLICE_WRITES)
         self._costly = _Queue(self, SLICE_COSTLY_WRITES, SLICE_COSTLY_WRITES, rests=True)
+        self._seen_count, self._reading_until_seconds = 0, 0.0
+
+    @property
+    def is_reading(self) -> bool:
+        """Whether it has noticed a read within `READING_NS`."""
+        if self.read_count != self._seen_count:
+            self._seen_count, self._reading_until_seconds = self.read_count, self.now_seconds() + READING_NS / 1e9
+        return self.now_seconds() < self._reading_until_seconds
 
     def admit(self, *, is_costly: bool) -> bool:
         """Count a write for this iteration's slice; return False if it has to be deferred."""

@@ -17,7 +17,7 @@ the response then waits for: a commit, the read lease or a read barrier. The ord
 
 import os
 import time
-from collections.abc import Coroutine, Mapping
+from collections.abc import Coroutine, Generator, Mapping
 from contextlib import AbstractAsyncContextManager, closing, nullcontext
 from functools import partial
 from http import HTTPStatus
@@ -262,8 +262,10 @@ class Pipeline:
 
     def prepare(
         self, plan: Plan, request: Request, view: StateView, audit: Audit, runtime: Runtime, completion: Completion
-    ) -> tuple[Response, tuple[str, str] | None]:
+    ) -> Generator[None, None, tuple[Response, tuple[str, str] | None]]:
         """Do the same as `serve` for a preparable write, without using this process's memory of other requests.
+
+        It yields between its stages, so that several writes can take each one together. No state changes meanwhile.
 
         Returns:
             the response; and for a login that can be locked, the mount's accessor and the user's name.
@@ -276,6 +278,7 @@ class Pipeline:
         assert plan.declaration is not None, "and a handler"
         token = self.authorize(plan, request, view, audit)
         context = RequestContext(plan, request, view, token, runtime)
+        yield
         call = call_handler if self.observer is None else self.observer.call_handler
         try:
             result = call(plan.engine, plan.declaration, plan.arguments, request, context)
@@ -284,6 +287,7 @@ class Pipeline:
         if not isinstance(result, Response):
             result.close()
             raise NeedsLeader
+        yield
         note_write(context)
         if (login := result.login) is not None:
             has_failed = result.status >= HTTPStatus.BAD_REQUEST
@@ -293,6 +297,7 @@ class Pipeline:
         names = names_of(context, login)
         if len(names) > 1 or (names and is_stored(names[0], context)):  # The leader checks its memory for one name.
             raise NeedsLeader
+        yield
         response = completion.complete(_warned(result, context.warnings), plan, request, view)
         return response, (context.mount.accessor, names[0]) if names else None
 

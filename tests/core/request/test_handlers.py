@@ -26,6 +26,7 @@ from conclave.storage.state.overlay import Overlay
 from conclave.testing.events import Recorder
 from tests.clients import rejection
 from tests.support.fakes import data_of, on_loop, request_for, started_vault
+from tests.support.generators import result_of
 from tests.support.scripted import SMALL_BYTES, Onlooker, Scripted, raising, routed, scripted_client
 
 READ, UPDATE = Operation.READ, Operation.UPDATE
@@ -49,7 +50,7 @@ def pipeline(vault):
 
 
 def prepare(pipeline, route):
-    return pipeline.prepare(*route, DeferredAudit(), pipeline.runtime, pipeline.completion)
+    return result_of(pipeline.prepare(*route, DeferredAudit(), pipeline.runtime, pipeline.completion))
 
 
 def store(ctx):

@@ -9,6 +9,7 @@ from conclave.sdk.errors import InvalidCredentials, InvalidRequest, PermissionDe
 from tests.clients import auth_of, rejection
 from tests.support.entities import DENIED, accessor_of, disable, new_entity, require_code
 from tests.support.fakes import data_of, on_loop, started_standby, started_vault
+from tests.support.generators import result_of
 from tests.support.scripted import Scripted, raising, routed, scripted_client
 
 KINDS = ["open", "open-later", "open-step"]
@@ -50,7 +51,7 @@ def login(vault, kind="open", **fields):
 
 def prepare(vault, **fields):
     pipeline, route = vault.fake.pipeline, routed(vault, Operation.UPDATE, "auth/s/open", fields, token="")
-    return pipeline.prepare(*route, DeferredAudit(), pipeline.runtime, pipeline.completion)
+    return result_of(pipeline.prepare(*route, DeferredAudit(), pipeline.runtime, pipeline.completion))
 
 
 def fail(vault, method, count=2, kind="open"):

@@ -1,0 +1,117 @@
+"""Runs a burst of the leader's writes in stages, like reads.
+
+    plans ─▶ authorizations ─▶ handlers ─▶ tokens and wrapping ─▶ audit records ─▶ validation, as one transaction
+
+All writes of a slice take each stage together, so its code stays in the processor's caches. They stay atomic because they
+are prepared like a worker's (`core/prepared/`), and their read sets are validated. A write that conflicts or is rejected is
+then executed alone.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterator
+from typing import Final, TypeAlias, TypeVar
+
+from conclave.core.context.plans import Plan
+from conclave.core.prepared.preparer import Prepared
+from conclave.core.request.outcomes import Done
+from conclave.core.request.slow_log import SlowLog
+from conclave.sdk.engine import Request
+
+T = TypeVar("T")
+
+WRITES_MIN: Final = 3
+"""Fewer gain less than their validation costs."""
+WRITES_MAX: Final = 48
+SECONDS_MAX: Final = 0.01
+"""A stage ends at this limit, so that heartbeats stay on time. The other writes begin again in the next slice."""
+
+Write: TypeAlias = tuple[Plan, Request, Done]
+Ready: TypeAlias = tuple[Prepared, Request, Done]
+Stages: TypeAlias = Iterator[Prepared | None]
+
+
+class Staging:
+    """The waiting writes of a leader.
+
+    Args:
+        stages_of: begins a preparation, which ends without a result if the write must be executed alone.
+        execute: serves a write in the usual way. It must not raise.
+        commit: validates and proposes prepared writes.
+    """
+
+    def __init__(
+        self,
+        slow_log: SlowLog,
+        stages_of: Callable[[Plan, Request], Stages],
+        execute: Callable[[Plan, Request, Done], None],
+        commit: Callable[[list[Ready]], None],
+    ) -> None:
+        self._slow_log = slow_log
+        self._stages_of, self._execute, self._commit = stages_of, execute, commit
+        self._waiting: deque[Write] = deque()
+        self._writes_max = WRITES_MAX  # fewer while writes are slow, so that few begin again
+        self._is_scheduled = False
+
+    def add(self, plan: Plan, request: Request, done: Done) -> None:
+        """Execute the first write of a burst at once. The others wait for the end of this iteration."""
+        if self._is_scheduled:
+            self._waiting.append((plan, request, done))
+        else:
+            self._schedule()
+            self._execute(plan, request, done)
+
+    def start_all(self) -> None:
+        """Start all waiting writes at once, so that a node that stops can reject them."""
+        while self._waiting:
+            self._execute(*self._waiting.popleft())
+
+    def _schedule(self) -> None:
+        self._is_scheduled = True
+        asyncio.get_running_loop().call_soon(self._next_slice)
+
+    def _next_slice(self) -> None:
+        self._is_scheduled = False
+        if not self._waiting:
+            return
+        self._schedule()
+        count = min(len(self._waiting), self._writes_max)
+        writes = [self._waiting.popleft() for _ in range(count)]
+        alone, late = self._prepare(writes) if count >= WRITES_MIN else (writes, [])
+        for write in self._in_time(alone, late):
+            self._execute(*write)
+        self._waiting.extendleft(reversed(late))
+        self._writes_max = max(1, count - len(late)) if late else min(WRITES_MAX, self._writes_max + count)
+
+    def _prepare(self, writes: list[Write]) -> tuple[list[Write], list[Write]]:
+        """Commit the writes that can be prepared. Return those to execute alone, and those without time.
+
+        Nothing is proposed before the last stage has ended, so each write reads one state.
+        """
+        running = [(*each, self._stages_of(*each[:2])) for each in writes]
+        ready: list[Ready] = []
+        alone: list[Write] = []
+        late: list[tuple[Plan, Request, Done, Stages]] = []
+        while running:
+            stage, running = running, []
+            for plan, request, done, stages in self._in_time(stage, late):
+                began = self._slow_log.now()
+                prepared = next(stages, False)
+                self._slow_log.ended(request, began)
+                if prepared is None:
+                    running.append((plan, request, done, stages))
+                elif isinstance(prepared, Prepared):
+                    ready.append((prepared, request, done))
+                else:
+                    alone.append((plan, request, done))
+        self._commit(ready)
+        return alone, [each[:3] for each in late]
+
+    def _in_time(self, items: list[T], late: list[T]) -> Iterator[T]:
+        """Yield the items of one stage, at least one. Put the others at the front of `late`."""
+        deadline_seconds = self._slow_log.now() + SECONDS_MAX
+        for count, item in enumerate(items, 1):
+            yield item
+            if self._slow_log.now() > deadline_seconds:
+                late[:0] = items[count:]
+                return

@@ -1,0 +1,145 @@
+"""A burst of writes on the leader has the results of some serial order."""
+
+import asyncio
+import json
+from itertools import pairwise
+
+import pytest
+
+from conclave.core.node.staging import SECONDS_MAX, WRITES_MAX, WRITES_MIN
+from conclave.sdk import Context, Engine, Response, operation
+from conclave.sdk.engine import Operation
+from conclave.sdk.errors import PermissionDenied, RequestError
+from tests.support.fakes import data_of, on_loop, on_real_loop, request_for, started_vault
+
+
+def burst(fake, paths, fields=None, **more):
+    more = {"token": fake.root} | more
+    return asyncio.gather(*[fake.start(request_for(Operation.UPDATE, path, fields, **more)) for path in paths])
+
+
+def staged(fake, verdict="committed"):
+    return fake.pipeline.metrics.prepared_writes.values.get(("leader", verdict), 0)
+
+
+def secrets(count):
+    return [f"secret/data/{number}" for number in range(count)]
+
+
+@pytest.mark.parametrize(("count", "expected"), [(WRITES_MIN, 0), (20, 19), (2 * WRITES_MAX, 2 * WRITES_MAX - 1)])
+@on_loop
+async def test_all_but_the_first_write_of_a_burst_are_staged(count, expected):
+    async with started_vault() as fake:
+        await fake.write("secret/data/first", {"data": {}})
+        before = staged(fake)
+
+        await burst(fake, secrets(count), {"data": {"k": "v"}})
+
+        assert staged(fake) - before == expected
+        assert [data_of(await fake.read(path))["data"] for path in secrets(count)] == [{"k": "v"}] * count
+
+
+@on_loop
+async def test_writes_to_one_secret_each_get_a_version():
+    async with started_vault() as fake:
+        outcomes = await burst(fake, ["secret/data/a"] * 96, {"data": {}})
+
+        assert sorted(data_of(each)["version"] for each in outcomes) == list(range(1, 97))
+
+
+@on_loop
+async def test_one_write_of_a_burst_passes_a_check_and_set():
+    async with started_vault() as fake:
+        outcomes = await burst(fake, ["secret/data/first", *["secret/data/a"] * 9], {"data": {}, "options": {"cas": 0}})
+
+        assert sum(isinstance(each, Response) for each in outcomes[1:]) == 1
+
+
+@on_loop
+async def test_a_revocation_that_precedes_the_slice_denies_its_writes():
+    async with started_vault() as fake:
+        token = (await fake.write("auth/token/create")).auth.client_token
+
+        outcomes = burst(fake, secrets(9), {"data": {}}, token=token)
+        revoked = burst(fake, ["auth/token/revoke"], {"token": token})
+
+        assert [type(each) for each in await outcomes] == [Response] + [PermissionDenied] * 8
+        assert isinstance((await revoked)[0], Response)
+
+
+@on_loop
+async def test_a_burst_of_tokens_is_counted_once_and_stays_within_its_quota():
+    async with started_vault() as fake:
+        await fake.write("sys/quotas/lease-count/q", {"max_leases": 12})
+        await fake.clean_up()
+        await burst(fake, ["auth/token/create"] * 4, {"ttl": "1h"})
+
+        outcomes = await burst(fake, ["auth/token/create"] * 20, {"ttl": "1h"})
+
+        assert sum(isinstance(each, Response) for each in outcomes) == 8
+        assert data_of(await fake.read("sys/quotas/lease-count/q"))["counter"] == 12
+        assert staged(fake) >= 7
+
+
+@on_real_loop
+async def test_each_write_of_a_burst_has_two_audit_records(tmp_path):
+    async with started_vault() as fake:
+        await fake.write("sys/audit/file", {"type": "file", "options": {"file_path": str(tmp_path / "log")}})
+        paths = [*secrets(6), *["secret/data/same"] * 3, "secret/data/"]
+
+        outcomes = await burst(fake, paths, {"data": {}}) + await burst(fake, paths, {"data": {}}, token="wrong")
+
+        records = [json.loads(line) for line in (tmp_path / "log").read_text().splitlines()]
+        for kind in ("request", "response"):
+            logged = [each["request"]["path"] for each in records if each["type"] == kind]
+            assert sorted(path for path in logged if path.startswith("secret/")) == sorted(paths * 2)
+        assert sum(isinstance(each, RequestError) for each in outcomes) == 1 + len(paths)
+
+
+class Slow(Engine):
+    """Takes more than half of a stage's time."""
+
+    type = "slow"
+    preparable = frozenset({"write"})
+
+    @operation("{name}", update=True)
+    def write(self, ctx: Context, name: str) -> Response:
+        """Store a record."""
+        self.clock.advance(0.6 * SECONDS_MAX)
+        self.calls += 1
+        ctx.storage.put(name, b"")
+        return Response()
+
+
+@on_loop
+async def test_slow_writes_end_a_stage_early_and_all_succeed():
+    engine = Slow()
+    async with started_vault(engines={"slow": engine}) as fake:
+        engine.clock, engine.calls = fake.clock, 0
+        await fake.mount("slow/", "slow")
+
+        outcomes, calls = burst(fake, [f"slow/{number}" for number in range(30)]), [0]
+        while not outcomes.done():
+            await asyncio.sleep(0)
+            calls.append(engine.calls)
+
+        assert {type(each) for each in await outcomes} == {Response}
+        assert max(after - before for before, after in pairwise(calls)) <= 4
+
+
+@pytest.mark.parametrize("has_reads", [False, True])
+@on_loop
+async def test_certificates_are_staged_only_without_reads_beside_them(has_reads):
+    async with started_vault() as fake:
+        await fake.mount("pki/", "pki")
+        await fake.write("pki/root/generate/internal", {"common_name": "root", "key_type": "ec"})
+        await fake.write("pki/roles/web", {"allow_any_name": True, "key_type": "ec", "ttl": "1h"})
+        await burst(fake, ["pki/issue/web"] * 8, {"common_name": "web"})
+        fake.clock.advance(1)
+        before = staged(fake)
+        for _ in range(has_reads):
+            await fake.read("secret/data/a")
+
+        await burst(fake, ["pki/issue/web"] * 8, {"common_name": "web"})
+
+        assert (staged(fake) > before) is not has_reads

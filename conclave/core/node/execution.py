@@ -59,6 +59,8 @@ OVERLOADED: Final = "too many writes are in flight; try again"
 RESPONSE_LOST: Final = (
     "this request was carried out, but its response was lost with the leader; read before you repeat it"
 )
+_UNFINISHED: Final = Unavailable(LOST_IN_THE_MIDST)
+"""The outcome in the entry of a step before the last. It is only encoded, never raised."""
 ROLLBACK_SECONDS_MAX: Final = 3.0
 """How long an error response waits for the rollback in external systems, which then continues by itself."""
 
@@ -154,9 +156,7 @@ class Execution(Executor, Runtime):
         else:
             transaction.close()  # The coroutine keeps its context, and may only read through it.
             # The next request must already see the use of a token or an approval, so this cannot wait for the task.
-            use = (
-                self._propose(transaction, attempt, Unavailable(LOST_IN_THE_MIDST)) if transaction.has_changes else None
-            )
+            use = self._propose(transaction, attempt, _UNFINISHED) if transaction.has_changes else None
             later = self._execute_later(result, request, attempt, use, self._kept(request, request_id, done))
             node.spawn(self._runner.slow_log.watch(later, request))
 
@@ -391,7 +391,7 @@ class Execution(Executor, Runtime):
             response = node.pipeline.perform_step(step, context, view, is_last=is_last)
             transaction.close()
             has_changes = transaction.has_changes
-            proposal = self._propose(transaction, attempt, response if is_last else Unavailable(LOST_IN_THE_MIDST))
+            proposal = self._propose(transaction, attempt, response if is_last else _UNFINISHED)
             await self._settle(proposal, attempt, has_changes=has_changes)
         except NotLeader:
             if attempt.has_committed:

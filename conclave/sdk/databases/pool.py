@@ -83,11 +83,11 @@ class Pool(Generic[C]):
             NotReached: there is none before the deadline, or the pool was closed meanwhile.
             Unavailable: this node no longer leads.
         """
-        async with contextlib.AsyncExitStack() as stack:
-            ends_at = time.monotonic() + seconds_left()
+        ends_at, has_place = time.monotonic() + (seconds := seconds_left()), False
+        try:
             try:
-                async with asyncio.timeout(seconds_left()):
-                    await stack.enter_async_context(self._free)
+                async with asyncio.timeout(seconds):
+                    has_place = await self._free.acquire()
                     self._check_usable(ends_at)
                     held, opened_at = await self._take(is_fresh=is_fresh)
             except TimeoutError:
@@ -103,6 +103,9 @@ class Pool(Generic[C]):
                 await self._dropped(held)
             else:
                 self._idle.append((held, opened_at, time.monotonic()))
+        finally:
+            if has_place:
+                self._free.release()
 
     def _check_usable(self, ends_at: float) -> None:
         if self._is_closed:

@@ -11,6 +11,7 @@ A statement may also be a JSON list of statements, or either in Base64, as Vault
 
 import base64
 import re
+import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import count
@@ -18,6 +19,7 @@ from typing import Any, Final
 
 import msgspec
 
+from conclave.caching import Memo
 from conclave.sdk import InvalidRequest
 from conclave.sdk.databases.placeholders import PLACEHOLDER, QUOTES, Kind, Span, Syntax, name_of, scan
 from conclave.sdk.formats import NANOSECONDS, TextError, clean_value, decode_text
@@ -41,6 +43,14 @@ _ARRAY_CAST: Final = re.compile(r"'\s*+::[\w ]{1,64}+\[")
 """What follows an array of one word in PostgreSQL: `'{{a}}'::text[]`."""
 _NAME_CHARACTERS_SHOWN: Final = 40
 _BODY_TAG: Final = re.compile(r"body(\d{1,9})")
+# Each account of a role uses the same statements. These caches have them without values, and so without new passwords.
+_EXPANDED: Final[Memo[str, tuple[str, ...]]] = Memo(
+    lambda statement: tuple(text for text in _decoded(statement) if not _is_blank(text)),
+    lambda statement, texts: sum(map(sys.getsizeof, (statement, texts, *texts))),
+)
+_SPANS: Final[Memo[tuple[str, Syntax], tuple[Span, ...]]] = Memo(
+    lambda key: tuple(scan(*key)), lambda key, spans: 2 * sys.getsizeof(key[0]) + 250 * len(spans)
+)
 
 
 def statement_list(value: Any, name: str) -> list[str]:
@@ -72,12 +82,12 @@ def statement_list(value: Any, name: str) -> list[str]:
 
 def expanded(statements: Sequence[str]) -> list[str]:
     """Return the statements that JSON lists and Base64 stand for, without those that are blank."""
-    return [text for statement in statements for text in _decoded(statement) if not _is_blank(text)]
+    return [text for statement in statements for text in _EXPANDED[statement]]
 
 
 def has_statements(statements: Sequence[str]) -> bool:
     """Tell whether there is anything to run."""
-    return any(not _is_blank(text) for statement in statements for text in _decoded(statement))
+    return any(_EXPANDED[statement] for statement in statements)
 
 
 def _decoded(statement: str) -> list[str]:
@@ -120,7 +130,7 @@ def takes_any_name(statements: Sequence[str], syntax: Syntax) -> bool:
     return all(
         _CALLS.search(text.lower()) is None
         and _OTHER_LANGUAGE.search(text.lower()) is None
-        and all(span.kind is Kind.DIRECT for span in scan(text, syntax) if span.name in {"name", "username"})
+        and all(span.kind is Kind.DIRECT for span in _SPANS[text, syntax] if span.name in {"name", "username"})
         for text in expanded(statements)
     )
 
@@ -131,7 +141,7 @@ def placeholders_in(statements: Sequence[str], syntax: Syntax | None) -> Iterato
         if syntax is None:
             yield from map(name_of, PLACEHOLDER.finditer(text))
         else:
-            yield from (span.name for span in scan(text, syntax) if _is_placeholder(span, text))
+            yield from (span.name for span in _SPANS[text, syntax] if _is_placeholder(span, text))
 
 
 def _is_placeholder(span: Span, text: str) -> bool:
@@ -175,7 +185,7 @@ class _Substitution:
     def singles(self, text: str, syntax: Syntax) -> list[str]:
         """Return the filled statements of a string, which are separated by semicolons."""
         singles, parts, at = [], [], 0
-        for span in scan(text, syntax):
+        for span in _SPANS[text, syntax]:
             parts.append(text[at : span.start])
             at, written = span.end, text[span.start : span.end]
             if span.kind is Kind.END:

@@ -14,7 +14,7 @@ All records are in the area `identity`. The names of entities are case-insensiti
 Source: Vault's page "Identity" and its API pages; JSON measured on a real server.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 import msgspec
@@ -72,6 +72,18 @@ class EntityRights(Struct, frozen=True):
 
 NOBODY: Final = EntityRights(is_good=True)
 """The state for a token without an entity."""
+REMOVED: Final = EntityRights(is_good=False)
+"""The rights of an entity that is removed or disabled."""
+
+
+def rights_from(entity: Entity, groups: Callable[[], Sequence[GroupHead]]) -> EntityRights:
+    """Return the state of an entity; `groups` returns its groups and their ancestors."""
+    if entity.is_disabled:
+        return REMOVED
+    policies = set(entity.policies)
+    for group in groups():
+        policies.update(group.policies)
+    return EntityRights(is_good=True, policies=tuple(sorted(policies)))
 
 
 class Identities:
@@ -124,12 +136,7 @@ class Identities:
         if not entity_id:
             return NOBODY
         entity = self.resolve_entity(entity_id)
-        if entity is None or entity.is_disabled:
-            return EntityRights(is_good=False)
-        policies = set(entity.policies)
-        for group in self.groups_of(entity.id):
-            policies.update(group.policies)
-        return EntityRights(is_good=True, policies=tuple(sorted(policies)))
+        return REMOVED if entity is None else rights_from(entity, lambda: self.groups_of(entity.id))
 
     def resolve_entity(self, entity_id: str) -> Entity | None:
         """Return the entity of a token: that with the id, or the one that it was merged into."""

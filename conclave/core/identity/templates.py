@@ -15,7 +15,7 @@ value, where it is an ordinary character.
 
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import cache, cached_property
+from functools import cached_property
 from typing import Final
 
 from conclave.core.identity.attributes import NAME_CHARACTERS_MAX, Alias
@@ -45,14 +45,18 @@ class TemplateEntity:
         self.entity = entity
         self._read_aliases = aliases
         self._read_groups = groups
+        self._aliases: Sequence[Alias] | None = None
+        self._groups: Sequence[GroupHead] | None = None
 
-    @cached_property
-    def aliases(self) -> Callable[[], Sequence[Alias]]:
-        return cache(self._read_aliases)
+    def aliases(self) -> Sequence[Alias]:
+        if self._aliases is None:
+            self._aliases = self._read_aliases()
+        return self._aliases
 
-    @cached_property
-    def groups(self) -> Callable[[], Sequence[GroupHead]]:
-        return cache(self._read_groups)
+    def groups(self) -> Sequence[GroupHead]:
+        if self._groups is None:
+            self._groups = self._read_groups()
+        return self._groups
 
     @cached_property
     def groups_by_id(self) -> Mapping[str, GroupHead]:

@@ -8,7 +8,7 @@ unchanged, the reads are not even repeated.
 from collections.abc import Callable, Hashable
 from typing import Final, Generic, TypeVar
 
-from msgspec import Struct
+from msgspec import Struct, msgpack
 
 from conclave.core.state.view import StateView
 from conclave.storage.state.transaction import Reads
@@ -19,13 +19,15 @@ V = TypeVar("V")
 REPEATED_READS_MAX: Final = 8
 """A prepared write repeats this many reads instead of relying on the areas, so that other changes in them are no conflict.
 Without named areas, it repeats all."""
-_ENTRY_BYTES: Final = 700
-_READ_BYTES: Final = 170
+_ENTRY_BYTES: Final = 480
+_READ_BYTES: Final = 80
+_encode_reads: Final = msgpack.Encoder().encode
+_decode_reads: Final = msgpack.Decoder(Reads).decode
 
 
 class _Entry(Struct, Generic[V], gc=False):
     value: V
-    reads: Reads
+    reads: bytes  # encoded, which takes a third of the memory
     read_count: int
     area_ids: tuple[bytes, ...] = ()  # found at the first need
     version: int = 0  # of the areas, when the reads were last confirmed; 0: none
@@ -51,11 +53,15 @@ class Results(Generic[K, V]):
         if entry.revision != transaction.revision.number:
             version = self._version(view, entry)
             if not version or version != entry.version:
-                if not transaction.confirms(entry.reads):
+                if not transaction.confirms(_decode_reads(entry.reads)):
                     return None
                 entry.version = version or entry.version
             entry.revision = transaction.revision.number or entry.revision
         return entry.value
+
+    def is_wanted(self, view: StateView, key: K) -> bool:
+        """Note a miss; see `Cache.is_wanted`."""
+        return view.barrier.caches[self].is_wanted((view.namespace.uuid, key))
 
     def keep(self, view: StateView, key: K, value: V, reads: Reads | None, size_bytes: int) -> None:
         """Add or replace a value, with the result of `Transaction.record`. It must not refer to the view."""
@@ -63,7 +69,8 @@ class Results(Generic[K, V]):
             count = len(reads.tags)
             for *_, found in reads.listings:
                 count += 1 + len(found)
-            entry = _Entry(value, reads, count, (), 0, view.transaction.revision.number or -1)
+            encoded = memoryview(_encode_reads(reads)).tobytes()  # without the spare room of the encoder's buffer
+            entry = _Entry(value, encoded, count, (), 0, view.transaction.revision.number or -1)
             if self._areas:
                 entry.version = self._version(view, entry)
             size_bytes += _ENTRY_BYTES + count * _READ_BYTES
@@ -75,7 +82,8 @@ class Results(Generic[K, V]):
         if is_prepared and (entry.read_count <= REPEATED_READS_MAX or not self._areas):
             return 0
         if not entry.area_ids:
-            entry.area_ids = tuple([view.area(name).directory.id for name in self._areas] or entry.reads.prefixes())
+            named = [view.area(name).directory.id for name in self._areas]
+            entry.area_ids = tuple(named or _decode_reads(entry.reads).prefixes())
         return transaction.version_of(entry.area_ids)
 
 

@@ -302,7 +302,7 @@ def counted_bytes(vault, results, fill):
         (["a" * 5000], [], 6000),
         ([f"a{each}" for each in range(100)], [], 7000),
         ([f"a{each}/+/*" for each in range(20)], [], 9000),
-        (["a"], [f"{each:0100}" for each in range(50)], 18_000),
+        (["a"], [f"{each:0100}" for each in range(50)], 14_000),
     ],
     ids=["long path", "many rules", "many segments", "many names"],
 )

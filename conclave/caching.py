@@ -29,6 +29,10 @@ VICTIM_SHARE: Final = 8
 """This part of a cache is chosen for eviction at once, because choosing visits every key."""
 ADMITTED_SHARE: Final = 16
 """See `Budget.admits`. A frequent key still gets in soon."""
+EAGER_ENTRIES: Final = 64
+"""See `Cache.is_wanted`. So few entries take little memory, even if they are never used."""
+MISSES_MAX: Final = 1 << 17
+"""A larger cache has this many bytes, outside the budget, for its recent misses. A key's hash gives a place and a mark."""
 DECAY_SHARE: Final = 256
 """The part of each cache that `Budget.decay` drops. Most entries outlast the five minutes between an agent's reads."""
 
@@ -96,7 +100,7 @@ class _Sizes(dict[K, int]):
 class Cache(dict[K, V]):
     """A dictionary within a budget. Read it with `get`; change it only with `put`, `drop` and `clear`."""
 
-    __slots__ = ("__weakref__", "_budget", "_sizes", "_victims", "size_bytes")
+    __slots__ = ("__weakref__", "_budget", "_misses", "_sizes", "_victims", "size_bytes")
 
     def __init__(self, budget: Budget = BUDGET) -> None:
         super().__init__()
@@ -104,7 +108,20 @@ class Cache(dict[K, V]):
         self._budget = budget
         self._sizes: _Sizes[K] = _Sizes()
         self._victims: list[K] = []
+        self._misses: bytearray | None = None
         budget.add(self)
+
+    def is_wanted(self, key: K) -> bool:
+        """Note a miss, and tell whether its key has come before, or the cache is small. Rarely, the answer is wrong.
+
+        Many keys come only once. An entry for such a key would cost time, and displace a useful one.
+        """
+        if len(self) < EAGER_ENTRIES or key in self:
+            return True
+        misses = self._misses = self._misses or bytearray(MISSES_MAX)
+        rest, place = divmod(hash(key), MISSES_MAX)
+        before, misses[place] = misses[place], rest % 255 + 1
+        return before == misses[place]
 
     def put(self, key: K, value: V, size_bytes: int) -> None:
         """Add or replace an entry. `size_bytes` estimates the memory of its key and its value."""
@@ -133,7 +150,7 @@ class Cache(dict[K, V]):
     def clear(self) -> None:
         with self._budget.lock:
             super().clear()
-            self._sizes, self._victims, self.size_bytes = _Sizes(), [], 0
+            self._sizes, self._victims, self._misses, self.size_bytes = _Sizes(), [], None, 0
 
     def sample(self, share: int) -> list[K]:
         """Return one of `share` keys; each has the same chance."""

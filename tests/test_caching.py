@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from conclave.caching import ENTRY_BYTES, Budget, Cache, Memo
+from conclave.caching import EAGER_ENTRIES, ENTRY_BYTES, MISSES_MAX, Budget, Cache, Memo
 
 KILOBYTE = 1000 - ENTRY_BYTES
 
@@ -144,3 +144,23 @@ def test_a_frozen_cache_is_not_examined_by_later_collections():
     gc.collect()
 
     assert gc.is_tracked(cache._sizes)  # Otherwise `gc.freeze` misses it.
+
+
+def test_a_small_cache_wants_every_key():
+    assert filled(Budget(), EAGER_ENTRIES - 1).is_wanted(-5)
+
+
+def test_a_larger_cache_wants_a_key_from_its_second_miss_on():
+    cache, keys = filled(Budget(), EAGER_ENTRIES), range(1000, 2000)
+
+    assert [{cache.is_wanted(key) for key in keys} for _ in range(3)] == [{False}, {True}, {True}]
+
+
+def test_a_cache_wants_to_replace_an_outdated_entry_at_once():
+    assert filled(Budget(), EAGER_ENTRIES).is_wanted(0)
+
+
+def test_a_miss_displaces_an_earlier_one_in_its_place():
+    cache = filled(Budget(), EAGER_ENTRIES)
+
+    assert [cache.is_wanted(key) for key in (1000, 1000 + MISSES_MAX, 1000)] == [False] * 3

@@ -42,6 +42,8 @@ _LENGTH_BYTES: Final = 2
 _DERIVED_BYTES: Final = 400
 DECODED_FACTOR: Final = 5
 """A cached record takes about that many bytes, and this many for each of its own."""
+CHEAP_BYTES_MAX: Final = 1024
+"""Up to this size, a record must pass `Cache.is_wanted`. Many are read only once, for a result that is cached itself."""
 _MISSING: Final = "missing"  # the cache of missing records, which all functions share
 
 _Names: TypeAlias = list[str]
@@ -134,7 +136,7 @@ class Directory:
     def derived(self, path: str, derive: Callable[[bytes], T]) -> T | None:
         """Return the result of `derive` for the record at `path`, or None if there is no record.
 
-        The result is cached with the record's bytes, so a changed record is derived again.
+        The result is cached with the record's bytes, so a changed record is derived again. See also `CHEAP_BYTES_MAX`.
 
         Args:
             path: as for `get`.
@@ -155,7 +157,8 @@ class Directory:
                 caches[_MISSING].put(place, (key, None, None), _DERIVED_BYTES + len(path))
             return None
         value = derive(self._decrypt(key, record, self._locate(path)[1]))
-        caches[derive].put(place, (key, record, value), _DERIVED_BYTES + len(path) + len(record) * DECODED_FACTOR)
+        if len(record) > CHEAP_BYTES_MAX or caches[derive].is_wanted(place):
+            caches[derive].put(place, (key, record, value), _DERIVED_BYTES + len(path) + len(record) * DECODED_FACTOR)
         return value
 
     def revision(self, path: str) -> str:

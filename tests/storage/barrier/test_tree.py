@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis.strategies import lists, sampled_from, tuples
 
-from conclave.caching import Budget, Cache
+from conclave.caching import EAGER_ENTRIES, Budget, Cache
 from conclave.storage.barrier import cipher, tree
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.tree import DEPTH_MAX, NAME_BYTES_MAX, Directory, name_in, record_at, value_in
@@ -358,6 +358,21 @@ def test_derived_values_are_kept_apart_by_directory_and_by_function(root):
     found = [root.directory(name).derived("x", derive) for name in "cab" for derive in (bytes, len)]
 
     assert found == [None, None, b"a/x", 3, b"b/x", 3]
+
+
+@pytest.mark.parametrize(("size", "counts"), [(1024, [1, 2, 2]), (1025, [1, 1, 1])])
+def test_among_many_records_a_small_one_is_cached_at_its_second_use(root, view, size, counts):
+    derive = Mock(wraps=len)
+    for name in map(str, range(EAGER_ENTRIES)):
+        root.put(name, b"")
+        root.derived(name, derive)
+    root.put("a", b"")
+    root.put("a", value := bytes(size - len(view.get(root.key_of("a")))))
+    derive.reset_mock()
+
+    found = [(root.derived("a", derive), derive.call_count) for _ in counts]
+
+    assert found == [(len(value), count) for count in counts]
 
 
 def test_the_derived_value_of_a_deleted_record_leaves_the_memory(root, barrier):

@@ -42,8 +42,11 @@ async def issue(ctx: MountContext, name: str, role: Role) -> Response:
         raise InternalError("empty creation statements")
     await check_statements(plugin, Purpose.CREATION, statements)
     display_name = await _display_name(ctx, connection, role)
-    username, other = (account_name(ctx, connection, name, display_name) for _ in range(2))
-    is_unique = sum(one != two for one, two in zip(username, other, strict=False)) >= RANDOM_CHARACTERS_MIN
+    username = account_name(ctx, connection, name, display_name)
+    is_unique = plugin.has_random_names and not connection.details.get("username_template")
+    if not is_unique:
+        other = account_name(ctx, connection, name, display_name)
+        is_unique = sum(one != two for one, two in zip(username, other, strict=False)) >= RANDOM_CHARACTERS_MIN
     hosts = await scanned(statements, lambda: plugin.hosts_of(statements))
     account = Account(role.db_name, username, name, role.revocation_statements, hosts, is_unique)
     password = ctx.password(role.credential_config.get("password_policy") or connection.password_policy)

@@ -93,6 +93,10 @@ WHERE rolname = $1::text::name AND deptype = 'a'
     AND dbid IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
 """
 """The beginning of a statement that revokes each right of a role, in this database and on the server."""
+_REVOKE_RIGHTS: Final = f"""DO $$ BEGIN EXECUTE coalesce((
+    SELECT string_agg(beginning || ' FROM ' || quote_ident($1) || ' CASCADE', ';') FROM ({_RIGHTS}) AS rights (beginning)
+), ''); END $$"""  # noqa: S608  # of constants
+"""Runs those statements within the database. A block takes no parameters, so `$1` must be replaced."""
 _MEMBERSHIPS: Final = """
 SELECT 'REVOKE ' || roleid::regrole FROM pg_auth_members JOIN pg_roles ON member = pg_roles.oid
 WHERE rolname = $1::text::name
@@ -109,6 +113,7 @@ class PostgreSql(Plugin):
         '{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 8) (.RoleName | truncate 8) (random 20) (unix_time)'
         " | truncate 63 }}"
     )
+    has_random_names = True
     default_creation: ClassVar[list[str]] = []
     syntax = POSTGRESQL
     has_standard_placeholders = True
@@ -309,8 +314,7 @@ class PostgreSql(Plugin):
     @override
     async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
         if not has_statements(statements):
-            if await self.exists(name, hosts):
-                await self._drop(name)
+            await self._drop(name)
             return
         try:
             # They stop at an error: DROP OWNED must not follow a REASSIGN OWNED that has failed.
@@ -328,11 +332,13 @@ class PostgreSql(Plugin):
 
     async def _drop(self, role: str) -> None:
         drop = f"DROP ROLE IF EXISTS {_identifier(role)}"
+        name = f"convert_from(decode('{role.encode().hex()}', 'hex'), 'UTF8')"  # No name can end a string or the block.
         try:
-            await self._run([_LOCK_TIMEOUT, *await self._revocations(_RIGHTS, role), drop], None)
-        except Rejected:
-            await self._lock_out(role)
-            await self._run([_LOCK_TIMEOUT, drop], None)
+            await self._run([_LOCK_TIMEOUT, _REVOKE_RIGHTS.replace("$1", name), drop], None)
+        except Rejected:  # also without PL/pgSQL, which the lock-out does not need
+            if await self.exists(role, ()):
+                await self._lock_out(role)
+                await self._run([_LOCK_TIMEOUT, drop], None)
 
     async def _lock_out(self, role: str) -> None:
         """Forbid a role's logins, revoke its rights, and terminate its sessions, as far as the engine's account may."""

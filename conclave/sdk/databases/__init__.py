@@ -101,6 +101,8 @@ class Plugin(ABC):
         '{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 8) (.RoleName | truncate 8) (random 20) (unix_time) }}'
     )
     """The names of accounts, unless the connection has a `username_template`."""
+    has_random_names: ClassVar[bool] = False
+    """Whether no name of a client or role can cut off the random part of `name_template`. Otherwise each use tests that."""
     default_creation: ClassVar[list[str]] = []
     """Statements for roles that have none; none: such a role is rejected."""
     syntax: ClassVar[Syntax | None] = None

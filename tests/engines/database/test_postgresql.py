@@ -271,7 +271,46 @@ def test_statements_for_an_account_that_is_gone_succeed(world: World) -> None:
     assert is_done(world.revoke(lease))
 
 
-def test_rights_on_any_kind_of_object_are_revoked(world: World) -> None:
+def test_an_account_that_is_gone_needs_no_right_to_drop_it(world: World) -> None:
+    login, lease = world.credentials()
+    world.server.ask(f"""DROP ROLE "{login[0]}"; CREATE ROLE powerless LOGIN PASSWORD 'keeper-0'""")
+    assert is_done(world.configure(username="powerless"))
+
+    assert is_done(world.revoke(lease))
+
+
+@pytest.mark.parametrize("name", ["ann", """ä'"; $$ $1 \\"""])
+def test_an_account_with_rights_is_dropped_without_a_lock_out(
+    world: World, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    monkeypatch.delattr("conclave.engines.database.postgresql.PostgreSql._lock_out")
+    world.configure(username_template="{{.DisplayName}}-{{random 20}}")
+    world.role(
+        creation_statements=[CREATE, 'GRANT ALL ON cards TO "{{name}}"; GRANT ALL ON SCHEMA public TO "{{name}}"']
+    )
+    login, lease = world.credentials(world.token_of(name, monkeypatch))
+    assert login[0].startswith(name)
+
+    assert is_done(world.revoke(lease))
+
+    assert login[0] not in (world.server.ask("SELECT rolname FROM pg_roles") or "")
+
+
+def test_an_account_with_rights_is_dropped_without_plpgsql(world: World) -> None:
+    world.configure(username="modest")
+    world.role(creation_statements=[CREATE, 'GRANT SELECT ON cards TO "{{name}}"'])
+    login, lease = world.credentials()
+    world.server.ask("REVOKE USAGE ON LANGUAGE plpgsql FROM PUBLIC")
+
+    outcome = world.revoke(lease)
+
+    world.server.ask("GRANT USAGE ON LANGUAGE plpgsql TO PUBLIC")
+    assert is_done(outcome)
+    assert world.server.ask(f"SELECT count(*) FROM pg_roles WHERE rolname = '{login[0]}'") == "0"
+
+
+def test_rights_on_any_kind_of_object_are_revoked(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr("conclave.engines.database.postgresql.PostgreSql._lock_out")
     world.server.ask(
         "CREATE FUNCTION f(int) RETURNS int LANGUAGE sql AS 'SELECT 1'; CREATE SEQUENCE s; CREATE DOMAIN d int;"
         "CREATE FOREIGN DATA WRAPPER w; CREATE SERVER far FOREIGN DATA WRAPPER w; SELECT lo_create(7)"

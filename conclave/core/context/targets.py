@@ -36,6 +36,8 @@ PATH_CHARACTERS_MAX: Final = 80_000
 """Limit of a path in a body, because each segment is normalised. No request line has one as long, and so no lease."""
 PATH_SEGMENTS_MAX: Final = 1024
 """Each is normalised again for each operation and route. No mount and no stored path together have as many."""
+SHORT_CHARACTERS_MAX: Final = PATH_SEGMENTS_MAX // 2
+"""Of a path and a body together, whose other routes are only worked out if a rule near them could deny."""
 _TWINS: Final = {Operation.READ: Operation.UPDATE, Operation.UPDATE: Operation.READ}
 
 
@@ -148,7 +150,19 @@ def with_other_routes(plan: Plan, view: StateView, new_context: Callable[[], Mou
 
     names, starts = _names(location, pattern, values), _starts(location, pattern, values)
     own = plan.target or Target(location.path)
-    return structs.replace(own, names=names, starts=starts, needs_sudo=declared.sudo, others=others)
+    near = tuple(location.mount_path + each for each in _first_segments(type(engine), group))
+    if near and len(path) + len(new_context().request.body) > SHORT_CHARACTERS_MAX:
+        near = ()  # It may exceed a limit that `others` checks.
+    return structs.replace(own, names=names, starts=starts, needs_sudo=declared.sudo, others=others, other_starts=near)
+
+
+@cache
+def _first_segments(engine: type[Engine], group: tuple[str, ...]) -> frozenset[str]:
+    """Return the literal starts of a group's paths; none if they have other spellings, or the engine adds routes."""
+    firsts = frozenset(pattern.split("/")[0].partition("{")[0] for pattern in group)
+    is_folded = any(each.spellings and "{" in each.pattern.split("/")[0] for each in engine.declarations())
+    adds_routes = engine.other_names is not Engine.other_names or engine.included_write is not Engine.included_write
+    return frozenset() if is_folded or adds_routes or "" in firsts else firsts
 
 
 class _OtherRoutes(Struct):

@@ -22,7 +22,7 @@ from msgspec import Struct, structs
 from conclave.core.policy.compiling import current_rules
 from conclave.core.policy.control_groups import ControlGroup, combined
 from conclave.core.policy.covering import Covering, RuleSet
-from conclave.core.policy.other_routes import guards_in
+from conclave.core.policy.other_routes import guards_in, may_be_guarded
 from conclave.core.policy.parameter_rules import parameters_fit
 from conclave.core.policy.permissions import NOTHING, Permissions, common, permissions_of
 from conclave.core.policy.rule_index import has_segment_wildcard, rule_below
@@ -132,7 +132,8 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         request = _Request(operation, parameters, exists, wrap_ttl_seconds, is_granted, is_approved)
         if isinstance(path, str) or path.others is None:
             return own if request.is_permitted_by(own) else None
-        guards = self.guards(path, request.exact_operation())
+        exact = request.exact_operation()
+        guards = self.guards(path, exact) if self._may_be_guarded(path, exact, needs_sudo=sudo_needed) else []
         if sudo_needed and any(at.needs_sudo and "sudo" not in rule.permissions.capabilities for at, rule in guards):
             return None
         in_rule = self._whole(path).reached_by(self.covering(path)[0].path) if own.denied else ()
@@ -173,6 +174,10 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         """Return each other route that has a say in a request, with its rule."""
         sets = filter(None, (self.rules, self.ordinary_rules))
         return [each for rules in sets for each in guards_in(rules, self._whole(target), operation)]
+
+    def _may_be_guarded(self, target: Target, operation: Operation, *, needs_sudo: bool) -> bool:
+        needed, whole = {operation.value, "sudo"} if needs_sudo else {operation.value}, self._whole(target)
+        return any(may_be_guarded(rules, whole, needed) for rules in filter(None, (self.rules, self.ordinary_rules)))
 
     def _deciding(self, path: str | Target) -> Permissions | None:
         """**A zero expiration only restricts**: a request must be permitted both with and without such rules.

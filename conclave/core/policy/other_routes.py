@@ -15,6 +15,24 @@ from conclave.core.policy.targets import Target
 from conclave.sdk.engine import Operation
 
 READING: Final = frozenset({Operation.READ, Operation.LIST, Operation.SCAN})
+SCANNED_MAX: Final = 256
+"""With more rules, working out the other routes is faster than `may_be_guarded`."""
+
+
+def may_be_guarded(rules: RuleSet, target: Target, needed: set[str]) -> bool:
+    """Tell whether `guards_in` could find a rule that denies, without the cost of working out the other routes.
+
+    It cannot if each rule that could match one of them has the needed capabilities, and no conditions.
+    """
+    starts = target.other_starts
+    if not starts or len(rules.by_path) > SCANNED_MAX:
+        return True
+    for path, each in rules.by_path.items():
+        literal = path.partition("+")[0].partition("*")[0]
+        is_near = path.startswith(starts) or (literal != path and any(it.startswith(literal) for it in starts))
+        if is_near and not (each.only_grants and needed <= each.capabilities):
+            return True
+    return False
 
 
 def guards_in(rules: RuleSet, target: Target, operation: Operation) -> list[tuple[Target, Covering]]:

@@ -45,6 +45,7 @@ class Target(Struct, frozen=True):
         needs_sudo: whether this route does.
         literals: the indexes of segments that single out this route from a wider one: "auth" in `sys/mounts/auth/NAME`.
         others: returns the targets of the same request at the engine's other routes.
+        other_starts: each of those has a path that starts with one of these, in every spelling; empty if that is unknown.
         operation: what the request counts as at this route, if that differs; such as a write that it includes.
         fields: of that write; like the following, set only for the targets of `others`.
         needs_grant: whether a rule must grant that write.
@@ -69,6 +70,7 @@ class Target(Struct, frozen=True):
     is_singleton: bool = False
     listing: Operation = Operation.LIST
     twin: Operation | None = None
+    other_starts: tuple[str, ...] = ()
 
     def below(self, prefix: str) -> "Target":
         """Return the target as seen from a namespace above; `prefix` ("app/") is the path between both."""
@@ -83,6 +85,7 @@ class Target(Struct, frozen=True):
             starts={name: index + depth for name, index in self.starts.items()},
             literals=tuple(index + depth for index in self.literals),
             others=None if others is None else lambda: [each.below(prefix) for each in others()],
+            other_starts=tuple(prefix + each for each in self.other_starts),
         )
 
     def of(self, operation: Operation) -> "Target":

@@ -2,6 +2,7 @@
 
 import pytest
 
+from conclave.core.policy.other_routes import SCANNED_MAX
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.testing import Server
 from tests.core.request.test_spellings import DENY, POLICY, READ, approval, outcome, rule
@@ -378,3 +379,16 @@ def test_a_guard_on_a_restore_holds_for_a_forced_one(vault, denied, other, is_de
         "update" not in client.write("sys/capabilities-self", {"path": path + other}).data["capabilities"]
     ) == is_denied
     assert not is_denied or outcome(client, "write", path + other) == "denied"
+
+
+@pytest.mark.parametrize("guard", ["sys/renew/a/*", "sys/+/renew/a/*", "+/renew/a/b", "sys/renew/a*"])
+@pytest.mark.parametrize("fillers", [0, SCANNED_MAX])
+def test_a_guard_on_a_lease_holds_among_rules_that_only_grant(vault, guard, fillers):
+    granting = rule("sys/leases/renew") + "".join(rule(f"other/{number}") for number in range(fillers))
+
+    assert (
+        outcome(vault.with_policy(granting + rule(guard, DENY)), "write", "sys/leases/renew", {"lease_id": "a/b"})
+        == "denied"
+    )
+    with pytest.raises(InvalidRequest, match="lease not found"):
+        vault.with_policy(granting + rule("sys/*")).write("sys/leases/renew", {"lease_id": "a/b"})

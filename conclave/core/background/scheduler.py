@@ -183,7 +183,7 @@ class Background:
             (area_id(keys.barrier, AREA_PENDING_DELETIONS), self._something_to_clear),
             (area_id(keys.barrier, AREA_BUSY), self._something_to_clear),
             (area_id(keys.barrier, AREA_JOBS), self._something_to_clear),  # of a mount's first or last
-            (keys.barrier.descend(tokens, "ending/"), self._something_to_clear),
+            (keys.barrier.descend(tokens, "ending/"), self._ending_changed),
             (RECORDING_KEY[:PREFIX_BYTES], self._something_to_clear),
             (tokens, self._record_changed),
             (quotas, self._record_changed),
@@ -215,6 +215,10 @@ class Background:
 
     def _something_to_clear(self, _index: int, _key: bytes) -> None:
         self._wake.set()
+
+    def _ending_changed(self, _index: int, key: bytes) -> None:
+        if self._node.store.overlay.get(key, uncommitted=False) is not None:  # Each unwrapping deletes one.
+            self._wake.set()
 
     def _record_changed(self, _index: int, key: bytes) -> None:
         if key in self._waking_keys:

@@ -19,13 +19,13 @@ from msgspec import UNSET, Raw, Struct, UnsetType, structs
 
 from conclave.core.context.permissions import RESPONSE_WRAPPING, find_token, is_wrapping_token
 from conclave.core.context.request_context import RequestContext
-from conclave.core.leases.revocation import register_token, revoke_token
+from conclave.core.leases.revocation import clear_token, register_token, revoke_token
 from conclave.core.request.namespace_routing import UNWRAPPING_PATHS, check_open
 from conclave.core.request.outcomes import json_text
 from conclave.core.routing.mounts import CUBBYHOLE_PATH, MountTable
 from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.core.tokens.cubbyholes import cubbyhole_of
-from conclave.core.tokens.store import TokenRecord, Tokens
+from conclave.core.tokens.store import USES_SPENT, TokenRecord, Tokens
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Auth, Lease, Request, Response, WrapInfo
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
@@ -256,11 +256,16 @@ def find(ctx: RequestContext, text: str) -> tuple[StateView, TokenRecord]:
 
 
 def _take(view: StateView, record: TokenRecord) -> str:
-    """Return the JSON text of a response, and revoke its token, whose cubbyhole is then deleted."""
-    stored = cubbyholes(view).get(f"{cubbyhole_of(record.accessor)}/response")
+    """Return the JSON text of a response, and delete it with its token, so that no background step has to follow."""
+    storage, place = cubbyholes(view), cubbyhole_of(record.accessor)
+    stored = storage.get(f"{place}/response")
     if stored is None:
         raise InvalidRequest(NOT_VALID)
+    storage.delete(f"{place}/response")
+    storage.delete(f"{place}/wrapinfo")
     revoke_token(view, record)
+    if record.num_uses == USES_SPENT:  # This request has marked it for deletion.
+        clear_token(view, record.name)
     return msgspec.json.decode(stored, type=_Envelope).response
 
 

@@ -4,9 +4,11 @@ import pytest
 
 import conclave
 from conclave.core.leases.store import leases_of
+from conclave.core.request.wrapping import cubbyholes
 from conclave.core.seal import rotation
 from conclave.core.state.versions import history
 from conclave.core.state.view import AREA_PENDING_DELETIONS, AREA_TOKENS
+from conclave.core.tokens.cubbyholes import cubbyhole_of
 from conclave.core.tokens.store import direct_name_of
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import NotFound, PermissionDenied
@@ -48,6 +50,28 @@ async def test_a_lease_ends_without_anybody_asking() -> None:
         await until(lambda: is_idle(fake))
 
         assert isinstance(await fake.read("auth/token/lookup-self", token=token), PermissionDenied)
+
+
+@pytest.mark.parametrize(
+    ("path", "is_own"), [("sys/wrapping/unwrap", True), ("sys/wrapping/unwrap", False), ("sys/wrapping/rewrap", False)]
+)
+@on_loop
+async def test_taking_a_wrapped_response_leaves_no_background_work(path: str, *, is_own: bool) -> None:
+    async with started_vault() as fake:
+        wrapped = await fake.write("sys/wrapping/wrap", {"a": 1}, wrap_ttl_seconds=3600)
+        assert isinstance(wrapped, Response)
+        assert wrapped.wrap_info is not None
+        token, overlay = wrapped.wrap_info.token, fake.store.overlay
+        await finish(fake)
+        before = overlay.applied_index
+
+        taken = await (fake.write(path, token=token) if is_own else fake.write(path, {"token": token}))
+        await finish(fake)
+
+        assert isinstance(taken, Response)
+        assert is_idle(fake)
+        assert overlay.applied_index == before + 1
+        assert not cubbyholes(fake.view()).exists(f"{cubbyhole_of(wrapped.wrap_info.accessor)}/")
 
 
 @on_loop

@@ -52,6 +52,18 @@ def test_a_wrapped_secret_id_is_told_by_its_accessor() -> None:
         assert accessor
 
 
+@pytest.mark.parametrize("is_own", [True, False])
+def test_a_response_is_unwrapped_once_with_its_own_token_or_another(*, is_own: bool) -> None:
+    with client() as vault:
+        token = wrap_info_of(vault.write("sys/wrapping/wrap", {"a": 1}, wrap_ttl_seconds=60)).token
+
+        first = vault.write("sys/wrapping/unwrap", {"token": token}, **({"token": token} if is_own else {}))
+        second = vault.write("sys/wrapping/unwrap", {"token": token})
+
+        assert data_of(first) == {"a": 1}
+        assert isinstance(second, InvalidRequest)
+
+
 def test_the_creation_path_keeps_the_spelling_of_its_client() -> None:
     with client() as vault:
         vault.write("sys/auth/approle", {"type": "approle"})

@@ -9,6 +9,7 @@ import re
 from array import array
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from operator import attrgetter
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from typing_extensions import override
@@ -30,7 +31,7 @@ OTHER: Final = "other"
 class Counter:
     """A number that only grows during the life of the process."""
 
-    __slots__ = ("help", "name", "value")
+    __slots__ = ("__weakref__", "help", "name", "value")
 
     def __init__(self, name: str, help_text: str) -> None:
         self.name = name
@@ -62,7 +63,7 @@ class LabelledCounter:
         labels: their names, in the order in which `add` takes the values.
     """
 
-    __slots__ = ("help", "labels", "name", "values")
+    __slots__ = ("__weakref__", "help", "labels", "name", "values")
 
     def __init__(self, name: str, help_text: str, *labels: str) -> None:
         self.name = name
@@ -84,7 +85,7 @@ class Gauge:
         name, help_text: for display.
     """
 
-    __slots__ = ("_read", "_value", "help", "name")
+    __slots__ = ("__weakref__", "_read", "_value", "help", "name")
 
     def __init__(self, name: str, help_text: str) -> None:
         self.name = name
@@ -117,7 +118,7 @@ class LabelledGauge:
         label: the label that distinguishes the objects.
     """
 
-    __slots__ = ("_read", "help", "label", "name")
+    __slots__ = ("__weakref__", "_read", "help", "label", "name")
 
     def __init__(self, name: str, help_text: str, label: str) -> None:
         self.name = name
@@ -154,7 +155,7 @@ class Summary:
         samples: number of latest samples to keep; a power of two.
     """
 
-    __slots__ = ("_latest", "_mask", "count", "help", "name", "total", "unit")
+    __slots__ = ("__weakref__", "_latest", "_mask", "count", "help", "name", "total", "unit")
 
     def __init__(self, name: str, help_text: str, unit: str = "milliseconds", samples: int = SAMPLES) -> None:
         self.name = name
@@ -514,7 +515,7 @@ class Metrics:
             if isinstance(each, FollowedSummary):
                 each.refresh()
             found.extend(each if isinstance(each, Routes) else (each,))
-        return iter(sorted(found, key=lambda metric: metric.name))
+        return iter(sorted(found, key=attrgetter("name")))
 
 
 _TTL_STEPS: Final = (60, 600, 1200, 3600, 7200, 86_400, 172_800, 604_800, 2_592_000)

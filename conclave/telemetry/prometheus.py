@@ -1,4 +1,4 @@
-"""Metrics as text: for Prometheus (text format 0.0.4), and as the JSON of Vault's `sys/metrics`. Pure.
+"""Metrics as text: for Prometheus (text format 0.0.4), and as the JSON of Vault's `sys/metrics`.
 
 Source: Prometheus' "Exposition formats"; the form of the JSON was recorded from a real server.
 """
@@ -6,6 +6,7 @@ Source: Prometheus' "Exposition formats"; the form of the JSON was recorded from
 import math
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
+from weakref import WeakKeyDictionary
 
 import msgspec
 
@@ -26,24 +27,39 @@ _KINDS: Final = {
     "gauge": (Gauge, LabelledGauge),
     "summary": (Summary,),
 }
+_LABELLED: Final = LabelledCounter, LabelledGauge
+_LINES: Final[WeakKeyDictionary[Metric, tuple[object, str]]] = WeakKeyDictionary()
 PROMETHEUS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 
 def prometheus(metrics: Iterable[Metric]) -> bytes:
     """Return the page that a Prometheus server scrapes."""
-    return "".join(_family(metric) for metric in metrics).encode()
+    return "".join(map(_family, metrics)).encode()
 
 
 def _family(metric: Metric) -> str:
+    """Return the lines of a metric. Most metrics do not change between two scrapes, so their lines are kept."""
+    numbers: Any
+    if isinstance(metric, Summary):
+        numbers = metric.count, metric.total
+    else:
+        numbers = dict(metric.values) if isinstance(metric, _LABELLED) else metric.value
+    known = _LINES.get(metric)
+    if known is None or known[0] != numbers:
+        known = _LINES[metric] = numbers, _lines(metric, numbers)
+    return known[1]
+
+
+def _lines(metric: Metric, numbers: Any) -> str:
     name = prometheus_name(metric.name)
     head = header(name, kind_of(metric), metric.help)
     if isinstance(metric, LabelledGauge):
-        return head + "".join(sample(name, value, {metric.label: label}) for label, value in metric.values.items())
+        return head + "".join(sample(name, value, {metric.label: label}) for label, value in numbers.items())
     if isinstance(metric, LabelledCounter):
         return head + "".join(sample(name, value, labels) for labels, value in _series(metric))
     if not isinstance(metric, Summary):
-        return head + sample(name, metric.value)
-    quantiles = "".join(sample(name, value, {"quantile": str(quantile)}) for quantile, value in metric.quantiles())
+        return head + sample(name, numbers)
+    quantiles = "".join(sample(f'{name}{{quantile="{quantile}"}}', value) for quantile, value in metric.quantiles())
     return head + quantiles + sample(f"{name}_sum", metric.total) + sample(f"{name}_count", metric.count)
 
 

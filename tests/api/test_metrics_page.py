@@ -36,6 +36,24 @@ def test_prometheus_gets_each_family_with_its_type() -> None:
     assert "vault_core_handle_request_sum 0.5\nvault_core_handle_request_count 1\n" in page
 
 
+def test_a_later_page_shows_each_change() -> None:
+    first, second, healthy = Metrics(), Metrics(), {"a": 1}
+    for metrics in (first, second):
+        metrics.node_healthy.follow(lambda: healthy)
+        metrics.handle_request.observe(0.5)
+        metrics.token_creation.add("userpass", "1h", "auth/userpass/", "root", "service")
+    prometheus(first)
+
+    healthy["a"] = 0
+    for metrics in (first, second):
+        metrics.unsealed.set(1)
+        metrics.raft_apply.add()
+        metrics.handle_request.observe(0)
+        metrics.token_creation.add("userpass", "1h", "auth/userpass/", "root", "service")
+
+    assert prometheus(first) == prometheus(second)
+
+
 def test_json_has_the_shape_that_was_recorded() -> None:
     metrics = Metrics()
     metrics.node_healthy.follow(lambda: {"a": 1})

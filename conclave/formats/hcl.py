@@ -21,10 +21,10 @@ import json
 import math
 import re
 import sys
-from bisect import bisect_right
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
+
+from msgspec import Struct
 
 from conclave.formats.text import plain_lines
 
@@ -58,8 +58,7 @@ class HclError(ValueError):
         self.column = column
 
 
-@dataclass(frozen=True, slots=True)
-class Item:
+class Item(Struct, frozen=True):
     """One `key = value`, or one `key "label" { … }`, whose value is an `Object`."""
 
     key: str
@@ -68,8 +67,7 @@ class Item:
     line: int
 
 
-@dataclass(frozen=True, slots=True)
-class Object:
+class Object(Struct, frozen=True):
     """The content between braces, in the order of the source; keys may be repeated."""
 
     items: tuple[Item, ...]
@@ -99,8 +97,7 @@ class Object:
         return {item.key: _under_labels(item) for item in self.items}
 
 
-@dataclass(frozen=True, slots=True)
-class Document:
+class Document(Struct, frozen=True):
     """A parsed text."""
 
     body: Object
@@ -193,7 +190,7 @@ _TOKEN: Final = re.compile(
 )
 _LIST_BLOCK: Final = re.compile(
     r'([^\W\d][\w.-]*)[ \t]+"([^"\\\n$]*)"[ \t]*\{\s*([^\W\d][\w.-]*)\s*=\s*'
-    r'\[\s*((?:"[^"\\\n$]*+"\s*+,\s*){0,4000}(?:"[^"\\\n$]*"\s*)?)\]\s*\}'
+    r'\[\s*((?:"[^"\\\n$]*+"\s*+,\s*){0,4000}(?:"[^"\\\n$]*"\s*)?)\]\s*\}[ \t\n]*'
 )
 """A block with one label and a single list of plain strings: the most common form of a rule."""
 _JSON_LIST_BLOCK: Final = re.compile(
@@ -232,7 +229,7 @@ class _Parser:
         self._is_json = is_json
         self._allows_colons = allows_colons
         self._reads_octal = reads_octal
-        self._line_ends: list[int] = []
+        self._counted, self._line = 0, 1  # the last position whose line was needed, and that line
         self.indented_heredocs: list[int] = []
         self._depth = 0
         self._tokens_left = self._tokens_max = tokens_max
@@ -372,27 +369,25 @@ class _Parser:
     def _items(self, closing: str) -> tuple[Item, ...]:
         items: list[Item] = []
         while not self._at(closing):
-            items.append(self._list_block() or self._item())
+            items += self._list_blocks() or [self._item()]
             self._take_if(",")
         return tuple(items)
 
-    def _list_block(self) -> Item | None:
-        """Return the next item if it has the most common form; otherwise None."""
-        fits = (_JSON_LIST_BLOCK if self._is_json else _LIST_BLOCK).match(self._text, self._start)
-        if fits is None:
-            return None
-        key, label, inner_key, values = fits.groups()
-        line, inner_line = self._line_at(self._start), self._line_at(fits.start(3))
-        counted = 2 if self._is_json else 1  # its first word, and the comma after it
-        self._count(_RULE_TOKENS - counted + values.count(",") // 4)
-        self._end = fits.end()
-        self._next()
-        return Item(
-            key,
-            () if self._is_json else (label,),
-            Object((Item(inner_key, (), _PLAIN_STRING.findall(values), inner_line),), line),
-            line,
-        )
+    def _list_blocks(self) -> list[Item]:
+        """Return the next items, as long as they have the most common form and only white space between them."""
+        text, is_json, blocks = self._text, self._is_json, []
+        match = (_JSON_LIST_BLOCK if is_json else _LIST_BLOCK).match
+        while fits := match(text, self._start):
+            key, label, inner_key, values = fits.groups()
+            line = self._line_at(self._start)
+            inner = Item(inner_key, (), values.split('"')[1::2], self._line_at(fits.start(3)))
+            counted = (not blocks) + is_json  # as tokens: the first word of all, and a comma in JSON
+            self._count(_RULE_TOKENS - counted + values.count(",") // 4)
+            blocks.append(Item(key, () if is_json else (label,), Object((inner,), line), line))
+            self._start = self._end = fits.end()
+        if blocks:
+            self._next()
+        return blocks
 
     def _item(self) -> Item:
         start, keys = self._start, []
@@ -490,9 +485,12 @@ class _Parser:
     # -- positions --
 
     def _line_at(self, position: int) -> int:
-        if not self._line_ends:
-            self._line_ends = [fits.start() for fits in re.finditer("\n", self._text)] or [len(self._text) + 1]
-        return bisect_right(self._line_ends, position - 1) + 1
+        if position < self._counted:
+            self._line -= self._text.count("\n", position, self._counted)
+        else:
+            self._line += self._text.count("\n", self._counted, position)
+        self._counted = position
+        return self._line
 
     def _error(self, problem: str, position: int | None = None) -> HclError:
         """Return an error with a position; by default, that of the next token."""

@@ -149,7 +149,8 @@ def plain_lines(text: str) -> str:
 
     Byte-order marks at the start of later lines, which concatenated files contain, are removed.
     """
-    return _LATER_MARK.sub("", _LINE_END.sub("\n", text))
+    text = _LINE_END.sub("\n", text)
+    return _LATER_MARK.sub("", text) if "\ufeff" in text else text  # The expression is tried at every character.
 
 
 def without_last_commas(json_text: str) -> str:

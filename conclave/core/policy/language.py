@@ -60,6 +60,7 @@ CAPABILITIES: Final = frozenset(
     {"create", "read", "update", "patch", "delete", "list", "scan", "recover", "subscribe", "sudo", "deny"}
 )
 _NEWER_CAPABILITIES: Final = frozenset({"recover", "subscribe"})
+_PLAIN_CAPABILITIES: Final = tuple(CAPABILITIES - _NEWER_CAPABILITIES - {"deny"})  # A set would reject nested lists.
 _RESTRICTIONS: Final = {
     "list_scan_response_keys_filter_path": "listings are not filtered",
     "mfa_methods": "second factors are checked at login only; see identity/mfa/login-enforcement",
@@ -197,6 +198,8 @@ def parse_rule(block: hcl.Item) -> Rule:
             _reject(path, block, f"failed to validate policy templating: {error}")
     if "+*" in path:
         _reject(path, block, f"path \"{path}\": invalid use of wildcards ('+*' is forbidden)")
+    if granted := _plain_grant(block.value):
+        return Rule(path.removeprefix("/"), granted, line=block.line)
     capabilities: frozenset[str] = _one_of_each(())
     allowed: dict[str, list[Scalar]] | None = None
     denied: dict[str, list[Scalar]] | None = None
@@ -251,6 +254,15 @@ def parse_rule(block: hcl.Item) -> Rule:
         event_types,
         control_group,
     )
+
+
+def _plain_grant(body: hcl.Object) -> frozenset[str] | None:
+    """Return the capabilities of the most common rule, which has only those that need no further checks."""
+    if len(body.items) != 1 or body.items[0].key != "capabilities":
+        return None
+    values = body.items[0].value
+    is_plain = isinstance(values, list) and all(map(_PLAIN_CAPABILITIES.__contains__, values))
+    return _one_of_each(tuple(values)) if is_plain else None
 
 
 def _control_group(path: str, items: Sequence[hcl.Item], *, is_denied: bool) -> ControlGroup | None:

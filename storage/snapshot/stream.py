@@ -116,7 +116,7 @@ class Stream:
     Args:
         reader: one moment of the state.
         snapshot_id: 16 bytes, unique to this stream.
-        check: gets the records of each chunk, and raises `Corrupt` if one is damaged.
+        check: gets the records of each new chunk, and raises `Corrupt` if one is damaged.
     """
 
     def __init__(self, reader: RecordSource, snapshot_id: bytes, check: RecordCheck = lambda _: None) -> None:
@@ -154,19 +154,16 @@ class Stream:
         pairs: Pairs = []
         if position.sequence == 0:
             kind, body = ChunkKind.MANIFEST, _encode(self.manifest)
-        elif pairs := self._read(position.after):
+        elif pairs := first_records(self._reader.pairs(position.after), position.after, CHUNK_BYTES, CHUNK_BYTES)[0]:
             kind, body = ChunkKind.RECORDS, _encode(pairs)
         else:
             check_count(self._reader, position.count)
             kind, body = ChunkKind.END, _encode(End(position.digest))
         behind = _moved(position, body, pairs)
+        if pairs and behind.digest not in self._digests:  # With a known digest, the same bytes have passed before.
+            self._check(pairs)
         self._digests.add(behind.digest)
         return _head(kind, position.sequence, body) + body, behind
-
-    def _read(self, after: bytes) -> Pairs:
-        pairs, _ = first_records(self._reader.pairs(after), after, CHUNK_BYTES, CHUNK_BYTES)
-        self._check(pairs)
-        return pairs
 
 
 # -- in --

@@ -445,9 +445,8 @@ class _LmdbReader:
                 found = cursor.set_range(after) if after else cursor.first()
                 if found and cursor.key() == after:
                     found = cursor.next()
-                while found:
-                    yield cursor.item()
-                    found = cursor.next()
+                if found:  # Without a position, it would start at the first record.
+                    yield from cursor.iternext()
         except lmdb.Error as error:
             raise self._owner._env.meaning(error) from error  # noqa: SLF001  # as in close()
 

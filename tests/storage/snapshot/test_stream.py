@@ -1,6 +1,7 @@
 """A state as a stream of chunks, and its installation: one suite for both implementations of the state."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -354,3 +355,19 @@ def test_a_stream_without_the_newest_fields_can_be_read() -> None:
 def test_progress_has_this_layout() -> None:
     assert snapshots._encode(Position(3, 2, b"kkk", bytes(32))).hex() == "940302c4036b6b6bc420" + "00" * 32
     assert msgspec.msgpack.encode(Progress()).hex() == "9494000" + "0c400c420" + "00" * 32 + "c0c201"
+
+
+def test_a_second_pass_checks_only_records_that_have_changed() -> None:
+    records = {b"a": b"1"}
+    checked: list[list[tuple[bytes, bytes]]] = []
+    reader = SimpleNamespace(
+        applied=APPLIED, count=1, pairs=lambda after: (pair for pair in records.items() if pair[0] > after)
+    )
+    stream = Stream(reader, SNAPSHOT_ID, checked.append)
+
+    list(stream.chunks())
+    list(stream.chunks())
+    records[b"a"] = b"damaged"
+    list(stream.chunks())
+
+    assert checked == [[(b"a", b"1")], [(b"a", b"damaged")]]

@@ -137,7 +137,7 @@ class Gauges:
         return now_seconds - self._unhealthy_since.get(node_id, now_seconds)
 
     async def _run(self) -> None:
-        count_again_seconds, counted_index = 0.0, -1
+        count_again_seconds, seen_index, counted_version = 0.0, -1, -1
         while True:
             began_seconds, index = self._node.store.monotonic_seconds(), self._node.store.overlay.applied_index
             earlier = self._unhealthy_since.copy()
@@ -149,11 +149,12 @@ class Gauges:
                     self._unhealthy_since[peer.node_id] = earlier.get(peer.node_id, began_seconds)
             if not self._has_votes:
                 self.turnover.observe(self._node.membership.peers(), began_seconds)
-            if index != counted_index:
+            if index != seen_index:
+                seen_index = index
                 self._count_irrevocable()
                 self._overload.check_commits()
-            if index != counted_index and began_seconds >= count_again_seconds:
-                counted_index = index
+            if began_seconds >= count_again_seconds and (version := self._leases_version()) != counted_version:
+                counted_version = version
                 try:
                     self._metrics.num_leases.set(await self.count_leases())
                 except StorageError as error:
@@ -161,6 +162,10 @@ class Gauges:
                 took_seconds = self._node.store.monotonic_seconds() - began_seconds
                 count_again_seconds = began_seconds + PAUSE_FACTOR * took_seconds
             await asyncio.sleep(POLL_SECONDS)
+
+    def _leases_version(self) -> int:
+        view = self._node.reading_if_unsealed()
+        return view.transaction.version_of([area_id(view.barrier, TABLE_EXPIRY)]) if view else 0
 
     def _count_irrevocable(self) -> None:
         try:

@@ -1,5 +1,7 @@
 """What the leader counts by itself."""
 
+import asyncio
+
 import pytest
 
 from conclave.cluster.replica import Peer
@@ -31,6 +33,24 @@ async def test_the_gauge_follows_while_the_node_leads_and_is_zero_after(monkeypa
         fake.vault.seal()
 
         await until(lambda: metrics.num_leases.value == 0)
+
+
+@on_loop
+async def test_leases_are_counted_again_only_after_they_have_changed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("conclave.system.background.gauges.PAUSE_FACTOR", 0)
+    async with started_vault() as fake:
+        gauge = fake.pipeline.metrics.num_leases
+        fake.restart_work("gauges")
+        await fake.write("auth/token/create", {"ttl": "1h"})
+        await until(lambda: gauge.value == 1)
+        gauge.set(-1)
+
+        await fake.write("cubbyhole/a", {"a": 1})
+        await asyncio.sleep(3)
+        assert gauge.value == -1
+
+        await fake.write("auth/token/create", {"ttl": "1h"})
+        await until(lambda: gauge.value == 2)
 
 
 @on_loop

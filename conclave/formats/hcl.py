@@ -22,9 +22,8 @@ import math
 import re
 import sys
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
-
-from msgspec import Struct
 
 from conclave.formats.text import plain_lines
 
@@ -58,7 +57,8 @@ class HclError(ValueError):
         self.column = column
 
 
-class Item(Struct, frozen=True):
+@dataclass(slots=True)  # Freezing would triple the time to create one.
+class Item:
     """One `key = value`, or one `key "label" { … }`, whose value is an `Object`."""
 
     key: str
@@ -67,7 +67,8 @@ class Item(Struct, frozen=True):
     line: int
 
 
-class Object(Struct, frozen=True):
+@dataclass(slots=True)
+class Object:
     """The content between braces, in the order of the source; keys may be repeated."""
 
     items: tuple[Item, ...]
@@ -97,7 +98,8 @@ class Object(Struct, frozen=True):
         return {item.key: _under_labels(item) for item in self.items}
 
 
-class Document(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Document:
     """A parsed text."""
 
     body: Object

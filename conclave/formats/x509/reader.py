@@ -11,6 +11,7 @@ import warnings
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
+from functools import cached_property
 from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
 
 from cryptography import x509
@@ -97,7 +98,7 @@ class Certificate:
         """The end of its validity."""
         return self.view.not_valid_after_utc
 
-    @property
+    @cached_property
     def subject_der(self) -> bytes:
         """The original bytes of its subject. Clients compare them with the issuer of a certificate or CRL."""
         return self._parts.subject if self._parts else self.subject.public_bytes()

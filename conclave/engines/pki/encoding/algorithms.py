@@ -83,8 +83,13 @@ class Scheme(NamedTuple):
         if isinstance(key, rsa.RSAPrivateKey):
             return key.sign(message, self.pss or padding.PKCS1v15(), _HASHES[self.hash_bits])
         if isinstance(key, ec.EllipticCurvePrivateKey):
-            return key.sign(message, ec.ECDSA(_HASHES[self.hash_bits]))
+            return key.sign(message, _ecdsa(self.hash_bits))
         return key.sign(message)
+
+
+@cache
+def _ecdsa(hash_bits: int) -> ec.ECDSA:
+    return ec.ECDSA(_HASHES[hash_bits])
 
 
 SCHEMES: Final = {

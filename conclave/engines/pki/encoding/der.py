@@ -7,7 +7,7 @@ Sources: RFC 5280, section 5.1; RFC 2986; RFC 6960, section 4.2.1; RFC 4055, 575
 """
 
 from collections.abc import Sequence
-from functools import cache
+from functools import cache, lru_cache
 from typing import Final, NamedTuple
 
 from cryptography import x509
@@ -18,7 +18,7 @@ from conclave.engines.pki.encoding.algorithms import PublicKey, Scheme, public_d
 from conclave.engines.pki.encoding.extensions import Extension
 from conclave.engines.pki.encoding.formats import moment
 from conclave.sdk import InvalidRequest
-from conclave.sdk.x509 import ML_DSA_OIDS, Certificate
+from conclave.sdk.x509 import ML_DSA_OIDS, OCTETS, Certificate
 
 _BIT_STRING: Final = 0x03
 _SEQUENCE: Final = 0x30
@@ -52,8 +52,8 @@ def ocsp_status(request: ocsp.OCSPRequest, revoked_at: int | None, *, has_issuer
     """Return the id and the status of the requested certificate."""
     identity = _sequence(
         _digest(request.hash_algorithm.name),
-        asn1.encode_der(request.issuer_name_hash),
-        asn1.encode_der(request.issuer_key_hash),
+        _tagged(OCTETS, request.issuer_name_hash),
+        _tagged(OCTETS, request.issuer_key_hash),
         asn1.encode_der(request.serial_number),
     )
     if revoked_at is not None:
@@ -78,7 +78,7 @@ def ocsp_content(
 
 def ocsp_response(content: bytes, scheme: Scheme, signature: bytes) -> bytes:
     """Return a successful OCSP response."""
-    basic = _sequence(_oid(_BASIC_RESPONSE), asn1.encode_der(signed(content, scheme, signature)))
+    basic = _sequence(_oid(_BASIC_RESPONSE), _tagged(OCTETS, signed(content, scheme, signature)))
     return _sequence(_SUCCESSFUL, _tagged(_EXPLICIT, basic))
 
 
@@ -149,6 +149,7 @@ def algorithm(scheme: Scheme) -> bytes:
     return _sequence(_oid(f"{_PKCS1}.10"), _sequence(*parameters))
 
 
+@cache
 def _digest(name: str) -> bytes:
     return _sequence(_oid(_HASH_OIDS[name]), _NULL)
 
@@ -170,6 +171,7 @@ def _time(seconds: int) -> bytes:
     return asn1.encode_der(asn1.UTCTime(time) if 1950 <= time.year < 2050 else asn1.GeneralizedTime(time))
 
 
+@lru_cache(maxsize=8)  # The responses of one second have the same times.
 def _generalized(seconds: int) -> bytes:
     return asn1.encode_der(asn1.GeneralizedTime(moment(seconds)))
 

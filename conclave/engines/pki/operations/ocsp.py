@@ -4,7 +4,6 @@ The issuer itself signs the response. A serial number without a revocation is `g
 For an external key, the leader responds, from its cache if it can.
 """
 
-import hashlib
 from base64 import b64decode
 from contextlib import suppress
 from typing import Annotated, Final
@@ -115,19 +114,11 @@ def _parse(text: str) -> ocsp.OCSPRequest:
 
 def _authority(ctx: Context, requested: ocsp.OCSPRequest) -> str:
     """Return the authority that a request names; empty if the mount does not have it with its key."""
+    algorithm, named = requested.hash_algorithm, (requested.issuer_name_hash, requested.issuer_key_hash)
     for issuer in catalog_of(ctx.storage).issuers.values():
-        if not issuer.key_id:
-            continue
-        name = hashlib.new(requested.hash_algorithm.name, issuer.certificate.subject_der).digest()
-        if name == requested.issuer_name_hash and _key_hash(issuer, requested) == requested.issuer_key_hash:
+        if issuer.key_id and issuer.ocsp_hashes(algorithm) == named:
             return issuer.authority
     return ""
-
-
-def _key_hash(issuer: Issuer, requested: ocsp.OCSPRequest) -> bytes:
-    view = issuer.certificate.view
-    example = ocsp.OCSPRequestBuilder().add_certificate(view, view, requested.hash_algorithm)
-    return example.build().issuer_key_hash
 
 
 def _signer(ctx: Context, authority: str) -> Issuer | None:

@@ -10,13 +10,14 @@ Parsed certificates and keys are cached on the recalled records. They leave memo
 sealed.
 """
 
+import hashlib
 import re
 from collections.abc import Mapping, Sequence
 from functools import cached_property
-from hashlib import sha256
 from typing import Annotated, Final
 
 from cryptography import x509
+from cryptography.hazmat.primitives.hashes import HashAlgorithm
 from cryptography.hazmat.primitives.serialization import (
     Encoding,
     NoEncryption,
@@ -24,6 +25,7 @@ from cryptography.hazmat.primitives.serialization import (
     load_der_private_key,
     load_der_public_key,
 )
+from cryptography.x509.ocsp import OCSPRequestBuilder
 from msgspec import Meta, Struct, field
 
 from conclave.engines.pki.encoding import extensions
@@ -158,6 +160,19 @@ class Issuer(Struct, array_like=True, dict=True):
     def key_id_text(self) -> str:
         """The `authority_key_id` of its certificates."""
         return self._own_identifier.digest.hex(":")
+
+    def ocsp_hashes(self, algorithm: HashAlgorithm) -> tuple[bytes, bytes]:
+        """Return the hashes of its name and its key, by which OCSP requests refer to it."""
+        if algorithm.name not in self._ocsp_hashes:
+            view = self.certificate.view
+            example = OCSPRequestBuilder().add_certificate(view, view, algorithm).build()
+            name_hash = hashlib.new(algorithm.name, self.certificate.subject_der).digest()
+            self._ocsp_hashes[algorithm.name] = name_hash, example.issuer_key_hash
+        return self._ocsp_hashes[algorithm.name]
+
+    @cached_property
+    def _ocsp_hashes(self) -> dict[str, tuple[bytes, bytes]]:
+        return {}
 
     @property
     def reference(self) -> str:
@@ -368,7 +383,7 @@ class Catalog(Struct, array_like=True):
                 return known, False
         check_name(self.issuers, "issuer", name)
         _check_capacity(self.issuers, "issuer")
-        authority = sha256(key + certificate.subject_der).hexdigest()[:32]
+        authority = hashlib.sha256(key + certificate.subject_der).hexdigest()[:32]
         issuer = Issuer(issuer_id, der, authority, key, IssuerSettings(issuer_name=name))
         if self.absent_authorities and issuer.reference in self.absent_authorities:
             issuer.authority = authority = issuer.reference
@@ -429,7 +444,7 @@ def signer_reference(certificate: Certificate) -> str:
 
 
 def _reference(name: x509.Name, key_identifier: bytes) -> str:
-    return sha256(key_identifier + name.rfc4514_string().encode()).hexdigest()[:32]
+    return hashlib.sha256(key_identifier + name.rfc4514_string().encode()).hexdigest()[:32]
 
 
 def check_name(others: Mapping[str, Issuer | Key], kind: str, name: str, own_id: str = "") -> None:

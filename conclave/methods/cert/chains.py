@@ -41,6 +41,7 @@ CHAIN_MAX: Final = 10
 """Limit of the certificates that a client presents."""
 UNPROVEN_CHARACTERS_MAX: Final = 256
 _WEAK_HASHES: Final = frozenset({"md5", "sha1"})
+_PARSED: Final = Memo[bytes, Certificate](lambda der: with_key(Certificate(der)), lambda _, each: parsed_bytes(each))
 
 
 def presented(encoded: Sequence[bytes], now: datetime) -> list[Certificate]:
@@ -54,7 +55,7 @@ def presented(encoded: Sequence[bytes], now: datetime) -> list[Certificate]:
     if len(encoded) > CHAIN_MAX:
         raise InvalidRequest(f"a client's chain has at most {CHAIN_MAX} certificates")
     try:
-        chain = [with_key(Certificate(each)) for each in encoded]
+        chain = [_PARSED[each] for each in encoded]
     except UNREADABLE:
         raise InvalidRequest("failed to parse the client's certificate") from None
     if not chain[0].not_valid_before_utc <= now <= chain[0].not_valid_after_utc:

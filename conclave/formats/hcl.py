@@ -377,7 +377,7 @@ class _Parser:
 
     def _list_blocks(self) -> list[Item]:
         """Return the next items, as long as they have the most common form and only white space between them."""
-        text, is_json, blocks = self._text, self._is_json, []
+        text, is_json, blocks = self._text, self._is_json, list[Item]()
         match = (_JSON_LIST_BLOCK if is_json else _LIST_BLOCK).match
         while fits := match(text, self._start):
             key, label, inner_key, values = fits.groups()

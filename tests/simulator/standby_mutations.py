@@ -60,8 +60,8 @@ def request_id_not_recorded() -> AbstractContextManager[None]:
     """The log does not tell that a batch has happened."""
     commit = Validation.commit
 
-    def nameless(self: Validation, writes: Sequence[PreparedWrite], _request_id: bytes, done: Settled) -> None:
-        commit(self, writes, b"", done)
+    def nameless(self: Validation, writes: Sequence[PreparedWrite], _id: bytes, done: Settled, origin: str) -> None:
+        commit(self, writes, b"", done, origin)
 
     return replaced(Validation, "commit", nameless)
 

@@ -150,7 +150,8 @@ def with_other_routes(plan: Plan, view: StateView, new_context: Callable[[], Mou
 
     names, starts = _names(location, pattern, values), _starts(location, pattern, values)
     own = plan.target or Target(location.path)
-    near = tuple(location.mount_path + each for each in _first_segments(type(engine), group))
+    firsts = _first_segments(type(engine), group)  # type: ignore[arg-type]  # mypy doubts that a class is hashable.
+    near = tuple(location.mount_path + each for each in firsts)
     if near and len(path) + len(new_context().request.body) > SHORT_CHARACTERS_MAX:
         near = ()  # It may exceed a limit that `others` checks.
     return structs.replace(own, names=names, starts=starts, needs_sudo=declared.sudo, others=others, other_starts=near)

@@ -51,15 +51,18 @@ class Staging:
         self._stages_of, self._execute, self._commit = stages_of, execute, commit
         self._waiting: deque[Write] = deque()
         self._writes_max = WRITES_MAX  # fewer while writes are slow, so that few begin again
+        self._last_count = 0
         self._is_scheduled = False
 
     def add(self, plan: Plan, request: Request, done: Done) -> None:
-        """Execute the first write of a burst at once. The others wait for the end of this iteration."""
-        if self._is_scheduled:
-            self._waiting.append((plan, request, done))
-        else:
+        """Let a write wait for the others of this iteration. While writes come alone, the first one does not wait."""
+        is_alone = not (self._is_scheduled or self._last_count > 1)
+        if not self._is_scheduled:
             self._schedule()
+        if is_alone:
             self._execute(plan, request, done)
+        else:
+            self._waiting.append((plan, request, done))
 
     def start_all(self) -> None:
         """Start all waiting writes at once, so that a node that stops can reject them."""
@@ -75,7 +78,7 @@ class Staging:
         if not self._waiting:
             return
         self._schedule()
-        count = min(len(self._waiting), self._writes_max)
+        count = self._last_count = min(len(self._waiting), self._writes_max)
         writes = [self._waiting.popleft() for _ in range(count)]
         alone, late = self._prepare(writes) if count >= WRITES_MIN else (writes, [])
         for write in self._in_time(alone, late):

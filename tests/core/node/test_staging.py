@@ -10,6 +10,7 @@ from conclave.core.node.staging import SECONDS_MAX, WRITES_MAX, WRITES_MIN
 from conclave.sdk import Context, Engine, Response, operation
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import PermissionDenied, RequestError
+from conclave.testing.vault import Clock
 from tests.support.fakes import data_of, on_loop, on_real_loop, request_for, started_vault
 
 
@@ -101,6 +102,8 @@ class Slow(Engine):
 
     type = "slow"
     preparable = frozenset({"write"})
+    clock: Clock
+    calls = 0
 
     @operation("{name}", update=True)
     def write(self, ctx: Context, name: str) -> Response:
@@ -115,7 +118,7 @@ class Slow(Engine):
 async def test_slow_writes_end_a_stage_early_and_all_succeed():
     engine = Slow()
     async with started_vault(engines={"slow": engine}) as fake:
-        engine.clock, engine.calls = fake.clock, 0
+        engine.clock = fake.clock
         await fake.mount("slow/", "slow")
 
         outcomes, calls = burst(fake, [f"slow/{number}" for number in range(30)]), [0]

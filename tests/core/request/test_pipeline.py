@@ -270,7 +270,7 @@ async def test_no_cache_keeps_the_longest_paths_that_clients_can_think_of() -> N
 
 
 @on_loop
-async def test_among_many_plans_one_is_kept_at_its_second_request(monkeypatch) -> None:
+async def test_among_many_plans_one_is_kept_at_its_second_request(monkeypatch):
     async with started_vault() as fake:
         monkeypatch.setattr("conclave.caching.EAGER_ENTRIES", 0)
         path, found = "secret/data/new", []

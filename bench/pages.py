@@ -5,6 +5,7 @@ is generated.
 """
 
 import argparse
+import math
 import os
 import re
 import subprocess
@@ -33,8 +34,11 @@ PARTS: Final = {
     "failover": "bench.failover --rounds 3",
     "barrier": "bench.barrier --rounds 7",
     "stores": "bench.stores --workers default --seconds 1 --failovers 1 --sizes",
+    "sweep": "bench.sweep",
 }
 """The command for each result, by the result's name."""
+OWN_ORIGIN: Final = ("sweep",)
+"""Parts whose section names its own commit and machine. They can be recorded without the others."""
 NOT_MEASURED: Final = "Not measured: run `make bench NAME=page`.\n"
 _BLOCK: Final = re.compile(r"(<!-- figures: (.+?) -->\n).*?(<!-- end -->)", re.DOTALL)
 
@@ -46,6 +50,11 @@ def main(words: Sequence[str]) -> int:
     parser.add_argument("--noisy", action="store_true", help="measure although other programs use the machine")
     arguments = parser.parse_args(words)
     failed = [name for name in arguments.parts if not _measure(name, is_noisy=arguments.noisy)]
+    return write(failed)
+
+
+def write(failed: Sequence[str] = ()) -> int:
+    """Write the pages from the saved results, unless a part has failed or is outdated. Return the exit code."""
     results = recorded(FOLDER)
     if missing := failed or _outdated(results):
         say(f"the page is unchanged; complete it with: scripts/bench page --parts {' '.join(missing)}")
@@ -62,18 +71,22 @@ def _measure(name: str, *, is_noisy: bool) -> bool:
     status = subprocess.call([sys.executable, "-m", *PARTS[name].split(), *(["--noisy"] if is_noisy else [])])
     say(f"{name}: {'failed' if status else 'done'} after {time.monotonic() - began:.0f} s")
     if status == 0:
-        (RESULTS / FOLDER).mkdir(exist_ok=True)
-        (RESULTS / f"local-{name}.json").replace(RESULTS / FOLDER / f"{name}.json")
+        save(name, RESULTS / f"local-{name}.json")
     return status == 0
 
 
+def save(name: str, file: Path) -> None:
+    """Move the file of a result to its place as a part of the page."""
+    (RESULTS / FOLDER).mkdir(exist_ok=True)
+    file.replace(RESULTS / FOLDER / f"{name}.json")
+
+
 def _outdated(results: Mapping[str, Result]) -> list[str]:
-    """Return the parts without a result from the commit and the processor of the newest one."""
-    origins = {
-        name: (each.machine["commit"], each.machine["cpu"], each.machine["cores"]) for name, each in results.items()
-    }
-    newest = max(results, key=lambda name: results[name].machine["time"], default="")
-    return [name for name in PARTS if name not in origins or origins[name] != origins[newest]]
+    """Return the parts without a result from the commit and the processor of the newest one, or without any result."""
+    machines = {name: each.machine for name, each in results.items() if name not in OWN_ORIGIN}
+    origins = {name: (each["commit"], each["cpu"], each["cores"]) for name, each in machines.items()}
+    newest = max(machines, key=lambda name: machines[name]["time"], default="")
+    return [name for name in PARTS if name not in results or (name in origins and origins[name] != origins[newest])]
 
 
 def filled(text: str, results: Mapping[str, Result]) -> str:
@@ -82,16 +95,20 @@ def filled(text: str, results: Mapping[str, Result]) -> str:
 
 
 def _block(name: str, results: Mapping[str, Result]) -> str:
-    """`name` is "origin", "summary", "encryption", or a part and the number of one of its tables."""
+    """`name` is "origin", "summary", "encryption", or a part and either "origin" or the number of one of its tables."""
     if not results:
         return NOT_MEASURED
     if name == "origin":
         return _origin(results["fleet"])
     if name == "summary":
-        return _fleet_summary(results["fleet"]) + _failover_summary(results["failover"])
+        return (
+            _fleet_summary(results["fleet"]) + _sweep_summary(results["sweep"]) + _failover_summary(results["failover"])
+        )
     if name == "encryption":
         return _encryption(results["barrier"])
     part, number = name.split()
+    if number == "origin":
+        return _origin(results[part])
     tables, place = results[part].figures["tables"], int(number) - 1
     return msgspec.convert(tables[place], Table).as_markdown() if place < len(tables) else NOT_MEASURED
 
@@ -124,6 +141,16 @@ def _fleet_summary(result: Result) -> str:
         f"the reads**, {mix} times the mixed requests\n  and {starts} times the pod starts of the faster of Vault and "
         f"OpenBao. Three nodes and the clients share {result.machine['cores']} cores.\n"
     ) + (routing if compared["reads"].ours.routing == "leader" else "")
+
+
+def _sweep_summary(result: Result) -> str:
+    summary, *_, operations = result.figures["tables"]
+    _, count, mean, *_ = summary["rows"][0]
+    lost = sum(ratio < 1 for *_, ratio in operations["rows"])
+    return (
+        f"* Those reads are the best case. Over {count} different operations on one node, the cheaper peer typically needs "
+        f"**{math.floor(mean * 10) / 10} times the CPU time**\n  (geometric mean). Conclave loses {lost or 'none'} of them.\n"
+    )
 
 
 def _failover_summary(result: Result) -> str:

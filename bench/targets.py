@@ -66,6 +66,9 @@ BENCHMARKS: Final = {
     "fleet": Benchmark(
         "500 applications with TLS and audit, beside Vault and OpenBao", ["bench.fleet"], ("vault", "kube-apiserver")
     ),
+    "sweep": Benchmark(
+        "the CPU time of about 40 operations, beside both; the ceilings of a cluster", ["bench.sweep"], ("vault",)
+    ),
     "variants": Benchmark(
         "the fleet's CPU at other sizes, in namespaces, and while rights change", ["bench.fleet.variants"], ()
     ),

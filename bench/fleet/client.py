@@ -7,6 +7,7 @@ import asyncio
 import socket
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextlib import closing, suppress
+from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import httptools
@@ -22,37 +23,51 @@ T = TypeVar("T")
 HOST: Final = "127.0.0.1"
 ITEM_SECONDS_MAX: Final = 120
 TLS_RECORD_BYTES_MAX: Final = 16_384
+JSON: Final = "application/json"
 
-# Verifying certificates costs the servers nothing, and would take CPU time from them. No session is resumed.
-_TLS: Final = SSL.Context(SSL.TLS_CLIENT_METHOD)
-# A machine may prefer P-384, which is much slower than the X25519 of Go's clients. pyOpenSSL cannot choose X25519.
-_TLS.set_tmp_ecdh(ec.SECP256R1())
+
+def tls_context(identity: tuple[Path, Path] | None = None) -> SSL.Context:
+    """Return the TLS settings of clients; `identity` is a certificate and its key."""
+    # Verifying certificates costs the servers nothing, and would take CPU time from them. No session is resumed.
+    context = SSL.Context(SSL.TLS_CLIENT_METHOD)
+    # A machine may prefer P-384, which is much slower than the X25519 of Go's clients. pyOpenSSL cannot choose X25519.
+    context.set_tmp_ecdh(ec.SECP256R1())
+    if identity:
+        context.use_certificate_file(str(identity[0]))
+        context.use_privatekey_file(str(identity[1]))
+    return context
+
+
+_TLS: Final = tls_context()
 
 
 class Client:
     """Sends one request at a time to a local port. It connects when it has no open connection."""
 
-    def __init__(self, port: int, prefix: str = "/v1/") -> None:
+    def __init__(self, port: int, prefix: str = "/v1/", *, tls: SSL.Context = _TLS) -> None:
         self._port = port
+        self._tls = tls
         self._prefix = prefix
         self._connection: _Connection | None = None
 
-    async def request(self, method: str, path: str, headers: str, body: str = "", *, expected: str = "") -> bytes:
-        """Return the response's body. `headers` are complete lines, and `body` is ASCII.
+    async def request(
+        self, method: str, path: str, headers: str, body: str = "", *, expected: str = "", content_type: str = JSON
+    ) -> bytes:
+        """Return the response's body. `headers` are complete lines, and each character of `body` and `expected` is a byte.
 
         Raises:
             LoadFailed: the response is an error, or does not contain `expected`.
             OSError: there is no response.
         """
         if self._connection is None or self._connection.is_closed:
-            self._connection = _Connection(self._port)
+            self._connection = _Connection(self._port, self._tls)
         if body:
-            headers += f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
+            headers += f"Content-Type: {content_type}\r\nContent-Length: {len(body)}\r\n"
         text = f"{method} {self._prefix}{path} HTTP/1.1\r\nHost: {HOST}:{self._port}\r\n{headers}\r\n{body}"
-        status, content = await self._connection.send(text.encode())
+        status, content = await self._connection.send(text.encode("latin-1"))
         if status >= 300:
             raise LoadFailed(f"{method} {path}: {status} {content[:200]!r}")
-        if expected.encode() not in content:
+        if expected.encode("latin-1") not in content:
             raise LoadFailed(f"{method} {path}: the response lacks {expected}")
         return content
 
@@ -95,12 +110,12 @@ async def run_all(coroutines: Iterable[Coroutine[None, None, None]]) -> None:
 class _Connection:
     """It never waits to connect or to write: the server is local, and one request fits into the socket's buffer."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, tls: SSL.Context) -> None:
         self.is_closed = False
         self._socket = socket.create_connection((HOST, port))
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._socket.setblocking(False)
-        self._tls = SSL.Connection(_TLS, self._socket)
+        self._tls = SSL.Connection(tls, self._socket)
         self._tls.set_connect_state()
         self._unsent = b""
         self._chunks: list[bytes] = []

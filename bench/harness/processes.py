@@ -43,7 +43,12 @@ def usage_of_node(node: Node) -> Usage:
 
 def cpu_seconds_of(node: Node) -> float:
     """Return the CPU time of a node and its workers, by their clocks; the ticks in /proc are too coarse."""
-    return sum(time.clock_gettime(~pid << 3 | 2) for pid in node.pids())  # the id that clock_getcpuclockid(3) returns
+    return sum(map(cpu_seconds_of_process, node.pids()))
+
+
+def cpu_seconds_of_process(pid: int) -> float:
+    """Return the CPU time of all threads of a process."""
+    return time.clock_gettime(~pid << 3 | 2)  # the id that clock_getcpuclockid(3) returns
 
 
 def children_of(pid: int) -> list[int]:

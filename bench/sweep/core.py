@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from bench.sweep.engines import get, kv_first_reads, kv_reads, new_name, post, repeated
 from bench.sweep.outside import KUBERNETES, api_server
-from bench.sweep.servers import POLICY, Request, Server
+from bench.sweep.servers import CLIENTS, POLICY, Request, Server
 from tests.support.identity_provider import RSA, pem, sign
 from tests.support.kubernetes_cluster import ISSUER
 
@@ -44,8 +44,8 @@ def approle_logins(server: Server, count: int) -> list[Request]:
 
 
 def secret_ids(server: Server, count: int) -> list[Request]:
-    """Create secret ids for several roles."""
-    return repeated([post(f"{_approle(server)}/secret-id", {}, "secret_id_accessor") for _ in range(6)], count)
+    """Create secret ids for a role of each client, because OpenBao fails concurrent requests for one role."""
+    return repeated([post(f"{_approle(server)}/secret-id", {}, "secret_id_accessor") for _ in range(CLIENTS)], count)
 
 
 def jwt_logins(server: Server, count: int) -> list[Request]:

@@ -76,19 +76,24 @@ class Server:
         self._create_clients(tls_context(self.authority.issue("client")))
 
     def send(self, requests: Iterable[Request]) -> list[bytes]:
-        """Send requests, one at a time on each connection, and return the responses in the order of their arrival.
+        """Send requests in waves, one on each connection, and return the responses in the order of their arrival.
+
+        With waves, the number of requests that arrive together does not depend on how fast the clients are.
 
         Raises:
             LoadFailed: a response is wrong.
         """
         remaining, responses = iter(requests), []
 
-        async def work(client: Client) -> None:
-            for request in remaining:
-                async with asyncio.timeout(ITEM_SECONDS_MAX):
-                    responses.append(await self._exchange(client, request))
+        async def exchange(client: Client, request: Request) -> None:
+            responses.append(await self._exchange(client, request))
 
-        self._runner.run(run_all(map(work, self._clients)))
+        async def send_waves() -> None:
+            while wave := list(zip(self._clients, remaining, strict=False)):
+                async with asyncio.timeout(ITEM_SECONDS_MAX):
+                    await run_all(exchange(*each) for each in wave)
+
+        self._runner.run(send_waves())
         return responses
 
     def values(self, requests: Iterable[Request], *keys: str) -> list[Any]:

@@ -48,6 +48,20 @@ def test_parts_of_different_commits_make_no_page(run):
     assert run("--parts", "a", commit="another") == (1, TEXT)
 
 
+def test_a_part_that_names_its_own_origin_may_be_from_another_commit(run, monkeypatch):
+    monkeypatch.setattr(pages, "OWN_ORIGIN", ["b"])
+
+    assert run(failing="b") == (1, TEXT)
+    assert run("--parts") == (1, TEXT)
+    assert run("--parts", "b", commit="another", time="2027")[0] == 0
+
+
+def test_the_origin_of_a_part_is_that_of_its_own_result():
+    saved = {name: results.Result("", {}, "1", MACHINE | {"commit": name * 3}, {}) for name in ("fleet", "b")}
+
+    assert "commit bbb" in pages.filled("<!-- figures: b origin -->\n<!-- end -->", saved)
+
+
 @pytest.mark.parametrize("page", pages.PAGES, ids=lambda page: page.name)
 def test_the_figures_in_the_repository_are_the_recorded_ones(page):
     text = page.read_text(encoding="utf-8")

@@ -7,7 +7,7 @@ With --record, the run also writes its tables on the performance page, and its l
 import argparse
 import re
 import sys
-from typing import Any
+from typing import Any, Final
 
 from bench import pages
 from bench.comparisons import running
@@ -17,13 +17,16 @@ from bench.sweep import report, rounds
 from bench.sweep.operations import OPERATIONS, Operation
 from bench.sweep.servers import FOUR_WORKERS, temporary_servers
 
+ROUNDS: Final = 2
+"""Each takes about 45 seconds, and a whole run must stay below four minutes."""
+
 
 def main() -> int:
     """Run the benchmark, and return the exit code."""
     parser = results.new_parser("bench.sweep", __doc__)
     parser.add_argument("--only", default="", metavar="PATTERN", help="only operations whose name contains a match")
     parser.add_argument(
-        "--rounds", type=running.positive, default=running.ROUNDS, help="of which the median counts (%(default)s)"
+        "--rounds", type=running.positive, default=ROUNDS, help="of which the median counts (%(default)s)"
     )
     arguments = parser.parse_args()
     if arguments.record and arguments.only:

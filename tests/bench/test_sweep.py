@@ -1,12 +1,14 @@
 """The sweep compares with the cheaper peer, shows each loss, and counts only correct responses."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from bench.harness.clusters import ONE_WORKER
 from bench.harness.load import LoadFailed
-from bench.sweep import engines, report
-from bench.sweep.operations import OPERATIONS
-from bench.sweep.rounds import Cost, Reading
+from bench.sweep import engines, report, rounds
+from bench.sweep.operations import OPERATIONS, Operation
+from bench.sweep.rounds import Cost
 from bench.sweep.servers import FOUR_WORKERS, temporary_servers
 
 COSTS = [
@@ -33,8 +35,16 @@ def test_a_ceiling_is_the_rate_at_which_the_main_process_fills_a_core():
     assert report.ceilings(COSTS).rows == [("read", 30, 33_000)]
 
 
-def test_idle_use_is_not_charged():
-    assert Reading(cpu_seconds=6, wall_seconds=14).since(Reading(3, 10), idle_share=0.25) == 2
+def test_neither_the_warm_up_nor_idle_use_is_charged(monkeypatch):
+    server = Mock(program=ONE_WORKER)
+    clock = iter([0, 9, 10, 10.75])
+    monkeypatch.setattr(rounds, "_cpu_seconds", lambda _: next(clock))
+    monkeypatch.setattr(rounds, "FLUSH_SECONDS", 0.01)
+    operation = Operation("kv", "write", engines.kv_writes, per_turn=2)
+
+    cost = rounds.measure(operation, {server: 25}, rounds=1)
+
+    assert cost.microseconds == {ONE_WORKER.name: pytest.approx(250_000)}
 
 
 @pytest.mark.slow

@@ -78,7 +78,7 @@ def tls_context(tls: Tls) -> ssl.SSLContext:
         TlsError: a certificate or key cannot be used.
     """
     if tls.server_name is None:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # for a subclass, httpx needs a thread to connect
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     else:
         context = _Context(ssl.PROTOCOL_TLS_CLIENT)
         context.server_name = tls.server_name

@@ -9,6 +9,7 @@ Rules it enforces:
 * Compression is not requested. A body that is compressed anyway has the same limit while it is decompressed.
 * Certificates are checked, against the given authorities or the system's.
 * Redirects are not followed: credentials would go to an address that nobody configured.
+* A request is sent once, with its path as it was given. `with_retries` repeats it.
 * Cookies are not kept: the calls of one client are made for different users.
 * Proxies of the environment are used as Go's programs do it (`formats/network/proxies.py`).
 * Messages name address and cause, and never what was sent, or the login and the query of the address.
@@ -16,18 +17,19 @@ Rules it enforces:
 
 import asyncio
 import contextlib
-import importlib.util
 import os
 import re
 import ssl
-import sys
 import zlib
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterator, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+from urllib.parse import urlencode
 
 import msgspec
 from msgspec import Struct, structs
 
+import conclave
 from conclave.crypto.critical_extensions import tolerate
 from conclave.formats.client_tls import KeyPairError, Tls, https_context
 from conclave.formats.network.proxies import proxy_for
@@ -35,11 +37,14 @@ from conclave.formats.pem import authorities
 from conclave.formats.redaction import redacted, shown_address
 from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.connectors.external_calls import external_call
-from conclave.sdk.connectors.http_pool import ConnectionPool, PoolClosed
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 
 if TYPE_CHECKING:
-    import httpx  # imported at the first call: it takes half a second and 18 MB
+    # These are imported at the first call: that takes a third of a second and 7 MB.
+    from aiohttp import ClientResponse
+    from yarl import URL
+
+    from conclave.sdk.connectors.http_pool import ConnectionPool
 
 T = TypeVar("T")
 
@@ -60,6 +65,13 @@ _CUT_LOGIN: Final = re.compile(r"//[^\[:]*:(?!\d+\Z)[^@]*\Z")
 _INVALID_ADDRESS: Final = "the address is not valid; percent-encode special characters in a password"
 _METHODS: Final = frozenset({"DELETE", "GET", "HEAD", "PATCH", "POST", "PUT"})
 _NOT_HTTP: Final = "the connection has ended without a valid HTTP response"
+_USUAL_HEADERS: Final = {
+    "Accept": "*/*",
+    "Accept-Encoding": "identity",
+    "User-Agent": f"conclave/{conclave.__version__}",
+}
+_HEADER_NAME: Final = re.compile(r"[-!#$%&'*+.^_`|~0-9A-Za-z]+")
+_CUT: Final = (ConnectionResetError, ssl.SSLEOFError, ssl.SSLZeroReturnError)
 _COMPRESSED: Final = frozenset({"gzip", "x-gzip", "deflate"})
 _GZIP_OR_ZLIB: Final = zlib.MAX_WBITS | 32
 
@@ -155,7 +167,7 @@ class HttpClient:
         self._address = settings.address.rstrip("/")
         self._shown = shown_address(self._address)
         self._pool: ConnectionPool | None = None
-        self._last_url: tuple[str, httpx.URL] | None = None  # with its path
+        self._last_url: tuple[str, URL, str] | None = None  # with its path and its login
         self._opening = asyncio.Lock()
         self._places = asyncio.Semaphore(CONNECTIONS_MAX)
 
@@ -167,10 +179,10 @@ class HttpClient:
         """
         _tls_context(self._settings)
 
-    async def _opened(self) -> ConnectionPool:
+    async def _opened(self) -> "ConnectionPool":
         async with self._opening:
             if self._pool is None:
-                self._pool = await asyncio.to_thread(_new_pool, self._settings)
+                self._pool = (await asyncio.to_thread(_pool_maker, self._settings))()
             return self._pool
 
     async def call(
@@ -200,80 +212,101 @@ class HttpClient:
         content, sent = value, dict(headers or {})
         if value is not None and not isinstance(value, bytes):
             content = msgspec.json.encode(value)
-            sent.setdefault("Content-Type", "application/json")
+            sent = {"Content-Type": "application/json"} | sent
+        elif value is None and form:
+            content, sent = urlencode(form).encode(), {"Content-Type": "application/x-www-form-urlencoded"} | sent
         if not (seconds := seconds_left()):
             raise NotSent(f"the request has no time left to call {self._shown}")
         try:
             async with (
                 asyncio.timeout(seconds),
-                self._named_faults(sent),
                 self._places,
                 external_call("http", method if method in _METHODS else "other") as call,
-                pool.stream(self._request(method, path, content, form, sent)) as reply,
+                self._request(pool, method, path, content, sent) as reply,
             ):
-                call.http_status = reply.status_code
+                call.http_status = reply.status
                 body = await (self._body(reply) if self._settings.keeps_body else _drop_body(reply))
-                return Reply(reply.status_code, reply.reason_phrase, body, dict(reply.headers.items()))
+                return Reply(
+                    reply.status, (reply.reason or "").encode("ascii", "ignore").decode(), body, headers_of(reply)
+                )
         except TimeoutError:
             raise Unavailable(f"{self._shown} does not respond within {seconds:.3g} seconds") from None
+        except Exception as error:  # noqa: BLE001  # The library's types are imported late.
+            raise self._named(error) from None
 
     @contextlib.asynccontextmanager
     async def stream(
         self, method: str, path: str, content: bytes | AsyncIterable[bytes], headers: Mapping[str, str]
-    ) -> "AsyncIterator[httpx.Response]":
+    ) -> "AsyncIterator[ClientResponse]":
         """Yield a response with an unread body. The caller limits its time and size; errors as for `call`."""
         pool = self._pool or await self._opened()
-        async with (
-            self._named_faults(headers),
-            self._places,
-            pool.stream(self._request(method, path, content, None, headers)) as reply,
-        ):
-            yield reply
-
-    @contextlib.asynccontextmanager
-    async def _named_faults(self, sent: Mapping[str, str]) -> AsyncIterator[None]:
-        import httpx  # noqa: PLC0415  # slow to import
-
         try:
-            yield
-        except httpx.ConnectTimeout:
-            raise NotSent(f"{self._shown} does not respond within {CALL_SECONDS_MAX:g} seconds") from None
-        except (TimeoutError, httpx.TimeoutException):
-            raise TimeoutError from None
-        except PoolClosed:
-            raise Unavailable(f"the settings of {self._shown} have just been changed; try again") from None
-        except httpx.InvalidURL:  # its message quotes a part, which may be that of a password
-            raise Unavailable(f"{self._shown}: {_INVALID_ADDRESS}") from None
-        except (httpx.LocalProtocolError, UnicodeError):  # likewise
-            raise Unavailable(f"{self._shown}: {_unsendable(sent)} has characters that HTTP does not allow") from None
-        except (httpx.HTTPError, OSError, zlib.error) as error:
-            is_hidden = isinstance(error, httpx.RemoteProtocolError) and not self._settings.keeps_body
-            raise _kind_of(error)(f"{self._shown}: {_NOT_HTTP if is_hidden else cause_of(error)}") from None
+            async with self._places, self._request(pool, method, path, content, headers) as reply:
+                yield reply
+        except Exception as error:  # noqa: BLE001  # The library's types are imported late.
+            raise self._named(error) from None
+
+    def _named(self, error: Exception) -> Exception:
+        """Return the error for a caller. The library's own messages quote addresses and responses."""
+        import aiohttp  # noqa: PLC0415  # slow to import
+
+        from conclave.sdk.connectors.http_pool import NotConnected, PoolClosed  # noqa: PLC0415  # likewise
+
+        if isinstance(error, PoolClosed):
+            return Unavailable(f"the settings of {self._shown} have just been changed; try again")
+        if isinstance(error, aiohttp.InvalidURL | aiohttp.NonHttpUrlClientError):
+            return Unavailable(f"{self._shown}: {_INVALID_ADDRESS}")
+        if isinstance(error, TimeoutError) or not isinstance(
+            error, NotConnected | aiohttp.ClientError | OSError | zlib.error
+        ):
+            return error
+        causes = list(_chain(error))
+        known = [
+            each
+            for each in causes
+            if isinstance(each, OSError | zlib.error) and not isinstance(each, aiohttp.ClientError)
+        ]
+        reason = (known and cause_of(known[0])) or _NOT_HTTP
+        is_cut = any(isinstance(each, _CUT) for each in causes)
+        if not isinstance(error, NotConnected):
+            is_lasting = not is_cut and any(isinstance(each, ssl.SSLError | zlib.error) for each in causes)
+            return (Unavailable if is_lasting else ConnectionLost)(f"{self._shown}: {reason}")
+        if isinstance(causes[1], TimeoutError):
+            return NotSent(f"{self._shown} does not respond within {CALL_SECONDS_MAX:g} seconds")
+        if isinstance(causes[1], aiohttp.ClientHttpProxyError):
+            reason = f"the proxy responds with {causes[1].status}"
+        elif not known and not isinstance(causes[1], aiohttp.ClientError):  # such as the refusal of a SOCKS proxy
+            reason = cause_of(causes[1])
+        is_cut |= isinstance(causes[1], aiohttp.ServerDisconnectedError)
+        return (ConnectionLost if is_cut else NotSent)(f"{self._shown}: {reason}")
 
     def _request(
         self,
+        pool: "ConnectionPool",
         method: str,
         path: str,
         content: bytes | AsyncIterable[bytes] | None,
-        form: Mapping[str, str] | None,
         headers: Mapping[str, str],
-    ) -> "httpx.Request":
-        import httpx  # noqa: PLC0415  # slow to import
-
+    ) -> "contextlib.AbstractAsyncContextManager[ClientResponse]":
         if self._last_url is None or self._last_url[0] != path:
-            self._last_url = path, httpx.URL(self._address + path)
-        settings, url, given = self._settings, self._last_url[1], set(map(str.lower, headers))
-        usual = {"Accept": "*/*", "Accept-Encoding": "identity", "User-Agent": f"python-httpx/{httpx.__version__}"}
-        sent = {name: text for name, text in usual.items() if name.lower() not in given} | dict(headers)
-        extensions = {"sni_hostname": settings.server_name or None, "timeout": {"connect": CALL_SECONDS_MAX}}
-        request = httpx.Request(method, url, content=content, data=form, headers=sent, extensions=extensions)
-        login = (settings.username, settings.password) if settings.username else (url.username, url.password)
-        return next(httpx.BasicAuth(*login).auth_flow(request)) if any(login) else request
+            from conclave.sdk.connectors.http_pool import basic_login, parsed  # noqa: PLC0415  # slow to import
 
-    async def _body(self, reply: "httpx.Response") -> bytes:
-        """Read a body. The library would decompress each piece completely, whatever its size."""
+            settings, url = self._settings, parsed(self._address + path)
+            pair = (settings.username, settings.password) if settings.username else (url.user, url.password)
+            self._last_url = path, url.with_user(None), basic_login(*pair)
+        _, url, login = self._last_url
+        for name, text in headers.items():
+            is_valid = text.isascii() and text.replace("\t", " ").isprintable() and text == text.strip()
+            if not (is_valid and _HEADER_NAME.fullmatch(name)):
+                raise Unavailable(f"{self._shown}: the header {name} has characters that HTTP does not allow")
+        sent = {**_USUAL_HEADERS, **headers} | ({"Authorization": login} if login else {})
+        last_of_each = {name.lower(): (name, text) for name, text in sent.items()}
+        return pool.request(method, url, dict(last_of_each.values()), content)
+
+    async def _body(self, reply: "ClientResponse") -> bytes:
+        """Read a body. The library would decompress it whatever its size."""
         received = bytearray()
-        async for piece in reply.aiter_raw():
+        while piece := await reply.content.readany():
             received += piece
             self._check_length(received)
         coding = reply.headers.get("Content-Encoding", "").strip().lower()
@@ -326,60 +359,46 @@ class HttpClients:
             await client.aclose()
 
 
-async def _drop_body(reply: "httpx.Response") -> bytes:
-    async with contextlib.aclosing(cast("AsyncGenerator[bytes, None]", reply.aiter_raw())) as pieces:
-        async for _ in pieces:
-            if reply.num_bytes_downloaded > DROPPED_BYTES_MAX:
-                break
+def headers_of(reply: "ClientResponse") -> dict[str, str]:
+    """Return the headers of a response from `HttpClient.stream`, as `Reply` has them."""
+    headers: dict[str, str] = {}
+    for name, value in reply.raw_headers:
+        key, text = name.decode("latin-1").lower(), value.strip().decode(errors="replace")
+        headers[key] = f"{headers[key]}, {text}" if key in headers else text
+    return headers
+
+
+async def _drop_body(reply: "ClientResponse") -> bytes:
+    size_bytes = 0
+    while size_bytes <= DROPPED_BYTES_MAX and (piece := await reply.content.readany()):
+        size_bytes += len(piece)
     return b""
 
 
-def _kind_of(error: Exception) -> type[Unavailable]:
-    import httpx  # noqa: PLC0415  # slow to import
+def _pool_maker(settings: HttpSettings) -> "Callable[[], ConnectionPool]":
+    """Do the slow part of making a pool. The first time, it takes a second of a busy machine: not on the event loop."""
+    from conclave.sdk.connectors.http_pool import ConnectionPool  # noqa: PLC0415
 
-    if isinstance(error, httpx.ConnectError | httpx.ProxyError):
-        is_cut = any(
-            isinstance(each, ConnectionResetError | ssl.SSLEOFError | ssl.SSLZeroReturnError) for each in _chain(error)
-        )
-        return ConnectionLost if is_cut else NotSent
-    return ConnectionLost if isinstance(error, httpx.NetworkError | httpx.RemoteProtocolError) else Unavailable
-
-
-def _unsendable(headers: Mapping[str, str]) -> str:
-    """Name the part of a request that the library has rejected."""
-    for name, value in headers.items():
-        if not (value.isascii() and value.isprintable()) or value != value.strip():
-            return f"the header {name}"
-    return "the address or a header"
-
-
-def _new_pool(settings: HttpSettings) -> ConnectionPool:
-    """Return a pool that is not connected yet. The first takes a second of a busy machine: not on the event loop."""
-    import httpx  # noqa: PLC0415
-
-    if importlib.util.find_spec("sniffio") is None:
-        # httpcore tries this optional import four times in each call, and Python would search its path each time.
-        sys.modules["sniffio"] = None  # type: ignore[assignment]  # None marks a module as missing
     is_secure = settings.address.lower().startswith("https:")
     # Reading the authorities takes long. A context without any trusts nobody.
     tls = _tls_context(settings) if is_secure else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     proxy = _proxy(settings.address) if settings.uses_proxy else None
-    return ConnectionPool(lambda: httpx.AsyncHTTPTransport(verify=tls, proxy=proxy, trust_env=False))
+    proxy_tls = https_context(Tls()) if proxy and proxy.scheme == "https" else None
+    return partial(ConnectionPool, tls, CALL_SECONDS_MAX, proxy, proxy_tls)
 
 
-def _proxy(address: str) -> "httpx.Proxy | None":
+def _proxy(address: str) -> "URL | None":
     from urllib.request import getproxies_environment  # noqa: PLC0415  # slow to import
 
-    import httpx  # noqa: PLC0415  # likewise
+    from conclave.sdk.connectors.http_pool import parsed  # noqa: PLC0415  # likewise
 
     fallback = getproxies_environment().get("all", "")  # Go ignores ALL_PROXY, but releases use it.
-    url = proxy_for(address, {"http_proxy": fallback, "https_proxy": fallback, **os.environ})
-    if url.startswith("socks") and importlib.util.find_spec("socksio") is None:
-        raise NotSent("the SOCKS proxy in the server's environment needs the Python package socksio")
-    try:
-        return httpx.Proxy(url) if url else None
-    except (ValueError, httpx.InvalidURL):  # Their messages quote the URL, which may have a password.
-        raise NotSent("the proxy in the server's environment is not a URL like http://proxy:3128") from None
+    if not (text := proxy_for(address, {"http_proxy": fallback, "https_proxy": fallback, **os.environ})):
+        return None
+    with contextlib.suppress(ValueError):
+        if (url := parsed(text)).scheme in {"http", "https", "socks5", "socks5h"}:
+            return url
+    raise NotSent("the proxy in the server's environment is not a URL like http://proxy:3128")
 
 
 def check_address(address: str, name: str) -> str:
@@ -413,7 +432,8 @@ def rejected(reply: Reply, what: str) -> RequestError:
 def _tls_context(settings: HttpSettings) -> ssl.SSLContext:
     try:
         trusted, own = authorities(settings.authorities_pem) or None, settings.certificate_pem or None
-        context = https_context(Tls(checks_chain=not settings.is_insecure, authorities=trusted, certificate=own))
+        tls = Tls(checks_chain=not settings.is_insecure, authorities=trusted, certificate=own)
+        context = https_context(tls._replace(server_name=settings.server_name or None, protocols=("http/1.1",)))
     except KeyPairError as error:
         raise InvalidRequest(str(error)) from None
     except ValueError:

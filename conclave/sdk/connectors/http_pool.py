@@ -1,76 +1,185 @@
-"""The connections of one `HttpClient`. Each is a transport of httpx with a single connection.
+"""The connections of one `HttpClient`: a session of aiohttp, without those of its habits that are unsafe here.
 
-The library's own pool examines all its connections and waiting calls at each event. And while more connections are open than
-it may keep, it closes each one after its call.
+The library would follow redirects, keep cookies, decompress without a limit, normalize paths, and repeat a PUT or DELETE
+whose connection breaks. Its messages quote addresses and responses. It is slow to import, so do that in a thread.
 """
 
-import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Final
+import base64
+import io
+import math
+import re
+import select
+import ssl
+import weakref
+from collections.abc import AsyncIterable, Mapping
+from contextlib import AbstractAsyncContextManager
+from functools import partial
+from typing import Any, Final
+from urllib.parse import quote
 
-if TYPE_CHECKING:
-    import httpx
+import aiohttp
+from typing_extensions import override
+from yarl import URL
 
-KEPT_MAX: Final = 4
-"""Further connections are closed once they have not been needed for `SPARE_SECONDS`."""
 SPARE_SECONDS: Final = 5.0
+"""A connection is closed once it has not been needed for this long."""
+HEADER_BYTES_MAX: Final = 64 * 1024
+PIECE_BYTES: Final = 256 * 1024
+"""A longer body is encrypted and sent in pieces."""
+_CONTROL: Final = re.compile(r"[\x00-\x1f\x7f\ud800-\udfff]")
+_UNSAFE: Final = re.compile(r'[^!-~]|["<>]')
 
 
 class PoolClosed(Exception):
     """Nothing was sent."""
 
 
+class NotConnected(Exception):
+    """Nothing was sent, because of the exception's cause."""
+
+
+class _Broken(aiohttp.ClientConnectionError):
+    """A failure that the library does not retry."""
+
+
+def parsed(address: str) -> URL:
+    """Return an address whose path and query stay as they are, except for what a request line cannot hold.
+
+    Raises:
+        aiohttp.InvalidURL: it is invalid. Nothing of it is quoted.
+    """
+    try:
+        if not _CONTROL.search(address) and (parts := re.match(r"(\w+://[^/?#]+)([^#]*)", address)):
+            origin, rest = URL(parts[1]), _UNSAFE.sub(lambda found: quote(found[0]), parts[2])
+            if origin.raw_host:
+                return URL(f"{origin}{rest}", encoded=True)
+    except ValueError:
+        pass
+    raise aiohttp.InvalidURL("")
+
+
+def basic_login(username: str | None, password: str | None) -> str:
+    """Return the value of a header for basic authentication; empty without a login."""
+    encoded = base64.b64encode(f"{username or ''}:{password or ''}".encode()).decode()
+    return f"Basic {encoded}" if username or password else ""
+
+
 class ConnectionPool:
-    """Opens a connection for each simultaneous call, and reuses the most recent one first."""
+    """Opens a connection for each simultaneous call. `proxy_tls` is for a proxy whose scheme is https."""
 
-    def __init__(self, new_connection: "Callable[[], httpx.AsyncHTTPTransport]") -> None:
-        self._new_connection = new_connection
-        self._idle = [new_connection()]  # The first one imports modules, so it is made in the caller's thread.
-        self._all = set(self._idle)
-        self._unused_count = 0  # the fewest idle connections since the last trim
-        self._trimming: asyncio.Task[None] | None = None
-        self._is_closed = False
+    def __init__(
+        self,
+        tls: ssl.SSLContext,
+        connect_seconds: float,
+        proxy: URL | None = None,
+        proxy_tls: ssl.SSLContext | None = None,
+    ) -> None:
+        options: dict[str, Any] = {"ssl": tls, "limit": 0, "keepalive_timeout": SPARE_SECONDS, "use_dns_cache": False}
+        kind = _Connector
+        if proxy is not None and proxy.scheme.startswith("socks"):
+            from aiohttp_socks import ProxyConnector  # noqa: PLC0415  # rarely needed
 
-    @asynccontextmanager
-    async def stream(self, request: "httpx.Request") -> "AsyncIterator[httpx.Response]":
-        """Send a request, and yield its response with an unread body. Raises `PoolClosed`, and the errors of httpx."""
-        if self._is_closed:
+            kind = type("_SocksConnector", (_Connector, ProxyConnector), {})
+            options |= {
+                "host": proxy.host,
+                "port": proxy.port or 1080,
+                "username": proxy.user,
+                "password": proxy.password,
+            }
+            proxy = None
+        self._proxy = proxy and proxy.origin()
+        login = proxy and basic_login(proxy.user, proxy.password)
+        self._proxy_headers = {"Proxy-Authorization": login} if login else {}
+        self._connector = kind(proxy_tls, **options)
+        self._replies: weakref.WeakSet[aiohttp.ClientResponse] = weakref.WeakSet()
+        self._session = aiohttp.ClientSession(
+            connector=self._connector,
+            timeout=aiohttp.ClientTimeout(connect=connect_seconds, ceil_threshold=math.inf),
+            cookie_jar=aiohttp.DummyCookieJar(),
+            auto_decompress=False,
+            skip_auto_headers=["Content-Type"],
+            max_field_size=HEADER_BYTES_MAX,
+            middlewares=[partial(_send_once, self._replies)],
+        )
+        weakref.finalize(self, self._session.detach)  # Only open connections need closing, but a session always warns.
+
+    def request(
+        self, method: str, url: URL, headers: Mapping[str, str], body: bytes | AsyncIterable[bytes] | None = None
+    ) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
+        """Send a request, and yield its response with an unread body. Raises this module's errors, and those of aiohttp."""
+        if self._session.closed:
             raise PoolClosed
-        connection = self._idle.pop() if self._idle else self._add()
-        self._unused_count = min(self._unused_count, len(self._idle))
-        try:
-            response = await connection.handle_async_request(request)
-            try:
-                yield response
-            finally:
-                await response.aclose()
-        except BaseException:  # A cancelled call can leave its connection in any state.
-            self._all.discard(connection)
-            await connection.aclose()
-            raise
-        self._idle.append(connection)
-
-    def _add(self) -> "httpx.AsyncHTTPTransport":
-        connection = self._new_connection()
-        self._all.add(connection)
-        if len(self._all) > KEPT_MAX and (self._trimming is None or self._trimming.done()):
-            self._trimming = asyncio.create_task(self._trim())
-        return connection
-
-    async def _trim(self) -> None:
-        while len(self._all) > KEPT_MAX:
-            self._unused_count = len(self._idle)
-            await asyncio.sleep(SPARE_SECONDS)
-            unused, self._idle = self._idle[: self._unused_count], self._idle[self._unused_count :]
-            for connection in unused:
-                await connection.aclose()
-                self._all.discard(connection)
+        return self._session.request(
+            method,
+            url,
+            headers=headers if url.scheme == "https" else {**headers, **self._proxy_headers},  # TLS is tunnelled.
+            data=io.BytesIO(body) if isinstance(body, bytes) and len(body) > PIECE_BYTES else body or None,
+            allow_redirects=False,
+            proxy=self._proxy,
+            proxy_headers=self._proxy_headers,
+        )
 
     async def aclose(self) -> None:
         """Close all connections, also those in use."""
-        self._is_closed = True
-        if self._trimming is not None:
-            self._trimming.cancel()
-        while self._all:
-            await self._all.pop().aclose()
+        for reply in list(self._replies):
+            reply.close()  # Otherwise its reader would wait, or take the end for that of the body.
+        for protocol in list(self._connector.protocols):
+            protocol.abort()
+        await self._session.close()
+
+
+async def _send_once(
+    replies: weakref.WeakSet[aiohttp.ClientResponse], request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
+) -> aiohttp.ClientResponse:
+    try:
+        reply = await send(request)
+    except aiohttp.ClientOSError as error:
+        raise _Broken from error
+    except aiohttp.ServerDisconnectedError:  # It holds what has arrived.
+        raise _Broken from None
+    replies.add(reply)
+    return reply
+
+
+class _Connector(aiohttp.TCPConnector):
+    """Two of the overridden methods are private to the library. tests/sdk/connectors/test_http_wire.py covers them."""
+
+    def __init__(self, proxy_tls: ssl.SSLContext | None, **options: Any) -> None:
+        super().__init__(resolver=aiohttp.ThreadedResolver(), **options)
+        self._proxy_tls = proxy_tls
+        self.protocols: weakref.WeakSet[Any] = weakref.WeakSet()
+
+    @override
+    async def connect(self, *more: Any, **named: Any) -> aiohttp.connector.Connection:
+        while True:
+            try:
+                connection = await super().connect(*more, **named)
+            except Exception as error:  # The libraries for SOCKS and TLS have their own types.
+                raise NotConnected from error
+            if connection.protocol not in self.protocols or _is_quiet(connection):
+                self.protocols.add(connection.protocol)
+                return connection
+            connection.close()
+
+    @override
+    def _get_ssl_context(self, req: aiohttp.ClientRequest) -> ssl.SSLContext | None:
+        # A proxy must not get the system's client certificate, nor be checked with its authorities.
+        return self._proxy_tls if self._proxy_tls and req.proxy is None else super()._get_ssl_context(req)
+
+    @override
+    def _release(self, key: Any, protocol: Any, *, should_close: bool = False) -> None:
+        if should_close or protocol.should_close:
+            protocol.abort()  # Closing would wait for a server that may never read again.
+        super()._release(key, protocol, should_close=should_close)
+
+
+def _is_quiet(connection: aiohttp.connector.Connection) -> bool:
+    """Tell whether nothing has followed the last response, not even an end that the event loop has yet to see."""
+    socket = connection.transport and connection.transport.get_extra_info("socket")
+    if socket is None or connection.protocol is None or connection.protocol.should_close:
+        return False
+    if not hasattr(select, "poll"):  # Windows
+        return True
+    poll = select.poll()
+    poll.register(socket, select.POLLIN)
+    return not poll.poll(0)

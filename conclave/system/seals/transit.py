@@ -20,7 +20,7 @@ from conclave.formats.pem import certificates, private_key
 from conclave.formats.text import TextError, read_file
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, Reply, check_address
 from conclave.sdk.errors import Unavailable
-from conclave.sdk.seals import KeyService, SealFailed, secret_header, silence
+from conclave.sdk.seals import KeyService, SealFailed, secret_header
 from conclave.storage.barrier.seal import StoredKey
 
 log = logging.getLogger(__name__)
@@ -58,7 +58,6 @@ class Transit(KeyService):
         self._address = check_address(block.url, "address")
         self._mount = block.mount_path.strip("/")
         super().__init__(block, self._address, block.namespace.strip("/"), self._mount, block.key_name)
-        silence("httpx", "httpcore")
 
     async def encrypt(self, plaintext: bytes) -> tuple[str, bytes]:
         data = await self._use_key("encrypt", {"plaintext": base64.b64encode(plaintext).decode()})

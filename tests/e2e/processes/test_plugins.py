@@ -12,13 +12,13 @@ from tests.plugins.packages import PACKAGE, SEAL, install
 from tests.support.harness import Cluster, ask, conclave, environment, wait_until
 
 LIBRARIES = {
+    "aiohttp",
     "aiomysql",
     "asyncpg",
     "azure",
     "botocore",
     "google",
     "grpc",
-    "httpx",
     "ldap3",
     "pymongo",
     "pyrad",

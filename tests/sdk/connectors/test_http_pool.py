@@ -11,7 +11,7 @@ from conclave.sdk.errors import Unavailable
 from tests.support.fakes import on_real_loop
 from tests.support.outside import outside_server
 
-BURST = 3 * http_pool.KEPT_MAX
+BURST = 12
 
 
 @asynccontextmanager
@@ -49,8 +49,7 @@ async def test_the_connections_of_a_burst_are_closed_later(monkeypatch):
     async with connected() as (burst, tasks):
         await burst()
 
-        while len(tasks := [each for each in tasks if not each.done()]) > http_pool.KEPT_MAX:
-            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(tasks)
 
 
 @on_real_loop

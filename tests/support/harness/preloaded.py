@@ -10,9 +10,7 @@ for _name in (
     "conclave.engines.identity.oidc",
     "conclave.engines.kv.reports",
     "conclave.workers.pool.fork_server",
-    "httpx",
-    "httpcore",
-    "anyio._backends._asyncio",
+    "conclave.sdk.connectors.http_pool",
     *(f"conclave.system.seals.{name}" for name in ("static", "transit", "aws", "azure", "google", "hsm")),
 ):
     importlib.import_module(_name)

@@ -12,10 +12,10 @@ import contextlib
 import hashlib
 import re
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple, cast
+from typing import Final, NamedTuple
 from urllib.parse import quote, urlencode
 
 from conclave.extras import install_advice
@@ -26,7 +26,7 @@ from conclave.providers.aws.s3.documents import error_codes
 from conclave.providers.aws.s3.settings import S3Settings, bucket_endpoint, fixed_key
 from conclave.providers.aws.s3.signatures import AMAZON, Dialect, Signer
 from conclave.providers.aws.signing import NodeCredentials, load_botocore
-from conclave.sdk.connectors.http_client import ConnectionLost, HttpSettings, NotSent, Reply
+from conclave.sdk.connectors.http_client import ConnectionLost, HttpSettings, NotSent, Reply, headers_of
 from conclave.sdk.errors import InvalidRequest, RequestError
 from conclave.storage.archive import objects
 from conclave.storage.archive.objects import PIECE_BYTES, deadline
@@ -153,52 +153,39 @@ class S3Client:
         headers = signer.headers(call.method, target, headers, sha256)
         if call.body:
             headers["content-length"] = str(len(call.body))
-        content = _Withheld() if call.withholds_body else _Pieces(call.body)
+        content = _Withheld() if call.withholds_body else call.body
         with shared_client(self._http) as http:
-            async with http.stream(call.method, target, content if call.body else b"", headers) as response:
-                body = await _received(cast("AsyncGenerator[bytes, None]", response.aiter_raw()), limit)
-                return Reply(response.status_code, "", body, dict(response.headers.items()))
-
-
-class _Pieces:
-    """A body that TLS encrypts piece by piece. Unlike a generator, it needs no closing after a broken connection."""
-
-    def __init__(self, body: bytes) -> None:
-        self._rest = memoryview(body)
-
-    def __aiter__(self) -> AsyncIterator[bytes]:
-        return self
-
-    async def __anext__(self) -> bytes:
-        piece, self._rest = self._rest[:PIECE_BYTES], self._rest[PIECE_BYTES:]
-        if not piece:
-            raise StopAsyncIteration
-        return bytes(piece)
+            async with http.stream(call.method, target, content, headers) as response:
+                return Reply(
+                    response.status, "", await _received(response.content.iter_any(), limit), headers_of(response)
+                )
 
 
 class _Withheld:
-    """A body that is never sent. httpcore lacks `Expect: 100-continue`, but reads the response after a failed write."""
+    """A body that never comes. Its empty first piece makes the library send the headers."""
+
+    _has_begun = False
 
     def __aiter__(self) -> AsyncIterator[bytes]:
         return self
 
     async def __anext__(self) -> bytes:
-        import httpcore  # noqa: PLC0415  # slow to import
+        if self._has_begun:
+            await asyncio.Future()
+        self._has_begun = True
+        return b""
 
-        raise httpcore.WriteError
 
-
-async def _received(source: AsyncGenerator[bytes, None], limit: asyncio.Timeout) -> bytes:
+async def _received(source: AsyncIterator[bytes], limit: asyncio.Timeout) -> bytes:
     pieces, size_bytes, step_end = [], 0, PIECE_BYTES
-    async with contextlib.aclosing(source):
-        async for piece in source:
-            pieces.append(piece)
-            size_bytes += len(piece)
-            if size_bytes > SEGMENT_BYTES_MAX:
-                break
-            if size_bytes >= step_end and not limit.expired():
-                step_end = size_bytes + PIECE_BYTES
-                limit.reschedule(asyncio.get_running_loop().time() + objects.STEP_SECONDS_MAX)
+    async for piece in source:
+        pieces.append(piece)
+        size_bytes += len(piece)
+        if size_bytes > SEGMENT_BYTES_MAX:
+            break
+        if size_bytes >= step_end and not limit.expired():
+            step_end = size_bytes + PIECE_BYTES
+            limit.reschedule(asyncio.get_running_loop().time() + objects.STEP_SECONDS_MAX)
     return await joined(pieces)
 
 

@@ -14,22 +14,25 @@ import asyncio
 import socket
 import ssl
 from collections.abc import Awaitable, Callable
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing
 from hashlib import sha256
 from ipaddress import IPv6Address, ip_address
 from typing import Any, Final, TypeVar
+from urllib.parse import urljoin, urlsplit
 
+import aiohttp
 import dns.asyncresolver
 import dns.exception
 import dns.resolver
-import httpx
 from cryptography import x509
+from yarl import URL
 
 from conclave.engines.pki.acme import jws
 from conclave.engines.pki.acme.identifiers import Identifier, alternative_names, of_text
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.settings import Settings, resolver_address
 from conclave.sdk.connectors.external_calls import external_call
+from conclave.sdk.connectors.http_pool import ConnectionPool, NotConnected, parsed
 from conclave.sdk.formats import Tls, client_tls
 from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate
 
@@ -44,6 +47,7 @@ ADDRESSES_MAX: Final = 8
 REDIRECTS_MAX: Final = 10
 BODY_BYTES_MAX: Final = 512
 """A key authorization has 87."""
+_REDIRECTS: Final = frozenset({301, 302, 303, 307, 308})
 _ALPN: Final = "acme-tls/1"
 _ACME_IDENTIFIER: Final = x509.ObjectIdentifier("1.3.6.1.5.5.7.1.31")
 _OCTET_STRING_OF_32: Final = b"\x04\x20"
@@ -60,8 +64,6 @@ class Prober:
     def __init__(self, settings: Settings, call: Callable[[Callable[[], Any]], Awaitable[Any]]) -> None:
         self._settings, self._resolver = settings, settings.dns_resolver
         self._call = call
-        unchecked = client_tls.tls_context(Tls(checks_chain=False))  # the host may not have a valid certificate yet
-        self._http = httpx.AsyncHTTPTransport(verify=unchecked, limits=httpx.Limits(max_keepalive_connections=0))
         self._alpn = client_tls.tls_context(Tls(checks_chain=False, protocols=(_ALPN,)))
 
     async def check(self, kind: str, host: str, key_authorization: str) -> None:
@@ -76,37 +78,45 @@ class Prober:
                 await probe(host, key_authorization)
         except TimeoutError:
             raise Problem("connection", f"{host} did not respond within {ATTEMPT_SECONDS_MAX:g} seconds") from None
-        except (httpx.HTTPError, httpx.InvalidURL, ValueError):
+        except (aiohttp.ClientError, OSError, ValueError):
             raise Problem("connection", f"{host} sent an invalid response or redirect") from None
 
     async def _http_01(self, host: str, expected: str) -> None:
         path = f"/.well-known/acme-challenge/{expected.partition('.')[0]}"
-        first = url = httpx.URL(scheme="http", host=host, path=path)
+        first = address = str(URL.build(scheme="http", host=host, path=path))
         for _ in range(REDIRECTS_MAX + 1):
-            async with aclosing(await self._get(url)) as reply:
-                if reply.has_redirect_location:
-                    url = url.join(reply.headers["location"])
+            async with AsyncExitStack() as opened:
+                reply = await self._get(address, opened)
+                if reply.status in _REDIRECTS and "Location" in reply.headers:
+                    address = urljoin(address, reply.headers["Location"])
                     continue
-                if not reply.is_success:
-                    raise Problem("incorrectResponse", f"{first} responded with the status {reply.status_code}")
+                if not 200 <= reply.status < 300:
+                    raise Problem("incorrectResponse", f"{first} responded with the status {reply.status}")
                 if (await _body(reply)).strip() != expected.encode():
                     raise Problem("incorrectResponse", f"{first} did not return the key authorization")
                 return
         raise Problem("connection", f"{first} has more than {REDIRECTS_MAX} redirects")
 
     @external_call("http", "GET")
-    async def _get(self, url: httpx.URL) -> httpx.Response:
-        if url.scheme not in PORTS or url.port not in (None, *PORTS.values()):
+    async def _get(self, location: str, opened: AsyncExitStack) -> aiohttp.ClientResponse:
+        url, written = parsed(location), urlsplit(location).hostname or ""
+        if url.scheme not in PORTS or not (url.is_default_port() or url.port in PORTS.values()):
             raise Problem("connection", "a redirect must lead to http or https, on port 80 or 443")
-        host, port = url.raw_host.decode(), url.port or PORTS[url.scheme]
-        headers = {"Host": url.netloc.decode(), "User-Agent": "Conclave ACME", "Accept": "*/*", "Connection": "close"}
-        extensions = {"sni_hostname": host, "timeout": {"connect": CONNECT_SECONDS_MAX}}
+        host = written if ":" in written else url.raw_host or ""  # The library respells IPv6 addresses.
+        port = PORTS[url.scheme] if url.is_default_port() else url.port or 0
+        headers = {
+            "Host": url.host_port_subcomponent or "",
+            "User-Agent": "Conclave ACME",
+            "Accept-Encoding": "identity",
+        }
+        unchecked = client_tls.tls_context(
+            Tls(checks_chain=False, server_name=host)
+        )  # It may have no valid certificate yet.
+        pool = await opened.enter_async_context(aclosing(ConnectionPool(unchecked, CONNECT_SECONDS_MAX)))
 
-        async def send(address: str) -> httpx.Response:
-            request = httpx.Request(
-                "GET", url.copy_with(host=address, port=port), headers=headers, extensions=extensions
-            )
-            return await self._http.handle_async_request(request)
+        async def send(address: str) -> aiohttp.ClientResponse:
+            checked = url.with_user(None).with_host(address).with_port(port)
+            return await opened.enter_async_context(pool.request("GET", checked, headers))
 
         return await self._reach(host, port, send)
 
@@ -144,7 +154,7 @@ class Prober:
                 return await connect(address)
             except ssl.SSLError:
                 problem = Problem("tls", f"the TLS handshake with {host} failed")
-            except (OSError, httpx.ConnectError, httpx.ConnectTimeout):
+            except (OSError, NotConnected):
                 problem = Problem("connection", f"cannot connect to {host} at {address}, port {port}")
         raise problem
 
@@ -186,9 +196,9 @@ def is_permitted(text: str) -> bool:
     return not (address.is_link_local or address.is_multicast or address.is_unspecified)
 
 
-async def _body(reply: httpx.Response) -> bytes:
+async def _body(reply: aiohttp.ClientResponse) -> bytes:
     body = b""
-    async for piece in reply.aiter_raw():
+    async for piece in reply.content.iter_any():
         body += piece
         if len(body) > BODY_BYTES_MAX:
             raise Problem("incorrectResponse", f"the response to the challenge has more than {BODY_BYTES_MAX} bytes")

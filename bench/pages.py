@@ -78,7 +78,8 @@ def _measure(name: str, *, is_noisy: bool) -> bool:
 def save(name: str, file: Path) -> None:
     """Move the file of a result to its place as a part of the page."""
     (RESULTS / FOLDER).mkdir(exist_ok=True)
-    file.replace(RESULTS / FOLDER / f"{name}.json")
+    moved = file.replace(RESULTS / FOLDER / f"{name}.json")
+    say(f"moved to {moved}")
 
 
 def _outdated(results: Mapping[str, Result]) -> list[str]:

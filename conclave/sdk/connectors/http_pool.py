@@ -75,7 +75,7 @@ class ConnectionPool:
         proxy_tls: ssl.SSLContext | None = None,
     ) -> None:
         options: dict[str, Any] = {"ssl": tls, "limit": 0, "keepalive_timeout": SPARE_SECONDS, "use_dns_cache": False}
-        kind = _Connector
+        kind: type[Any] = _Connector
         if proxy is not None and proxy.scheme.startswith("socks"):
             from aiohttp_socks import ProxyConnector  # noqa: PLC0415  # rarely needed
 
@@ -175,7 +175,7 @@ class _Connector(aiohttp.TCPConnector):
 
 def _is_quiet(connection: aiohttp.connector.Connection) -> bool:
     """Tell whether nothing has followed the last response, not even an end that the event loop has yet to see."""
-    socket = connection.transport and connection.transport.get_extra_info("socket")
+    socket = None if connection.transport is None else connection.transport.get_extra_info("socket")
     if socket is None or connection.protocol is None or connection.protocol.should_close:
         return False
     if not hasattr(select, "poll"):  # Windows

@@ -35,7 +35,7 @@ class Staging:
     """The waiting writes of a leader.
 
     Args:
-        stages_of: begins a preparation, which ends without a result if the write must be executed alone.
+        stages_of: begins a preparation, which ends without a result if the write must be executed alone. It must not raise.
         execute: serves a write in the usual way. It must not raise.
         commit: validates and proposes prepared writes.
     """
@@ -87,28 +87,37 @@ class Staging:
         self._writes_max = max(1, count - len(late)) if late else min(WRITES_MAX, self._writes_max + count)
 
     def _prepare(self, writes: list[Write]) -> tuple[list[Write], list[Write]]:
-        """Commit the writes that can be prepared. Return those to execute alone, and those without time.
-
-        Nothing is proposed before the last stage has ended, so each write reads one state.
-        """
-        running = [(*each, self._stages_of(*each[:2])) for each in writes]
+        """Commit the writes that can be prepared. Return those to execute alone, and those without time, each in order."""
+        results, late = self._run_stages(writes)
         ready: list[Ready] = []
         alone: list[Write] = []
-        late: list[tuple[Plan, Request, Done, Stages]] = []
+        has_other_login = False  # It may fail, and that must count for the lockout before a later one succeeds.
+        for position, prepared in sorted(results.items()):
+            plan, request, done = writes[position]
+            if prepared is None or (has_other_login and prepared.write.login):
+                alone.append(writes[position])
+                has_other_login |= not plan.is_authenticated
+            else:
+                ready.append((prepared, request, done))
+        self._commit(ready)
+        return alone, [writes[position] for position, _ in late]
+
+    def _run_stages(self, writes: list[Write]) -> tuple[dict[int, Prepared | None], list[tuple[int, Stages]]]:
+        """Return the results by position, and the unfinished writes. Nothing is proposed meanwhile, so all read one state."""
+        running = [(position, self._stages_of(plan, request)) for position, (plan, request, _) in enumerate(writes)]
+        results: dict[int, Prepared | None] = {}
+        late: list[tuple[int, Stages]] = []
         while running:
             stage, running = running, []
-            for plan, request, done, stages in self._in_time(stage, late):
+            for position, stages in self._in_time(stage, late):
                 began = self._slow_log.now()
-                prepared = next(stages, False)
-                self._slow_log.ended(request, began)
-                if prepared is None:
-                    running.append((plan, request, done, stages))
-                elif isinstance(prepared, Prepared):
-                    ready.append((prepared, request, done))
+                result = next(stages, False)
+                self._slow_log.ended(writes[position][1], began)
+                if result is None:
+                    running.append((position, stages))
                 else:
-                    alone.append((plan, request, done))
-        self._commit(ready)
-        return alone, [each[:3] for each in late]
+                    results[position] = result if isinstance(result, Prepared) else None
+        return results, late
 
     def _in_time(self, items: list[T], late: list[T]) -> Iterator[T]:
         """Yield the items of one stage, at least one. Put the others at the front of `late`."""

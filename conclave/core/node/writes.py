@@ -49,7 +49,7 @@ class Writes:
         self.preparer = Preparer(node.pipeline, self.submissions.borrow)
         self._prefetcher = Prefetcher(node.spawn)
         self._own = Submissions(node, validation, forwarder, origin="leader")
-        self._staging = Staging(runner.slow_log, self._stages, self._resume, self._commit_own)
+        self._staging = Staging(runner.slow_log, self._own_stages, self._resume, self._commit_own)
 
     def start_all(self) -> None:
         """Start all waiting writes at once, so that a node that stops can reject them."""
@@ -109,22 +109,27 @@ class Writes:
         except NeedsPrefetch as need:
             return need
 
+    def _own_stages(self, plan: Plan, request: Request) -> Stages:
+        """Do the same as `_stages` for a write that has waited on the leader."""
+        try:
+            yield from self._stages(plan, request) if self._node.leads else ()
+        except NeedsPrefetch:  # The handler can make the call itself.
+            self.preparer.wasted(request)
+
     def _stages(self, plan: Plan, request: Request) -> Stages:
         """Yield the stages of a preparation. They end without a result if the leader has to execute the write."""
         node, broker = self._node, self._runner.broker
-        if not (node.store.gate.is_serving and self.preparer.wants(plan, request) and self.submissions.is_possible):
-            return
-        styles = broker.styles if broker.has_devices else None
-        self.preparer.clock_shift_ns = self.submissions.clock_shift_ns
         try:
+            if not (node.store.gate.is_serving and self.preparer.wants(plan, request) and self.submissions.is_possible):
+                return
+            styles = broker.styles if broker.has_devices else None
+            self.preparer.clock_shift_ns = self.submissions.clock_shift_ns
             barrier, rules_id = node.serving_keys().barrier, self._validation.rules_id()
             yield from self.preparer.stages(
                 request, Basis(node.store.overlay, barrier, node.store.now_ns(), rules_id, styles)
             )
         except NeedsPrefetch:
-            if not node.leads:
-                raise
-            self.preparer.wasted(request)
+            raise
         except (NeedsLeader, RequestError, LimitExceeded):  # This state may be outdated, so only the leader rejects.
             return
         except (Exception, SystemExit) as error:  # noqa: BLE001  # The leader may still succeed, e.g. if a record is corrupt here.

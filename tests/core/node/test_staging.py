@@ -5,13 +5,14 @@ import json
 from itertools import pairwise
 
 import pytest
+from msgspec import Struct
 
 from conclave.core.node.staging import SECONDS_MAX, WRITES_MAX, WRITES_MIN
-from conclave.sdk import Context, Engine, Response, operation
+from conclave.sdk import Context, Engine, MountContext, Response, operation
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import PermissionDenied, RequestError
 from conclave.testing.vault import Clock
-from tests.support.fakes import data_of, on_loop, on_real_loop, request_for, started_vault
+from tests.support.fakes import data_of, on_loop, on_real_loop, request_for, started_standby, started_vault
 
 
 def burst(fake, paths, fields=None, **more):
@@ -95,6 +96,61 @@ async def test_each_write_of_a_burst_has_two_audit_records(tmp_path):
             logged = [each["request"]["path"] for each in records if each["type"] == kind]
             assert sorted(path for path in logged if path.startswith("secret/")) == sorted(paths * 2)
         assert sum(isinstance(each, RequestError) for each in outcomes) == 1 + len(paths)
+
+
+@on_loop
+async def test_failed_logins_of_a_burst_lock_out_a_later_right_one():
+    async with started_vault() as fake:
+        await fake.write("sys/auth/approle", {"type": "approle"})
+        await fake.write("auth/approle/role/r", {"role_id": "r"})
+        await fake.write("auth/approle/role/r/custom-secret-id", {"secret_id": "right"})
+        await fake.write("auth/approle/login", {"role_id": "r", "secret_id": "right"}, token="")
+
+        first = burst(fake, secrets(1), {"data": {}})
+        guesses = burst(fake, ["auth/approle/login"] * 20, {"role_id": "r", "secret_id": "wrong"}, token="")
+        right = burst(fake, ["auth/approle/login"], {"role_id": "r", "secret_id": "right"}, token="")
+
+        await asyncio.gather(first, guesses)
+        assert isinstance((await right)[0], PermissionDenied)
+
+
+class Calling(Engine):
+    """Makes a call before it can be prepared."""
+
+    type = "calling"
+    preparable = frozenset({"write"})
+
+    @operation("{name}", update=True)
+    def write(self, ctx: MountContext, name: str) -> Response:
+        """Store a record."""
+
+        async def call(_):
+            return Result()
+
+        ctx.prefetched(name, call, Result)
+        ctx.storage.put(name, b"")
+        return Response()
+
+
+class Result(Struct):
+    """Of that call."""
+
+
+@pytest.mark.parametrize("steps_down", [False, True])
+@on_loop
+async def test_a_burst_with_a_call_is_answered_by_this_leader_or_the_next(steps_down):
+    engines = {"calling": Calling()}
+    async with started_vault(engines=engines) as fake, started_standby(fake, engines=engines) as standby:
+        await fake.mount("calling/", "calling")
+
+        outcomes = burst(fake, [*secrets(9), "calling/a"], {"data": {}})
+        if steps_down:
+            fake.replica.commit()
+            fake.replica.follow()
+            standby.replica.term = fake.replica.term
+            standby.replica.lead()
+
+        assert {type(each) for each in await outcomes} == {Response}
 
 
 class Slow(Engine):

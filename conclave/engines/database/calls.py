@@ -4,9 +4,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-from conclave.engines import DATABASES
 from conclave.engines.database.fields import is_allowed
-from conclave.engines.database.plugins import open_plugin
+from conclave.engines.database.plugins import load_plugin, open_plugin
 from conclave.engines.database.records import CONNECTIONS, Connection
 from conclave.sdk import Context, InternalError, MountContext, Unavailable
 from conclave.sdk.connectors.deadlines import seconds_left
@@ -28,11 +27,8 @@ async def call(ctx: MountContext, name: str, operation: str, work: Callable[[Plu
     """Call a method of a connection's plugin; `operation` is its name. Each attempt has the latest settings."""
 
     async def attempt() -> T:
-        connection = stored_connection(ctx, name)
-        if DATABASES.is_loading(connection.plugin):
-            await DATABASES.load(connection.plugin)
-            connection = stored_connection(ctx, name)
-        settings = settings_of(ctx, connection)
+        await load_plugin(stored_connection(ctx, name).plugin)
+        settings = settings_of(ctx, stored_connection(ctx, name))
         try:
             return await work(ctx.resource(CONNECTIONS.path(name), settings, open_plugin))
         except NotReached as error:

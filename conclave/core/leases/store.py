@@ -267,7 +267,8 @@ class Leases:
 
 def leases_of(view: StateView) -> Leases:
     """Return the leases of a namespace, within this transaction."""
-    quotas = LeaseQuotas(view.root.area(AREA_LEASE_QUOTAS), view.namespace.path, view.transaction.count_changes)
+    noted = view.transaction.count_changes if view.transaction.has_read_set else None
+    quotas = LeaseQuotas(view.root.area(AREA_LEASE_QUOTAS), view.namespace.path, noted)
     return Leases(view.area(AREA_LEASES), view.expiry, quotas, view)
 
 

@@ -9,6 +9,7 @@ from typing import Final
 from tests.repo.stored_types.rules import Change, Harmless, NotStored
 
 CHANGES: Final[dict[str, Change]] = {
+    "core.prepared.messages:PreparedWrite.lease_counts": Harmless("a leader commits only its own program's writes"),
     "engines.database.records:StaticRole.doubt": Harmless("older members try no login, and give no warning"),
     "engines.ldap.accounts:Account.doubt": Harmless("older members try no login, and give no warning"),
     "engines.aws.static_roles:StaticRole.rotated_ns": Harmless("without it, a restore goes by the due time"),

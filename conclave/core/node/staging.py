@@ -54,15 +54,16 @@ class Staging:
         self._last_count = 0
         self._is_scheduled = False
 
+    @property
+    def is_crowded(self) -> bool:
+        """Whether writes have been arriving together, so that even the first of a burst should wait for the others."""
+        return bool(self._waiting) or self._last_count >= WRITES_MIN
+
     def add(self, plan: Plan, request: Request, done: Done) -> None:
-        """Let a write wait for the others of this iteration. While writes come alone, the first one does not wait."""
-        is_alone = not (self._is_scheduled or self._last_count > 1)
+        """Let a write wait for the end of this iteration."""
+        self._waiting.append((plan, request, done))
         if not self._is_scheduled:
             self._schedule()
-        if is_alone:
-            self._execute(plan, request, done)
-        else:
-            self._waiting.append((plan, request, done))
 
     def start_all(self) -> None:
         """Start all waiting writes at once, so that a node that stops can reject them."""

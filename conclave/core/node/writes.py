@@ -60,11 +60,12 @@ class Writes:
         """Start a write now, or in a later iteration of the event loop if there is a burst of them."""
         pacer = self._node.pacer
         is_paced = plan.is_preparable or (plan.is_costly and self._node.leads)
-        may_stage = plan.is_preparable and self._node.leads and self._node.pipeline.observer is None
-        if may_stage and not (plan.is_costly and pacer.is_reading):
-            self._staging.add(plan, request, done)
-        elif not is_paced or pacer.admit(is_costly=plan.is_costly):
+        is_staged = plan.is_preparable and self._node.leads and self._node.pipeline.observer is None
+        is_staged = is_staged and not (plan.is_costly and pacer.is_reading)
+        if not (is_staged and self._staging.is_crowded) and (not is_paced or pacer.admit(is_costly=plan.is_costly)):
             self.start(plan, request, done)
+        elif is_staged:
+            self._staging.add(plan, request, done)
         else:
             pacer.defer(partial(self._resume, plan, request, done), is_costly=plan.is_costly)
 

@@ -8,6 +8,7 @@ import pytest
 from msgspec import Struct
 
 from conclave.core.node.staging import SECONDS_MAX, WRITES_MAX, WRITES_MIN
+from conclave.core.request.pacing import FIRST_WRITES
 from conclave.sdk import Context, Engine, MountContext, Response, operation
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import PermissionDenied, RequestError
@@ -28,12 +29,13 @@ def secrets(count):
     return [f"secret/data/{number}" for number in range(count)]
 
 
-@pytest.mark.parametrize(("count", "expected"), [(WRITES_MIN, 0), (20, 19), (2 * WRITES_MAX, 2 * WRITES_MAX - 1)])
+@pytest.mark.parametrize(("count", "expected"), [(WRITES_MIN - 1, 0), (20, 20), (2 * WRITES_MAX, 2 * WRITES_MAX)])
 @on_loop
-async def test_all_but_the_first_write_of_a_burst_are_staged(count, expected):
+async def test_all_but_the_first_writes_of_a_burst_are_staged(count, expected):
     async with started_vault() as fake:
         await fake.write("secret/data/first", {"data": {}})
-        before = staged(fake)
+        await asyncio.sleep(0)
+        before, count = staged(fake), count + FIRST_WRITES
 
         await burst(fake, secrets(count), {"data": {"k": "v"}})
 
@@ -52,20 +54,25 @@ async def test_writes_to_one_secret_each_get_a_version():
 @on_loop
 async def test_one_write_of_a_burst_passes_a_check_and_set():
     async with started_vault() as fake:
-        outcomes = await burst(fake, ["secret/data/first", *["secret/data/a"] * 9], {"data": {}, "options": {"cas": 0}})
+        outcomes = await burst(
+            fake, [*secrets(FIRST_WRITES), *["secret/data/a"] * 9], {"data": {}, "options": {"cas": 0}}
+        )
 
-        assert sum(isinstance(each, Response) for each in outcomes[1:]) == 1
+        assert sum(isinstance(each, Response) for each in outcomes[FIRST_WRITES:]) == 1
 
 
 @on_loop
 async def test_a_revocation_that_precedes_the_slice_denies_its_writes():
     async with started_vault() as fake:
         token = (await fake.write("auth/token/create")).auth.client_token
+        await asyncio.sleep(0)
 
         outcomes = burst(fake, secrets(9), {"data": {}}, token=token)
         revoked = burst(fake, ["auth/token/revoke"], {"token": token})
 
-        assert [type(each) for each in await outcomes] == [Response] + [PermissionDenied] * 8
+        assert [type(each) for each in await outcomes] == [Response] * FIRST_WRITES + [PermissionDenied] * (
+            9 - FIRST_WRITES
+        )
         assert isinstance((await revoked)[0], Response)
 
 
@@ -80,7 +87,7 @@ async def test_a_burst_of_tokens_is_counted_once_and_stays_within_its_quota():
 
         assert sum(isinstance(each, Response) for each in outcomes) == 8
         assert data_of(await fake.read("sys/quotas/lease-count/q"))["counter"] == 12
-        assert staged(fake) >= 7
+        assert staged(fake) >= 8 - FIRST_WRITES
 
 
 @on_real_loop
@@ -106,7 +113,7 @@ async def test_failed_logins_of_a_burst_lock_out_a_later_right_one():
         await fake.write("auth/approle/role/r/custom-secret-id", {"secret_id": "right"})
         await fake.write("auth/approle/login", {"role_id": "r", "secret_id": "right"}, token="")
 
-        first = burst(fake, secrets(1), {"data": {}})
+        first = burst(fake, secrets(FIRST_WRITES), {"data": {}})
         guesses = burst(fake, ["auth/approle/login"] * 20, {"role_id": "r", "secret_id": "wrong"}, token="")
         right = burst(fake, ["auth/approle/login"], {"role_id": "r", "secret_id": "right"}, token="")
 
@@ -183,7 +190,7 @@ async def test_slow_writes_end_a_stage_early_and_all_succeed():
             calls.append(engine.calls)
 
         assert {type(each) for each in await outcomes} == {Response}
-        assert max(after - before for before, after in pairwise(calls)) <= 4
+        assert max(after - before for before, after in pairwise(calls)) <= FIRST_WRITES + 2
 
 
 @pytest.mark.parametrize("has_reads", [False, True])

@@ -10,7 +10,7 @@ from msgspec import Raw
 
 from conclave.core.audit.large_records import LARGE_BODY_BYTES
 from conclave.core.context.plans import Plan
-from conclave.core.request.reading import READS_MAX, SECONDS_MAX, Batch, Read, Reader, with_errors
+from conclave.core.request.reading import READS_MAX, SECONDS_MAX, Batch, Read, Reader, fits_batch, with_errors
 from conclave.core.request.slow_log import BLOCKING_SECONDS_MAX
 from conclave.sdk.engine import Operation, Request, Response
 from conclave.sdk.errors import NotFound, PermissionDenied, Unavailable
@@ -457,3 +457,11 @@ async def test_a_slow_read_is_logged_with_its_own_duration(process):
     await turns()
 
     assert process.slow == [("b", 3)]
+
+
+@pytest.mark.parametrize("outcome", [Response(), PermissionDenied()])
+@pytest.mark.parametrize(("size", "subject", "fits"), [(0, object(), True), (1, None, True), (1, object(), False)])
+def test_no_outcome_of_a_large_audited_body_fits_a_batch(outcome, size, subject, fits):
+    request = Request("", Operation.UPDATE, "a", body=bytes(LARGE_BODY_BYTES + size))
+
+    assert fits_batch(outcome, Read(request, print, subject=subject)) is fits

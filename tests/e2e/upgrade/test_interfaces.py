@@ -22,6 +22,7 @@ FIRST_MODULES = ["conclave.core.contract", "conclave.core.errors"]
 MAIN_CLASSES = "AclClient|AwsClient|AwsError|AwsSettings|Account|Session|Google|GoogleMount|Credentials|Access"
 EXEMPT = {
     rf"sdk\.\w+\.(aws|azure|google|acl_client)\S*:(?!({MAIN_CLASSES})? is missing)": "vendors' helpers were in no manual",
+    r"sdk\.connectors\.http_pool:": "it was in no manual, and only `HttpClient` uses it",
     r"sys/(generate-root|rekey)\S* \(without a token\)": "the listener opens these, as it always did",
     r":(Declaration|Directory|Metadata|Policy|Request|Rule|StoredPolicy) (lacks|takes)": "only the server creates these",
     r":PolicyStore\.write lacks|:Request\.is_followed ": "only the server can use these",

@@ -61,13 +61,14 @@ def test_deleting_a_login_says_what_stays_and_keeps_its_status(served, single, r
 
 
 @pytest.mark.slow
-def test_a_script_is_warned_only_of_deleted_users_and_of_policies_that_records_name(served, monkeypatch):
+def test_a_script_is_warned_only_of_deleted_users_and_of_policies_that_logins_get(served, monkeypatch):
     monkeypatch.delenv("CONCLAVE_ADVICE")
     for method in ("userpass", "approle"):
         served("auth", "enable", method)
     for name in ("of-token", "of-group"):
         served("policy", "write", name, "-", stdin=RULE)
     served("token", "create", "-policy=of-token")
+    served("write", "auth/token/roles/scripts", "allowed_policies=of-token")
     served("write", "identity/group", "name=scripts", "policies=of-group")
     quiet = ["delete auth/approle/role/a", "policy delete of-token"]
     warned = ["delete auth/userpass/users/a", "policy delete of-group"]

@@ -47,8 +47,8 @@ def show_remains(call: Call, name: str, warnings: list[str]) -> None:
             if error.cause.endswith("nothing names it"):
                 return
     holders = answer.get("holders") or []
-    if not call.wants_advice and all(each["kind"] == "token" for each in holders):
-        return  # Tokens expire by themselves, so a script gets Vault's output.
+    if not call.wants_advice and all(each["kind"] in ("token", "token role") for each in holders):
+        return  # No login loses the policy, so a script gets Vault's output.
     if holders:
         lines = [f"Incomplete: {printable(each)}" for each in answer["incomplete"]]
         lines += [

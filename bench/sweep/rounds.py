@@ -35,7 +35,7 @@ def idle_shares(servers: Sequence[Server]) -> dict[Server, float]:
     """Return the share of a core that each server uses without requests."""
     time.sleep(IDLE_SECONDS)  # The work of their start ends.
     before = {server: _cpu_seconds(server) for server in servers}
-    time.sleep(IDLE_SECONDS)
+    time.sleep(IDLE_SECONDS)  # This is the measured time.
     return {server: (_cpu_seconds(server) - before[server]) / IDLE_SECONDS for server in servers}
 
 
@@ -70,7 +70,7 @@ def measure(operation: Operation, idle: Mapping[Server, float], rounds: int) -> 
 
 def _used_after_rest(server: Server, before: float, rest_seconds: float, idle_share: float) -> float:
     """Subtract the idle use of the rest only: the timers of a busy server cost less, because they need not wake it."""
-    time.sleep(rest_seconds)
+    time.sleep(rest_seconds)  # Deferred work, such as a flush, counts too.
     return _cpu_seconds(server) - before - idle_share * rest_seconds
 
 

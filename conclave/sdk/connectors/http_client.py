@@ -377,7 +377,7 @@ async def _drop_body(reply: "ClientResponse") -> bytes:
 
 def _pool_maker(settings: HttpSettings) -> "Callable[[], ConnectionPool]":
     """Do the slow part of making a pool. The first time, it takes a second of a busy machine: not on the event loop."""
-    from conclave.sdk.connectors.http_pool import ConnectionPool  # noqa: PLC0415
+    from conclave.sdk.connectors.http_pool import ConnectionPool  # noqa: PLC0415  # slow to import
 
     is_secure = settings.address.lower().startswith("https:")
     # Reading the authorities takes long. A context without any trusts nobody.

@@ -26,7 +26,7 @@ from typing import Any, Final, TypeAlias
 import lmdb
 
 from conclave.formats.files import sync_directory
-from conclave.storage.errors import Corrupt, Fenced, Full, InUse, StorageError
+from conclave.storage.errors import Corrupt, Fenced, Full, InUse, NotCreated, StorageError
 
 MAP_BYTES: int = 1 << 40
 """Address space reserved for one environment; also the most it can hold."""
@@ -153,8 +153,12 @@ class GuestEnvironment(Environment):
     """An environment that another process owns, opened for reading. It changes nothing but LMDB's table of readers."""
 
     def __init__(self, directory: Path, tables: Sequence[str], *, map_bytes: int = MAP_BYTES) -> None:
+        """Open `directory`; raise `NotCreated` if its file or a table is missing."""
         self.directory = directory
         self._fenced = "another process owns this environment"
+        file, unfinished = directory / LMDB_FILE, NotCreated(f"{directory.name}: it is not created yet")
+        if not file.exists() or not file.stat().st_size:
+            raise unfinished
         # The owner may exchange the directory at any time. Data of one directory with the lock file of another would
         # corrupt both.
         self._lock = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
@@ -162,7 +166,10 @@ class GuestEnvironment(Environment):
             cleanup.callback(os.close, self._lock)
             self._env = _open(Path(f"/proc/self/fd/{self._lock}"), len(tables), map_bytes, is_read_only=True)
             cleanup.callback(self._env.close)
-            self._tables = {name: self._env.open_db(name.encode(), create=False) for name in tables}
+            try:
+                self._tables = {name: self._env.open_db(name.encode(), create=False) for name in tables}
+            except lmdb.NotFoundError:
+                raise unfinished from None
             cleanup.pop_all()
 
 

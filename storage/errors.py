@@ -36,6 +36,10 @@ class InUse(StorageError):
     """Another process (or another object of this one) has the directory open."""
 
 
+class NotCreated(StorageError):
+    """A guest has opened a directory whose owner has not finished creating it. It holds no data."""
+
+
 class Compacted(StorageError):
     """The requested entry has been compacted away."""
 

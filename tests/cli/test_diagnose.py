@@ -13,8 +13,11 @@ import pytest
 
 from conclave.cluster.membership.records import Member, MembershipRecord
 from conclave.cluster.raft import ConfState
+from conclave.setup.data import has_cluster
+from conclave.setup.machine import Directory
 from conclave.storage.barrier.seal import SEAL_CONFIG_KEY, SealConfig, StoredKey
-from conclave.storage.state.store import Applied, LmdbState
+from conclave.storage.environment import Environment
+from conclave.storage.state.store import TABLES, Applied, LmdbState
 from tests.cli.conftest import Run, Shell
 from tests.support.certificates import ALWAYS, LOOPBACK, issue
 
@@ -140,6 +143,19 @@ def test_unusable_storage_exits_with_code_4(node: Node) -> None:
     node.store()
     (node.data / "state" / "data.mdb").write_bytes(b"damaged" * 4096)
     assert node.diagnose().code == 4
+
+
+@pytest.mark.parametrize("table_count", [None, *range(len(TABLES))])
+def test_a_state_whose_creation_is_unfinished_counts_as_empty(node: Node, table_count: int | None) -> None:
+    state = node.data / "state"
+    Environment(state, TABLES[:table_count]).close()
+    if table_count is None:
+        (state / "data.mdb").write_bytes(b"")
+
+    run = node.diagnose()
+
+    assert (run.code, "cannot be read" in run.out) == (0, False), run.out
+    assert not has_cluster(Directory(node.shell.home, {}))
 
 
 @pytest.mark.parametrize(("running", "code"), [(2, 0), (1, 2), (0, 1)])

@@ -23,7 +23,7 @@ from conclave.server.sockets import join_targets, node_addresses
 from conclave.server.storages import advice_on_corruption, lone_node_problem, require_no_data_of_vault
 from conclave.storage.barrier.seal import SEAL_CONFIG_KEY, SealConfig
 from conclave.storage.environment import LMDB_FILE
-from conclave.storage.errors import StorageError, is_corruption
+from conclave.storage.errors import NotCreated, StorageError, is_corruption
 from conclave.storage.state.store import LmdbState, verify_unless_open
 
 BACKEND: Final = "Create Storage Backend"
@@ -51,7 +51,11 @@ def read_state(config: ServerConfig) -> Stored:
     if not (directory / LMDB_FILE).exists():
         return Stored()
     verify_unless_open(directory)
-    with contextlib.closing(LmdbState(directory, is_guest=True)) as state:
+    try:
+        state = LmdbState(directory, is_guest=True)
+    except NotCreated:  # The server is starting for the first time, or was stopped then.
+        return Stored()
+    with contextlib.closing(state):
         seal = state.get(SEAL_CONFIG_KEY)
         membership = decode_record(state.membership) if state.membership else MembershipRecord()
         return Stored(membership, None if seal is None else SealConfig.decode(seal))

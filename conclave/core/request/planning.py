@@ -104,7 +104,7 @@ class Planner:
         plan = self._caches.plan_at(key, view)
         if plan is None:
             plan = self._plan_like_another(request, view)
-            if BUDGET.admits() and self._caches.plans.is_wanted(key):
+            if BUDGET.admits():
                 self._caches.keep_plan(key, view, plan)
         if plan.declaration is None or plan.declaration.spellings:
             plan = _normalized(plan, request, view)

@@ -59,9 +59,9 @@ class RememberedResponses:
 
     def compute(self, context: RequestContext, run: Callable[[RequestContext], Response | Later]) -> Response | Later:
         """Run the handler of such a read, and keep a response that has only JSON text."""
-        view, plan, mount = context.view, context.plan, context.plan.location.mount
-        if not (BUDGET.admits() and self._results.is_wanted(view, plan.location.path)):
+        if not BUDGET.admits():
             return run(context)
+        view, plan, mount = context.view, context.plan, context.plan.location.mount
         response, reads = view.transaction.record(run, context)
         if not isinstance(response, Response) or not isinstance(response.data, Raw) or mount is None:
             return response

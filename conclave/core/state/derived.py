@@ -59,10 +59,6 @@ class Results(Generic[K, V]):
             entry.revision = transaction.revision.number or entry.revision
         return entry.value
 
-    def is_wanted(self, view: StateView, key: K) -> bool:
-        """Note a miss; see `Cache.is_wanted`."""
-        return view.barrier.caches[self].is_wanted((view.namespace.uuid, key))
-
     def keep(self, view: StateView, key: K, value: V, reads: Reads | None, size_bytes: int) -> None:
         """Add or replace a value, with the result of `Transaction.record`. It must not refer to the view."""
         if reads is not None:

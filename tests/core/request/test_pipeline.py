@@ -269,19 +269,6 @@ async def test_no_cache_keeps_the_longest_paths_that_clients_can_think_of() -> N
             assert (("", Operation.READ, path, False) in caches.plans) == is_kept
 
 
-@on_loop
-async def test_among_many_plans_one_is_kept_at_its_second_request(monkeypatch):
-    async with started_vault() as fake:
-        monkeypatch.setattr("conclave.caching.EAGER_ENTRIES", 0)
-        path, found = "secret/data/new", []
-
-        for _ in range(2):
-            await fake.read(path)
-            found.append(("", Operation.READ, path, False) in fake.pipeline.caches.plans)
-
-        assert found == [False, True]
-
-
 # -- answers --
 
 

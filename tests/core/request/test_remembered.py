@@ -7,7 +7,6 @@ import pytest
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from msgspec import Raw
 
-from conclave import caching
 from conclave.caching import BUDGET
 from conclave.core.request import remembered
 from conclave.core.state.derived import Results
@@ -153,14 +152,6 @@ def test_nothing_is_kept_that_the_budget_does_not_admit(kept, vault, monkeypatch
     monkeypatch.setattr(type(BUDGET), "admits", lambda _: False)
 
     assert (bytes(vault.read(PATH).data), kept) == (DATA, [])
-
-
-def test_among_many_responses_one_is_kept_at_its_second_read(kept, vault, engine, monkeypatch):
-    monkeypatch.setattr(caching, "EAGER_ENTRIES", 0)
-
-    counts = [(bytes(vault.read(PATH).data), len(kept), len(engine.calls)) for _ in range(3)]
-
-    assert counts == [(DATA, 0, 1), (DATA, 1, 2), (DATA, 1, 2)]
 
 
 def test_the_budget_counts_the_text_twice_and_a_hash_for_each_string(kept, vault):

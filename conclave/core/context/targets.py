@@ -140,13 +140,17 @@ def with_other_routes(plan: Plan, view: StateView, new_context: Callable[[], Mou
         return plan.target or location.path
     pattern, values, group = found
 
-    @cache
+    known: list[Target] | None = None
+
     def others() -> list[Target]:
-        ctx = new_context()
-        if declared.fields is not None:
-            reject_long(ctx.request.body, declared.fields)
-        routes = _OtherRoutes(view, ctx, engine, location, {**placeholder_values(ctx.request, declared), **values})
-        return [*routes.of_same_request(group), *routes.of_included_write()]
+        nonlocal known
+        if known is None:
+            ctx = new_context()
+            if declared.fields is not None:
+                reject_long(ctx.request.body, declared.fields)
+            routes = _OtherRoutes(view, ctx, engine, location, {**placeholder_values(ctx.request, declared), **values})
+            known = [*routes.of_same_request(group), *routes.of_included_write()]
+        return known
 
     names, starts = _names(location, pattern, values), _starts(location, pattern, values)
     own = plan.target or Target(location.path)
@@ -243,6 +247,9 @@ def _spans(mount_path: str, pattern: str, values: Mapping[str, str]) -> dict[str
     """Return the indexes of each placeholder's segments: 2 and 3 for "a/b" in "sys/policy/{name...}"."""
     spans, index = {}, mount_path.count("/")
     for segment in pattern.split("/"):
+        if "{" not in segment:
+            index += 1
+            continue
         count = _filled(segment, values).count("/") + 1
         if found := PLACEHOLDER.fullmatch(segment):
             spans[found[1]] = range(index, index + count)

@@ -15,7 +15,7 @@ counts most, so `kv/d*` is more specific than `kv/+/app/x`.
 `_for_folder` and `_for_optional_slash` have the rules for a slash at the end of a path.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property, reduce
 from typing import Final
 
@@ -47,6 +47,7 @@ class RuleSet:
     def __init__(self, rules: Merged) -> None:
         self.by_path, self.patterns = rules.by_path, rules.patterns
         self._scanned = sorted(rules.patterns.values(), reverse=True) if len(rules.patterns) <= SCANNED_MAX else ()
+        self._near: tuple[tuple[str, ...], Sequence[Permissions]] = ((), ())  # the last call of `near`
 
     def covering(self, target: Target) -> list[Covering]:
         """Return the rules that cover a target. The first one decides."""
@@ -61,6 +62,8 @@ class RuleSet:
 
     def deciding(self, path: str | Target) -> Permissions | None:
         """Return the permissions of the first `covering` rule. For a plain path, the rest is only a faster way."""
+        if not isinstance(path, str) and not path.folds and path.slash is Slash.MATTERS and path.path[-1:] != "/":
+            path = path.path
         if not isinstance(path, str) or path.endswith("/"):
             found = self.covering(as_target(path))
             return found[0].permissions if found else None
@@ -95,6 +98,14 @@ class RuleSet:
             Covering(normal, written, reduce(merged, map(self.by_path.__getitem__, written)))
             for normal, written in found.items()
         )
+
+    def near(self, starts: tuple[str, ...]) -> Sequence[Permissions]:
+        """Return the permissions of each rule that could match a path with one of these starts, as it is spelled."""
+        last_starts, found = self._near
+        if starts != last_starts:
+            found = [each for path, each in self.by_path.items() if _may_start_with(path, starts)]
+            self._near = starts, found
+        return found
 
     @cached_property
     def _pattern_index(self) -> RuleIndex:
@@ -171,3 +182,8 @@ def _restricted(found: list[Covering], guard: Covering) -> list[Covering]:
     parts = first.parts or (() if first.permissions.only_grants else (first,))
     both = Covering(first.path, [*first.written, *guard.written], permissions, (*parts, guard))
     return [both, *(each for each in found[1:] if each.path != guard.path)]
+
+
+def _may_start_with(rule_path: str, starts: tuple[str, ...]) -> bool:
+    literal = rule_path.partition("+")[0].partition("*")[0]
+    return rule_path.startswith(starts) or (literal != rule_path and any(each.startswith(literal) for each in starts))

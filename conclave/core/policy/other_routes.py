@@ -27,12 +27,7 @@ def may_be_guarded(rules: RuleSet, target: Target, needed: set[str]) -> bool:
     starts = target.other_starts
     if not starts or len(rules.by_path) > SCANNED_MAX:
         return True
-    for path, each in rules.by_path.items():
-        literal = path.partition("+")[0].partition("*")[0]
-        is_near = path.startswith(starts) or (literal != path and any(it.startswith(literal) for it in starts))
-        if is_near and not (each.only_grants and needed <= each.capabilities):
-            return True
-    return False
+    return not all(each.only_grants and needed <= each.capabilities for each in rules.near(starts))
 
 
 def guards_in(rules: RuleSet, target: Target, operation: Operation) -> list[tuple[Target, Covering]]:

@@ -60,8 +60,8 @@ async def _repeated(operation: str, attempt: Callable[[], Awaitable[T]], backoff
 
 
 def stored_connection(ctx: Context, name: str) -> Connection:
-    """Return a connection, or raise `InvalidRequest`."""
-    connection = CONNECTIONS.get(ctx, name)
+    """Return a connection, which the caller must not change; or raise `InvalidRequest`."""
+    connection = ctx.storage.recall(CONNECTIONS.path(name), Connection)
     if connection is None:
         raise InvalidReference(f'failed to find entry for connection with name: "{name}"')
     return connection

@@ -258,7 +258,7 @@ class Database(Engine):
     async def credentials(self, ctx: MountContext, name: str) -> Step:
         """Create an account for a role; it is deleted when its lease expires or is revoked."""
         check_path(ctx, ROLES, name)
-        role = ROLES.get(ctx, name)
+        role = ctx.storage.recall(ROLES.path(name), Role)
         if role is None:
             raise InvalidRequest(f"unknown role: {name}")
         ctx.note_use(REPORTED_ROLES, name)
@@ -278,7 +278,7 @@ class Database(Engine):
     @override
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
         account = lease.read(Account)
-        role = ROLES.get(ctx, account.role)
+        role = ctx.storage.recall(ROLES.path(account.role), Role)
         if role is None:
             raise InvalidRequest(f'error during renew: could not find role with name "{account.role}"')
         renewed = ctx.renewed(lease, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl)

@@ -7,7 +7,7 @@ exception: published roles repeat the password there, so the plugin's default re
 from collections.abc import Sequence
 
 from conclave.engines.database.plugins import load_plugin
-from conclave.engines.database.records import CONNECTIONS, Role
+from conclave.engines.database.records import CONNECTIONS, Connection, Role
 from conclave.sdk import Context
 from conclave.sdk.databases import Plugin, Purpose, Rejected, scanned
 from conclave.sdk.databases.statements import without_value
@@ -15,7 +15,7 @@ from conclave.sdk.databases.statements import without_value
 
 async def plugin_of(ctx: Context, db_name: str) -> type[Plugin]:
     """Return the plugin of a connection. If that does not exist yet, the rules for all plugins apply."""
-    connection = CONNECTIONS.get(ctx, db_name)
+    connection = ctx.storage.recall(CONNECTIONS.path(db_name), Connection)
     return Plugin if connection is None else await load_plugin(connection.plugin)
 
 

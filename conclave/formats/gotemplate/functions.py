@@ -69,7 +69,7 @@ def _declared(function: Callable[..., Any]) -> Declared:
     declared = _DECLARED.get(code) or _inspected(function)
     if code is not None:
         _DECLARED[code] = declared
-    return declared._replace(call=function)
+    return declared if declared.call is function else declared._replace(call=function)
 
 
 def _inspected(function: Callable[..., Any]) -> Declared:

@@ -6,12 +6,13 @@ behind the part of `ssl`'s interface that event loops use. The handshake always 
 This costs some microseconds for each request, so `ssl` runs the connections while no auth method reads certificates,
 unless the listener has CAs of its own: `ssl` cannot send their names, by which a client chooses its certificate.
 
+These sessions cannot be resumed: a ticket keeps only the client's first certificate, and adds a quarter to a handshake.
+
 Source: RFC 8446, sections 4.4.2 (certificates) and 5.1 (records).
 """
 
 import os
 import ssl
-from collections import OrderedDict
 from collections.abc import Callable
 from typing import Any, Final, cast
 
@@ -21,11 +22,10 @@ from conclave.formats.pem import as_file
 
 CHAIN_BYTES_MAX: Final = 32 * 1024
 """A larger chain counts as none. Standbys send the chain to the leader with each request."""
-CHAINS_MAX: Final = 1024
-"""Limit of the chains that are kept for resumed sessions."""
 NAMED_AUTHORITIES_MAX: Final = 200
 """With more CAs, none is named: the names must fit into one message of the handshake."""
 _VERIFY_ERRORS: Final = {code: name for name, code in vars(SSL.X509VerificationCodes).items() if name[:4] == "ERR_"}
+_MODE_NO_AUTO_CHAIN: Final = 8
 _HEADER_BYTES: Final = 5
 _PLAINTEXT_BYTES_MAX: Final = 16 * 1024
 _OUTPUT_BYTES: Final = 32 * 1024
@@ -35,7 +35,6 @@ class RequestingContext(ssl.SSLContext):
     """A server's context. Configure it as usual, then call `prepare`."""
 
     _context: SSL.Context
-    _chains: OrderedDict[bytes, tuple[bytes, ...]]
     _is_wanted: Callable[[], bool]
 
     def prepare(self, certificates: str, key: str, authorities: str, is_wanted: Callable[[], bool]) -> None:
@@ -54,10 +53,10 @@ class RequestingContext(ssl.SSLContext):
         context = SSL.Context(SSL.TLS_SERVER_METHOD)
         context.set_min_proto_version(self.minimum_version)
         context.set_max_proto_version(self.maximum_version)
-        context.set_options(self.options | ssl.OP_NO_RENEGOTIATION)
+        context.set_options(self.options | ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET)
         context.set_mode(SSL.MODE_RELEASE_BUFFERS)
         context.set_session_id(b"conclave")
-        context.set_session_cache_mode(SSL.SESS_CACHE_OFF)  # Sessions resume by tickets, which need no memory.
+        context.set_session_cache_mode(SSL.SESS_CACHE_OFF)
         try:
             context.set_cipher_list(":".join(cipher["name"] for cipher in self.get_ciphers()).encode())
             with as_file(certificates) as chain_file, as_file(key) as key_file:
@@ -66,14 +65,14 @@ class RequestingContext(ssl.SSLContext):
             _request_certificate(context, authorities, is_required=self.verify_mode is ssl.CERT_REQUIRED)
         except SSL.Error as error:
             raise ValueError(f"OpenSSL rejects the TLS settings: {error}") from error
-        self._context, self._chains = context, OrderedDict()
+        self._context = context
         self._is_wanted = (lambda: True) if authorities else is_wanted
 
     def wrap_bio(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *more: Any, **named: Any) -> ssl.SSLObject:
         """Return the server's side of a new connection; the event loop calls this."""
         if not self._is_wanted():
             return super().wrap_bio(incoming, outgoing, *more, **named)
-        return cast("ssl.SSLObject", Session(SSL.Connection(self._context), incoming, outgoing, self._chains))
+        return cast("ssl.SSLObject", Session(SSL.Connection(self._context), incoming, outgoing))
 
 
 def _request_certificate(context: SSL.Context, authorities: str, *, is_required: bool) -> None:
@@ -86,6 +85,8 @@ def _request_certificate(context: SSL.Context, authorities: str, *, is_required:
     elif is_required:
         system = ssl.get_default_verify_paths()  # pyOpenSSL's own build of OpenSSL has other defaults.
         context.load_verify_locations(system.cafile, system.capath or system.openssl_capath)
+    else:
+        context.set_mode(_MODE_NO_AUTO_CHAIN)  # Each handshake would search the empty store for the server's issuer.
     cast("crypto.X509Store", context.get_cert_store()).set_flags(crypto.X509StoreFlags.PARTIAL_CHAIN)
     context.set_verify(mode, _note_verdict if authorities or is_required else lambda *_: True)
 
@@ -107,33 +108,31 @@ class Session:
         client_certificates: the client's certificate and the rest of its chain, as DER; set by the handshake.
     """
 
-    def __init__(
-        self,
-        connection: SSL.Connection,
-        incoming: ssl.MemoryBIO,
-        outgoing: ssl.MemoryBIO,
-        chains: OrderedDict[bytes, tuple[bytes, ...]],
-    ) -> None:
+    def __init__(self, connection: SSL.Connection, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO) -> None:
         connection.set_accept_state()
-        self._connection, self._incoming, self._outgoing, self._chains = connection, incoming, outgoing, chains
+        self._connection, self._incoming, self._outgoing = connection, incoming, outgoing
         self._missing_bytes = 0  # of the current record
         self._has_ended = False
         self.client_certificates: tuple[bytes, ...] = ()
 
     def do_handshake(self) -> None:
         """Continue the handshake; raises `ssl.SSLWantReadError` until it is complete."""
-        while True:
-            self._take_input()
-            try:
-                self._connection.do_handshake()
-            except SSL.WantReadError:
-                continue
-            except SSL.Error as error:
-                raise _failure(error, self._connection.get_app_data()) from None
-            finally:
-                self._give_output()
-            self.client_certificates = self._chain()
-            return
+        try:
+            while not self._is_handshake_complete():
+                pass
+        except SSL.Error as error:
+            raise _failure(error, self._connection.get_app_data()) from None
+        finally:
+            self._give_output()
+        self.client_certificates = self._chain()
+
+    def _is_handshake_complete(self) -> bool:
+        self._take_input()
+        try:
+            self._connection.do_handshake()
+        except SSL.WantReadError:
+            return False
+        return True
 
     def read(self, bytes_max: int) -> bytes:
         """Return the content of the next record; empty after the client's `close_notify`."""
@@ -208,17 +207,9 @@ class Session:
         own = self._connection.get_peer_certificate()
         if own is None:
             return ()
-        others = self._connection.get_peer_cert_chain()
-        chain = tuple(crypto.dump_certificate(crypto.FILETYPE_ASN1, each) for each in (own, *(others or ())))
-        if sum(map(len, chain)) > CHAIN_BYTES_MAX:
-            return ()
-        if others is None:  # The ticket of a resumed session has only the first certificate.
-            return self._chains.get(chain[0], chain)
-        if others:
-            self._chains[chain[0]] = chain
-            if len(self._chains) > CHAINS_MAX:
-                self._chains.popitem(last=False)
-        return chain
+        others = self._connection.get_peer_cert_chain() or ()
+        chain = tuple(crypto.dump_certificate(crypto.FILETYPE_ASN1, each) for each in (own, *others))
+        return chain if sum(map(len, chain)) <= CHAIN_BYTES_MAX else ()
 
 
 def _failure(error: SSL.Error, verdict: str | None = None) -> ssl.SSLError:

@@ -10,7 +10,7 @@ Source: RFC 5280, section 6.
 import hashlib
 from collections.abc import Generator, Iterable, Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
@@ -112,18 +112,15 @@ def constraint_steps(certificate: Certificate, role: Role) -> Generator[None, No
 
     It yields after each step, because the work grows with the product of patterns and values.
     """
-    names = extension(certificate, x509.SubjectAlternativeName) or ()
-    common = [_common_name(certificate)]
-    kinds = x509.DNSName, x509.RFC822Name, x509.UniformResourceIdentifier
-    hosts, emails, uris = ([name.value for name in names if isinstance(name, kind)] for kind in kinds)
+    own = _DESCRIPTIONS[certificate]
     constraints = (
-        (role.allowed_names, common + hosts + emails),
-        (role.allowed_common_names, common),
-        (role.allowed_dns_sans, hosts),
-        (role.allowed_email_sans, emails),
-        (role.allowed_uri_sans, uris),
-        (role.allowed_organizational_units, _subject(certificate, NameOID.ORGANIZATIONAL_UNIT_NAME)),
-        (role.allowed_organizations, _subject(certificate, NameOID.ORGANIZATION_NAME)),
+        (role.allowed_names, [own.common_name, *own.hosts, *own.emails]),
+        (role.allowed_common_names, [own.common_name]),
+        (role.allowed_dns_sans, own.hosts),
+        (role.allowed_email_sans, own.emails),
+        (role.allowed_uri_sans, own.uris),
+        (role.allowed_organizational_units, own.units),
+        (role.allowed_organizations, own.organizations),
     )
     for patterns, values in constraints:
         if patterns and not (yield from _any(glob_steps(patterns, values))):
@@ -151,29 +148,66 @@ def _has_extension(certificate: Certificate, required: str) -> bool:
 
 def metadata(certificate: Certificate, role: Role) -> dict[str, str]:
     """Return the metadata that a token gets from a certificate."""
-    subject_key = extension(certificate, x509.SubjectKeyIdentifier)
-    authority_key = extension(certificate, x509.AuthorityKeyIdentifier)
     values = {oid: extension_bytes(certificate, oid) for oid in role.allowed_metadata_extensions or ()}
-    return {oid.replace(".", "-"): text_in(value) for oid, value in values.items() if value is not None} | {
-        "authority_key_id": (authority_key.key_identifier or b"").hex(":") if authority_key else "",
-        "common_name": _common_name(certificate),
-        "serial_number": str(certificate.serial_number),
-        "subject_key_id": subject_key.digest.hex(":") if subject_key else "",
-    }
+    texts = {oid.replace(".", "-"): text_in(value) for oid, value in values.items() if value is not None}
+    return texts | _DESCRIPTIONS[certificate].metadata
 
 
 def unproven_metadata(der: bytes) -> dict[str, str]:
     """Return the metadata of a rejected certificate, shortened because anybody can send one; none if it is malformed."""
     try:
-        return {key: text[:UNPROVEN_CHARACTERS_MAX] for key, text in metadata(Certificate(der), Role()).items()}
+        return {key: text[:UNPROVEN_CHARACTERS_MAX] for key, text in _metadata_of(Certificate(der)).items()}
     except UNREADABLE:
         return {}
 
 
 def identity(certificate: Certificate) -> str:
     """Return a hash of the key, subject and issuer. A certificate that is reissued for the same key keeps it."""
+    return _DESCRIPTIONS[certificate].identity
+
+
+class _Description(NamedTuple):
+    """The parts of a trusted certificate that each of its logins needs."""
+
+    common_name: str
+    hosts: list[str]
+    emails: list[str]
+    uris: list[str]
+    units: list[str]
+    organizations: list[str]
+    metadata: dict[str, str]
+    identity: str
+
+
+def _describe(certificate: Certificate) -> _Description:
+    names = extension(certificate, x509.SubjectAlternativeName) or ()
+    kinds = x509.DNSName, x509.RFC822Name, x509.UniformResourceIdentifier
+    hosts, emails, uris = ([name.value for name in names if isinstance(name, kind)] for kind in kinds)
     key = certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
-    return hashlib.sha256(key + certificate.subject.public_bytes() + certificate.issuer.public_bytes()).hexdigest()
+    return _Description(
+        _common_name(certificate),
+        hosts,
+        emails,
+        uris,
+        _subject(certificate, NameOID.ORGANIZATIONAL_UNIT_NAME),
+        _subject(certificate, NameOID.ORGANIZATION_NAME),
+        _metadata_of(certificate),
+        hashlib.sha256(key + certificate.subject.public_bytes() + certificate.issuer.public_bytes()).hexdigest(),
+    )
+
+
+_DESCRIPTIONS: Final = Memo(_describe, lambda certificate, _: 2 * parsed_bytes(certificate))
+
+
+def _metadata_of(certificate: Certificate) -> dict[str, str]:
+    subject_key = extension(certificate, x509.SubjectKeyIdentifier)
+    authority_key = extension(certificate, x509.AuthorityKeyIdentifier)
+    return {
+        "authority_key_id": (authority_key.key_identifier or b"").hex(":") if authority_key else "",
+        "common_name": _common_name(certificate),
+        "serial_number": str(certificate.serial_number),
+        "subject_key_id": subject_key.digest.hex(":") if subject_key else "",
+    }
 
 
 def _common_name(certificate: Certificate) -> str:

@@ -45,13 +45,15 @@ class Pair:
 
 @pytest.mark.parametrize("version", ["tls12", "tls13"])
 @pytest.mark.parametrize("chain", [(), (CLIENT,), (CLIENT, STRANGE)], ids=len)
-def test_any_chain_is_passed_on_also_in_a_resumed_session(tmp_path: Path, version: str, chain: tuple[Holder]) -> None:
+def test_any_chain_is_passed_on_also_if_the_client_tries_to_resume(
+    tmp_path: Path, version: str, chain: tuple[Holder]
+) -> None:
     contexts = listener(max_version=version), caller(tmp_path, *chain)
 
     first = Pair(*contexts)
     second = Pair(*contexts, first.client.session)
 
-    assert second.client.session_reused
+    assert not second.client.session_reused
     assert first.server.client_certificates == second.server.client_certificates == tuple(each.der for each in chain)
 
 

@@ -330,6 +330,7 @@ nav:
           - "0052: an upgrade has a trial period": internals/adr/0052-upgrade-trial.md
           - "0053: set-up, and the listeners' certificates": internals/adr/0053-setup.md
           - "0054: writes in stages": internals/adr/0054-writes-in-stages.md
+          - "0055: commit delay": internals/adr/0055-commit-delay.md
 plugins:
   - search
   - redirects:

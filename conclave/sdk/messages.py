@@ -100,6 +100,7 @@ class Request(Struct, omit_defaults=True):
     typed_path: str = ""  # as the client spelled it, if its route has several spellings; older nodes ignore it
     is_jwt_wrapping_wanted: bool = False  # X-Vault-Wrap-Format: jwt; only the node that responds uses it, for a warning
     approval_reason: str = ""  # X-Conclave-Approval-Reason, as one printable line; older nodes ignore it
+    follows_handshake: bool = False  # the first request of a TLS connection; older nodes ignore it
 
     @property
     def is_forwarding_refused(self) -> bool:

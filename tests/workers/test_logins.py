@@ -2,8 +2,10 @@
 
 import pytest
 
+from conclave.core.node import commit_delay
+from conclave.sdk.engine import Operation
 from tests.clients import auth_of, rejection
-from tests.support.fakes import data_of
+from tests.support.fakes import data_of, until
 from tests.workers.harness import PREPARED, REDONE, started_worker
 
 LOGIN = "auth/approle/login"
@@ -57,3 +59,17 @@ def test_a_cached_secret_id_is_rejected_once_it_is_destroyed(worker, namespace):
     worker.main.write(f"{namespace}auth/approle/role/r/secret-id/destroy", {"secret_id": "s"})
 
     assert "invalid" in rejection(worker.finish())
+
+
+def test_the_prepared_logins_of_new_connections_share_an_entry(worker, namespace, entity_id, monkeypatch):
+    for name in ("GAP_SECONDS", "DELAY_SECONDS_MAX"):
+        monkeypatch.setattr(commit_delay, name, 3600)
+    auth_of(worker.finish())
+    before, logins = worker.fake.overlay.applied_index, []
+
+    for _ in range(1 + commit_delay.LOGINS_MAX):
+        logins.append(worker.begin(Operation.UPDATE, namespace + LOGIN, CREDENTIALS, follows_handshake=True))
+        worker.run(until(lambda: worker.sent and logins[0].done()))
+
+    assert {auth_of(worker.run(each)).entity_id for each in logins} == {entity_id}
+    assert worker.fake.overlay.applied_index - before == 2

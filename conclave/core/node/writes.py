@@ -14,12 +14,14 @@ from conclave.cluster.errors import NoQuorum, NotLeader
 from conclave.core.context.plans import Plan
 from conclave.core.core_node import CoreNode
 from conclave.core.local_node import VAULT_IS_SEALED
+from conclave.core.node.commit_delay import CommitDelay, is_first_login
 from conclave.core.node.execution import Execution
 from conclave.core.node.forwarding import NO_LEADER, UNKNOWN_OUTCOME, Forwarder, Reply
 from conclave.core.node.runner import STOPPING, Runner
 from conclave.core.node.staging import Ready, Stages, Staging
-from conclave.core.node.submissions import Submissions
+from conclave.core.node.submissions import Submissions, Submitted
 from conclave.core.node.validation import Validation
+from conclave.core.prepared.messages import PreparedWrite
 from conclave.core.prepared.prefetch import Prefetcher
 from conclave.core.prepared.preparer import Basis, Prepared, Preparer
 from conclave.core.prepared.runtime import NeedsPrefetch
@@ -50,9 +52,11 @@ class Writes:
         self._prefetcher = Prefetcher(node.spawn)
         self._own = Submissions(node, validation, forwarder, origin="leader")
         self._staging = Staging(runner.slow_log, self._own_stages, self._resume, self._commit_own)
+        self._delay = CommitDelay()
 
     def start_all(self) -> None:
         """Start all waiting writes at once, so that a node that stops can reject them."""
+        self._delay.start_all()
         self._staging.start_all()
         self.submissions.flush()
 
@@ -62,6 +66,12 @@ class Writes:
         is_paced = plan.is_preparable or (plan.is_costly and self._node.leads)
         is_staged = plan.is_preparable and self._node.leads and self._node.pipeline.observer is None
         is_staged = is_staged and not (plan.is_costly and pacer.is_reading)
+        if (
+            is_staged
+            and is_first_login(plan, request)
+            and self._delay.hold(partial(self._staging.add, plan, request, done))
+        ):
+            return
         if not (is_staged and self._staging.is_crowded) and (not is_paced or pacer.admit(is_costly=plan.is_costly)):
             self.start(plan, request, done)
         elif is_staged:
@@ -102,6 +112,12 @@ class Writes:
             done(self._node.unavailable(UNKNOWN_OUTCOME))
 
     # -- prepared writes --
+
+    def submit(self, write: PreparedWrite, done: Submitted, *, may_wait: bool) -> None:
+        """Have the leader commit the write of a worker. It `may_wait` if it `is_first_login`."""
+        submit = partial(self.submissions.submit, write, done)
+        if not (may_wait and self._node.leads and self._delay.hold(submit)):
+            submit()
 
     def _prepare(self, plan: Plan, request: Request) -> Prepared | NeedsPrefetch | None:
         """Execute a write on this node's state; return None if the leader has to."""

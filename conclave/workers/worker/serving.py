@@ -18,6 +18,7 @@ from typing import Any, Final
 from msgspec import structs
 
 from conclave.core.context.plans import Plan
+from conclave.core.node.commit_delay import is_first_login
 from conclave.core.prepared.prefetch import Prefetcher
 from conclave.core.prepared.preparer import Preparer
 from conclave.core.prepared.runtime import NeedsPrefetch
@@ -190,10 +191,11 @@ class Serving:
             preparer.clock_shift_ns = reply.clock_shift_ns
             self._conclude(request, done, prepared.response, reply)
 
+        commit = Commit(prepared.write, is_first_login(prepared.plan, request))
         if self._pipeline.observer is None:
-            self._channel.request(Commit(prepared.write), replied)
+            self._channel.request(commit, replied)
         else:
-            send = partial(self._channel.request, Commit(prepared.write))
+            send = partial(self._channel.request, commit)
             self._pipeline.observer.commit(send, replied, lambda reply: _RESULTS[reply.verdict])
 
     def _borrow(self, mount_uuid: str, name: str, keep: Callable[[bytes], None]) -> None:

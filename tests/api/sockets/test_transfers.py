@@ -98,6 +98,24 @@ def test_a_client_resumes_its_session(tmp_path, version):
     assert reused == [False, True, True]
 
 
+@pytest.mark.parametrize(("has_tls", "count", "expected"), [(True, 1, True), (True, 2, False), (False, 1, False)])
+def test_only_the_first_request_of_a_tls_connection_follows_a_handshake(tmp_path, has_tls, count, expected):
+    file = str(SERVER.save(tmp_path / "server.pem"))
+
+    def talk(port):
+        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
+        if has_tls:
+            connection = http.client.HTTPSConnection("127.0.0.1", port, timeout=60, context=caller(tmp_path))
+        with contextlib.closing(connection):
+            for _ in range(count):
+                connection.request("GET", "/v1/a")
+                connection.getresponse().read()
+
+    request = uvloop.run(last_request(ListenerSettings(tls=TlsSettings(file, file) if has_tls else None), talk))
+
+    assert request.follows_handshake == expected
+
+
 def test_only_a_whole_hello_without_modes_of_resumption_gets_no_ticket(tmp_path):
     context, sent = caller(tmp_path), ssl.MemoryBIO()
     with pytest.raises(ssl.SSLWantReadError):

@@ -9,6 +9,7 @@ Source: RFC 8446, sections 6.1 (closure) and 6.2 (alerts).
 
 import asyncio
 import math
+import socket
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
@@ -129,12 +130,20 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
                 self._closing = asyncio.get_running_loop().call_later(ALERT_SECONDS_MAX, self.abort)
                 return
             finally:
+                is_silent = not self._outgoing.pending
                 self._flush()
+            if is_silent and not self._incoming.pending:
+                self._acknowledge()
             self._is_established = True
             self._ended("")
             self._protocol.connection_made(self)
             self.data_received(data[end * PIECE_BYTES :])
             return
+
+    def _acknowledge(self) -> None:
+        """Without a session ticket, a client with Nagle's algorithm would hold its request until the delayed ACK: 40 ms."""
+        with suppress(OSError, AttributeError):  # Only TCP on Linux has the option.
+            self._plain.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
 
     def _decrypt(self, piece: bytes | memoryview, records: list[bytes]) -> bool:
         """Add the records that a piece completes; return False after the client's `close_notify`."""

@@ -1,6 +1,7 @@
-"""The end of a TLS connection, in memory."""
+"""The start and the end of a TLS connection, in memory."""
 
 import asyncio
+import socket
 import ssl
 from contextlib import suppress
 from unittest.mock import Mock
@@ -22,6 +23,14 @@ def connected(directory, protocol):
             client.do_handshake()
         server.data_received(to_server.read())
     return client, server, plain
+
+
+@on_loop
+async def test_a_handshake_without_a_ticket_is_acknowledged_at_once(tmp_path):
+    *_, plain = connected(tmp_path, Mock(asyncio.Protocol))
+
+    calls = plain.get_extra_info.return_value.setsockopt.call_args_list
+    assert [each.args for each in calls] == [(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)]
 
 
 @on_loop

@@ -6,7 +6,7 @@ from conclave.core.node import commit_delay
 from conclave.sdk.engine import Operation
 from tests.clients import auth_of, rejection
 from tests.support.fakes import data_of, until
-from tests.workers.harness import PREPARED, REDONE, started_worker
+from tests.workers.harness import PREPARED, REDONE, RELAYED, started_worker
 
 LOGIN = "auth/approle/login"
 CREDENTIALS = {"role_id": "r", "secret_id": "s"}
@@ -59,6 +59,18 @@ def test_a_cached_secret_id_is_rejected_once_it_is_destroyed(worker, namespace):
     worker.main.write(f"{namespace}auth/approle/role/r/secret-id/destroy", {"secret_id": "s"})
 
     assert "invalid" in rejection(worker.finish())
+
+
+def test_a_right_guess_does_not_overtake_wrong_ones_that_the_leader_has_not_seen(worker, namespace, entity_id):
+    auth_of(worker.finish())
+    worker.hold(namespace + LOGIN, CREDENTIALS | {"secret_id": "wrong"})
+
+    right = worker.begin(Operation.UPDATE, namespace + LOGIN, CREDENTIALS)
+    worker.run(until(lambda: worker.sent))
+
+    assert worker.sent == RELAYED
+    assert "invalid role or secret ID" in rejection(worker.finish())
+    assert auth_of(worker.run(right)).entity_id == entity_id
 
 
 def test_the_prepared_logins_of_new_connections_share_an_entry(worker, namespace, entity_id, monkeypatch):

@@ -18,6 +18,7 @@ Each setting comes from the first of these places that has it:
 """
 
 from bisect import insort
+from collections import OrderedDict
 from collections.abc import AsyncIterator, Mapping, Sequence
 from enum import Enum, auto
 from functools import partial
@@ -48,6 +49,8 @@ NAME_CHARACTERS_MAX: Final = 128
 """Longer names are counted by their hash, because clients choose them, and they need not exist."""
 FORGOTTEN_MAX: Final = 1000
 """Expired names that one step drops from a table: about a millisecond."""
+UNCOUNTED_NS: Final = 10 * NANOSECONDS
+"""The longest time that a failed login should take from another process to the leader's count, even under overload."""
 ALL_METHODS: Final = "all"
 NAME_UNKNOWN: Final = " (unknown)"
 """The suffix of unknown names in listings."""
@@ -134,6 +137,30 @@ def has_stored_lockouts(context: RequestContext) -> bool:
 def is_stored(claimed: str, context: RequestContext) -> bool:
     """Tell whether a name has a stored lockout, which may have expired."""
     return has_stored_lockouts(context) and context.storage.exists(_path(claimed))
+
+
+class UncountedFailures:
+    """The names whose logins have recently failed in a preparation (`core/prepared/`).
+
+    The leader repeats such a login, and only then counts it. A right guess that was prepared meanwhile would overtake all
+    wrong ones, and so pass the lockout. So the next logins of the name are also left to the leader, in their order.
+    """
+
+    def __init__(self) -> None:
+        self._failed_ns: OrderedDict[int, int] = OrderedDict()  # by the hash of accessor and name, oldest first
+
+    def add(self, context: RequestContext) -> None:
+        """Note the failure of a login."""
+        while self._failed_ns and context.now_ns - next(iter(self._failed_ns.values())) > UNCOUNTED_NS:
+            self._failed_ns.popitem(last=False)
+        for name in names_of(context)[:1]:
+            key = hash((context.mount.accessor, name))
+            self._failed_ns[key] = context.now_ns
+            self._failed_ns.move_to_end(key)
+
+    def has(self, name: str, context: RequestContext) -> bool:
+        failed_ns = self._failed_ns.get(hash((context.mount.accessor, name)))
+        return failed_ns is not None and context.now_ns - failed_ns <= UNCOUNTED_NS
 
 
 class Lockouts:

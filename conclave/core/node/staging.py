@@ -92,12 +92,10 @@ class Staging:
         results, late = self._run_stages(writes)
         ready: list[Ready] = []
         alone: list[Write] = []
-        has_other_login = False  # It may fail, and that must count for the lockout before a later one succeeds.
         for position, prepared in sorted(results.items()):
-            plan, request, done = writes[position]
-            if prepared is None or (has_other_login and prepared.write.login):
+            _, request, done = writes[position]
+            if prepared is None:
                 alone.append(writes[position])
-                has_other_login |= not plan.is_authenticated
             else:
                 ready.append((prepared, request, done))
         self._commit(ready)

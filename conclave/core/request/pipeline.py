@@ -33,7 +33,7 @@ from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import Advice, RequestContext, Runtime
 from conclave.core.leases.revocation import use_token
 from conclave.core.login import accounts, realms
-from conclave.core.login.lockout import Lockouts, is_lockable, is_stored, names_of
+from conclave.core.login.lockout import Lockouts, UncountedFailures, is_lockable, is_stored, names_of
 from conclave.core.login.mfa import is_enforced
 from conclave.core.quotas.rate_limits import NO_HEADERS, RateLimiter
 from conclave.core.request.approvals.holding import hold
@@ -94,6 +94,7 @@ class Pipeline:
         self.caches = Caches()
         self.namespace_keys: dict[str, bytes] = {}  # filled by `NamespaceKeys`
         self.lockouts = Lockouts()
+        self._uncounted = UncountedFailures()
         self.rate_limiter = RateLimiter()  # in a main process, the dispatcher's
         self.metrics = Metrics()
         self.planner = Planner(self.caches, self.metrics)
@@ -263,7 +264,7 @@ class Pipeline:
     def prepare(
         self, plan: Plan, request: Request, view: StateView, audit: Audit, runtime: Runtime, completion: Completion
     ) -> Generator[None, None, tuple[Response, tuple[str, str] | None]]:
-        """Do the same as `serve` for a preparable write, without using this process's memory of other requests.
+        """Do the same as `serve` for a preparable write, without the leader's memory of other requests.
 
         It yields between its stages, so that several writes can take each one together. No state changes meanwhile.
 
@@ -284,6 +285,9 @@ class Pipeline:
             result = call(plan.engine, plan.declaration, plan.arguments, request, context)
         except SystemExit:
             raise NeedsLeader from None
+        except InvalidCredentials:
+            self._uncounted.add(context)
+            raise
         if not isinstance(result, Response):
             result.close()
             raise NeedsLeader
@@ -295,7 +299,9 @@ class Pipeline:
                 raise NeedsLeader
             result.login = _with_entity_checked(login, context)
         names = names_of(context, login)
-        if len(names) > 1 or (names and is_stored(names[0], context)):  # The leader checks its memory for one name.
+        if len(names) > 1:  # The leader checks its memory for one name.
+            raise NeedsLeader
+        if names and (is_stored(names[0], context) or self._uncounted.has(names[0], context)):
             raise NeedsLeader
         yield
         response = completion.complete(_warned(result, context.warnings), plan, request, view)

@@ -207,6 +207,7 @@ class Serving:
 
     def _conclude(self, request: Request, done: Done, outcome: Outcome, reply: Reply) -> None:
         if reply.verdict is Verdict.REDO:
+            request.follows_handshake = False  # It has had its commit delay.
             self.relay(request, done)
         else:
             done(outcome if reply.verdict is Verdict.DONE else outcomes.decode(reply.data))

@@ -2,6 +2,7 @@
 
 import pytest
 
+from conclave.core.login.lockout import UNCOUNTED_NS
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.request_audit import DeferredAudit
 from conclave.sdk.engine import Login, Operation, Response, TokenParameters
@@ -225,6 +226,35 @@ def test_a_login_with_a_guard_is_left_to_the_leader(vault, method, arrange):
 
     with pytest.raises(NeedsLeader):
         prepare(vault)
+
+
+def fail_to_prepare(vault, method, name):
+    script, method.script = method.script, raising(InvalidCredentials("no"))
+    with pytest.raises(InvalidCredentials):
+        prepare(vault, name=name)
+    method.script = script
+
+
+def test_after_a_failed_preparation_only_that_user_is_left_to_the_leader(vault, method):
+    fail_to_prepare(vault, method, "bob")
+    fail_to_prepare(vault, method, "eve")
+    vault.fake.clock.advance(UNCOUNTED_NS / 1e9 - 1)
+
+    with pytest.raises(NeedsLeader):
+        prepare(vault, name="bob")
+    method.script = admitting("alice")
+    assert prepare(vault, name="alice")[0].auth.client_token
+
+
+@pytest.mark.parametrize("later_failures", [[], ["eve"]])
+def test_a_failed_preparation_is_forgotten_once_the_leader_must_have_counted_it(vault, method, later_failures):
+    fail_to_prepare(vault, method, "bob")
+
+    vault.fake.clock.advance(UNCOUNTED_NS / 1e9 + 1)
+    for name in later_failures:
+        fail_to_prepare(vault, method, name)
+
+    assert prepare(vault, name="bob")[0].auth.client_token
 
 
 @on_loop

@@ -247,10 +247,7 @@ def _spans(mount_path: str, pattern: str, values: Mapping[str, str]) -> dict[str
     """Return the indexes of each placeholder's segments: 2 and 3 for "a/b" in "sys/policy/{name...}"."""
     spans, index = {}, mount_path.count("/")
     for segment in pattern.split("/"):
-        if "{" not in segment:
-            index += 1
-            continue
-        count = _filled(segment, values).count("/") + 1
+        count = _filled(segment, values).count("/") + 1 if "{" in segment else 1
         if found := PLACEHOLDER.fullmatch(segment):
             spans[found[1]] = range(index, index + count)
         index += count

@@ -253,6 +253,12 @@ def test_a_name_with_a_slash_does_not_lead_to_an_unrelated_route(vault, monkeypa
     assert [each.path for each in target_of(vault, "creds/a", UPDATE).others()] == ["shop/sign/a"]
 
 
+def test_the_other_routes_are_worked_out_once(vault):
+    target = target_of(vault, "door/A")
+
+    assert target.others() is target.others()
+
+
 def test_a_request_without_other_routes_keeps_its_target(vault):
     assert target_of(vault, "data/a") == "shop/data/a"
     assert target_of(vault, "label/A") == target_at(reading(vault), "shop/label/A")

@@ -37,7 +37,7 @@ from conclave.api.protocol.custom_headers import HeaderTable, headers_by_status
 from conclave.api.protocol.proxy_headers import ForwardedFor
 from conclave.api.protocol.translate import REQUEST_BYTES_MAX
 from conclave.api.restrictions import Rules, restricted
-from conclave.api.sockets.listening import BACKLOG, UnixSocket, remove_socket, tcp_sockets, unix_socket
+from conclave.api.sockets.listening import BACKLOG, UnixSocket, defer_accept, remove_socket, tcp_sockets, unix_socket
 from conclave.api.sockets.tls import TlsFiles, TlsSettings, new_context, read_files
 from conclave.cluster.health import Health
 from conclave.core.state.http_settings import HttpRules
@@ -292,6 +292,8 @@ class _Listener:
 
     def listen(self) -> None:
         for each in self.sockets:
+            if self.settings.tls is not None:
+                defer_accept(each)
             each.listen(BACKLOG)
         self._accept()
 

@@ -1,5 +1,6 @@
 """Listening sockets: TCP for one address or every interface, and sockets in the file system."""
 
+import contextlib
 import errno
 import grp
 import os
@@ -70,6 +71,12 @@ def _bound(family: int, address: tuple[object, ...]) -> socket.socket:
         raise
     bound.setblocking(False)
     return bound
+
+
+def defer_accept(listening: socket.socket) -> None:
+    """Let the kernel report a connection with its first bytes, or after a second, so that a process wakes once for both."""
+    with contextlib.suppress(OSError, AttributeError):  # Only TCP on Linux has the option.
+        listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)
 
 
 def unix_socket(settings: UnixSocket) -> socket.socket:

@@ -137,7 +137,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._is_established = True
             self._ended("")
             self._protocol.connection_made(self)
-            self.data_received(data[end * PIECE_BYTES :])
+            if (rest := data[end * PIECE_BYTES :]) or self._incoming.pending:
+                self.data_received(rest)
             return
 
     def _acknowledge(self) -> None:

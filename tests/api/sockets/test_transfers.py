@@ -18,6 +18,7 @@ from conclave.api.sockets.tls import TlsSettings, ticket_count
 from conclave.core.state.http_settings import HttpRules
 from tests.api.conftest import FakeVault
 from tests.api.sockets.test_client_certificates import CLIENT, SERVER, caller
+from tests.support.fakes import until
 
 BODY = json.dumps({"a": "0123456789" * 500_000})
 
@@ -114,6 +115,26 @@ def test_only_the_first_request_of_a_tls_connection_follows_a_handshake(tmp_path
     request = uvloop.run(last_request(ListenerSettings(tls=TlsSettings(file, file) if has_tls else None), talk))
 
     assert request.follows_handshake == expected
+
+
+def test_a_client_that_begins_its_handshake_only_after_it_was_accepted_is_served(tmp_path):
+    file = str(SERVER.save(tmp_path / "server.pem"))
+
+    async def run():
+        listeners = Listeners(FakeVault(), [ListenerSettings(tls=TlsSettings(file, file))])
+        await listeners.start()
+        try:
+            reader, writer = await asyncio.open_connection("127.0.0.1", *listeners.ports)
+            await until(lambda: listeners.capacity.occupants)
+            await writer.start_tls(caller(tmp_path), server_hostname="127.0.0.1")
+            writer.write(b"GET /v1/a HTTP/1.1\r\nHost: a\r\n\r\n")
+            assert await reader.readline() == b"HTTP/1.1 200 OK\r\n"
+            writer.close()
+            await writer.wait_closed()
+        finally:
+            await listeners.stop()
+
+    uvloop.run(run())
 
 
 def test_only_a_whole_hello_without_modes_of_resumption_gets_no_ticket(tmp_path):

@@ -28,7 +28,6 @@ from conclave.api.listener_context import Address, ListenerContext
 from conclave.api.load.capacity import Intake, Occupant
 from conclave.api.protocol.proxy_headers import Networks
 from conclave.api.protocol.proxy_protocol import BadProxyHeader, read_header
-from conclave.api.sockets.tls import ticket_count
 from conclave.api.sockets.tls_transport import TlsTransport
 from conclave.telemetry.logs import ClientWarning
 
@@ -203,7 +202,6 @@ class _Arrival(asyncio.Protocol, Occupant):
             with contextlib.suppress(OSError):  # The client may have reset the connection.
                 self._transport.write_eof()
         elif data:
-            tls_context.num_tickets = ticket_count(data)  # The new session copies it.
             self._pass_to(TlsTransport(tls_context, self._connection, self._schedule, self._end), data)
 
     def _pass_to(self, protocol: asyncio.Protocol, data: bytes) -> None:

@@ -5,7 +5,6 @@ New files lead to a new context, so an incomplete renewal cannot affect connecti
 Vault's documentation of the listener; Go's names of cipher suites (crypto/tls).
 """
 
-import re
 import ssl
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -40,10 +39,6 @@ _CIPHERS: Final = {
 }
 """OpenSSL's names for the cipher suites of TLS 1.2, by their names in Go and Vault."""
 _TLS13_CIPHERS: Final = frozenset({"TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"})
-_RECORD_HEADER_BYTES: Final = 5
-_MESSAGE_HEADER_BYTES: Final = 4
-_PSK_MODES: Final = re.compile(rb"\x00\x2d\x00(?:\x02\x01|\x03\x02|\x04\x03)")
-"""The start of the extension `psk_key_exchange_modes`. A match in random bytes only costs a ticket."""
 
 
 class TlsSettings(Struct, frozen=True):
@@ -111,19 +106,11 @@ def new_context(
     return requesting
 
 
-def ticket_count(first_bytes: bytes) -> int:
-    """Return the number of TLS 1.3 session tickets for a client: none if its hello shows that it cannot resume.
-
-    Go's clients cannot by default. OpenSSL would send them two all the same. Source: RFC 8446, section 4.2.9.
-    """
-    message = first_bytes[_RECORD_HEADER_BYTES:]
-    is_whole = len(message) == _MESSAGE_HEADER_BYTES + int.from_bytes(message[1:_MESSAGE_HEADER_BYTES])
-    return 0 if is_whole and not _PSK_MODES.search(message) else 1
-
-
 def _configure(context: ssl.SSLContext, settings: TlsSettings, files: TlsFiles) -> None:
     context.minimum_version = _VERSIONS[settings.min_version]
     context.maximum_version = _VERSIONS[settings.max_version]
+    # Each process has its own ticket key, so most resumptions would fail. In TLS 1.3, the others would save no round trip.
+    context.num_tickets = 0
     if settings.prefer_server_cipher_suites:
         context.options |= ssl.OP_CIPHER_SERVER_PREFERENCE
     if settings.cipher_suites:

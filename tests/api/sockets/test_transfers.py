@@ -5,7 +5,6 @@ import contextlib
 import http.client
 import json
 import socket
-import ssl
 
 import pytest
 import uvloop
@@ -14,7 +13,7 @@ from conclave.api.acceptor import ProxyRules
 from conclave.api.listener import Listeners, ListenerSettings
 from conclave.api.protocol.proxy_headers import Networks
 from conclave.api.sockets.listening import UnixSocket
-from conclave.api.sockets.tls import TlsSettings, ticket_count
+from conclave.api.sockets.tls import TlsSettings
 from conclave.core.state.http_settings import HttpRules
 from tests.api.conftest import FakeVault
 from tests.api.sockets.test_client_certificates import CLIENT, SERVER, caller
@@ -80,8 +79,8 @@ def test_a_unix_socket_carries_large_messages(tmp_path, monkeypatch):
     assert uvloop.run(last_request(ListenerSettings(unix=UnixSocket("api")), talk)).path == "b"
 
 
-@pytest.mark.parametrize("version", ["tls12", "tls13"])
-def test_a_client_resumes_its_session(tmp_path, version):
+@pytest.mark.parametrize(("version", "resumes"), [("tls12", True), ("tls13", False)])
+def test_a_client_that_offers_its_session_is_served_but_resumes_only_in_tls_12(tmp_path, version, resumes):
     file, context, reused = str(SERVER.save(tmp_path / "server.pem")), caller(tmp_path), []
 
     def talk(port):
@@ -96,7 +95,7 @@ def test_a_client_resumes_its_session(tmp_path, version):
 
     uvloop.run(last_request(ListenerSettings(tls=TlsSettings(file, file, max_version=version)), talk))
 
-    assert reused == [False, True, True]
+    assert reused == [False, resumes, resumes]
 
 
 @pytest.mark.parametrize(("has_tls", "count", "expected"), [(True, 1, True), (True, 2, False), (False, 1, False)])
@@ -135,16 +134,6 @@ def test_a_client_that_begins_its_handshake_only_after_it_was_accepted_is_served
             await listeners.stop()
 
     uvloop.run(run())
-
-
-def test_only_a_whole_hello_without_modes_of_resumption_gets_no_ticket(tmp_path):
-    context, sent = caller(tmp_path), ssl.MemoryBIO()
-    with pytest.raises(ssl.SSLWantReadError):
-        context.wrap_bio(ssl.MemoryBIO(), sent, server_hostname="a").do_handshake()
-    hello = sent.read()
-    without = hello.replace(b"\x00\x2d\x00", b"\xff\xff\x00")
-
-    assert [ticket_count(each) for each in (hello, without, without[:-1], without[:3])] == [1, 0, 1, 1]
 
 
 @pytest.mark.parametrize("name", ["host", "x-vault-token"])

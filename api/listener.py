@@ -389,6 +389,8 @@ class _Listener:
     def _use_tls(self, tls: TlsSettings, files: TlsFiles) -> None:
         if files != self.files or tls != self.settings.tls:
             self._tls_context = new_context(tls, files, lambda: self._context.rules.wants_certificates)
+            # Each process has its own ticket key, so most resumptions would fail. In TLS 1.3, the others save no round trip.
+            self._tls_context.num_tickets = 0
             self._context.can_request_certificates = not tls.disable_client_certs
             self.files = files
 

@@ -109,8 +109,6 @@ def new_context(
 def _configure(context: ssl.SSLContext, settings: TlsSettings, files: TlsFiles) -> None:
     context.minimum_version = _VERSIONS[settings.min_version]
     context.maximum_version = _VERSIONS[settings.max_version]
-    # Each process has its own ticket key, so most resumptions would fail. In TLS 1.3, the others would save no round trip.
-    context.num_tickets = 0
     if settings.prefer_server_cipher_suites:
         context.options |= ssl.OP_CIPHER_SERVER_PREFERENCE
     if settings.cipher_suites:

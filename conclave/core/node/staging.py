@@ -92,10 +92,12 @@ class Staging:
         results, late = self._run_stages(writes)
         ready: list[Ready] = []
         alone: list[Write] = []
+        has_other_login = False  # It may fail, and that must count for the lockout before a later one succeeds.
         for position, prepared in sorted(results.items()):
-            _, request, done = writes[position]
-            if prepared is None:
+            plan, request, done = writes[position]
+            if prepared is None or (has_other_login and prepared.write.login):
                 alone.append(writes[position])
+                has_other_login |= not plan.is_authenticated
             else:
                 ready.append((prepared, request, done))
         self._commit(ready)

@@ -105,8 +105,9 @@ async def test_each_write_of_a_burst_has_two_audit_records(tmp_path):
         assert sum(isinstance(each, RequestError) for each in outcomes) == 1 + len(paths)
 
 
+@pytest.mark.parametrize("wrap_ttl_seconds", [0, 60], ids=["prepared", "never prepared"])
 @on_loop
-async def test_failed_logins_of_a_burst_lock_out_a_later_right_one():
+async def test_failed_logins_of_a_burst_lock_out_a_later_right_one(wrap_ttl_seconds):
     async with started_vault() as fake:
         await fake.write("sys/auth/approle", {"type": "approle"})
         await fake.write("auth/approle/role/r", {"role_id": "r"})
@@ -114,7 +115,8 @@ async def test_failed_logins_of_a_burst_lock_out_a_later_right_one():
         await fake.write("auth/approle/login", {"role_id": "r", "secret_id": "right"}, token="")
 
         first = burst(fake, secrets(FIRST_WRITES), {"data": {}})
-        guesses = burst(fake, ["auth/approle/login"] * 20, {"role_id": "r", "secret_id": "wrong"}, token="")
+        wrong = {"role_id": "r", "secret_id": "wrong"}
+        guesses = burst(fake, ["auth/approle/login"] * 20, wrong, token="", wrap_ttl_seconds=wrap_ttl_seconds)
         right = burst(fake, ["auth/approle/login"], {"role_id": "r", "secret_id": "right"}, token="")
 
         await asyncio.gather(first, guesses)

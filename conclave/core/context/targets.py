@@ -140,7 +140,7 @@ def with_other_routes(plan: Plan, view: StateView, new_context: Callable[[], Mou
         return plan.target or location.path
     pattern, values, group = found
 
-    known: list[Target] | None = None
+    known: list[Target] | None = None  # `cache` would build a wrapper for each request.
 
     def others() -> list[Target]:
         nonlocal known

@@ -18,7 +18,6 @@ Each setting comes from the first of these places that has it:
 """
 
 from bisect import insort
-from collections import OrderedDict
 from collections.abc import AsyncIterator, Mapping, Sequence
 from enum import Enum, auto
 from functools import partial
@@ -142,24 +141,21 @@ def is_stored(claimed: str, context: RequestContext) -> bool:
 class UncountedFailures:
     """The names whose logins have recently failed in a preparation (`core/prepared/`).
 
-    The leader repeats such a login, and only then counts it. A right guess that was prepared meanwhile would overtake all
-    wrong ones, and so pass the lockout. So the next logins of the name are also left to the leader, in their order.
+    The leader repeats such a login, and only then counts it. Meanwhile this process could try any number of guesses, and a
+    right one would overtake the wrong ones. So it leaves the next logins of the name to the leader, too.
     """
 
     def __init__(self) -> None:
-        self._failed_ns: OrderedDict[int, int] = OrderedDict()  # by the hash of accessor and name, oldest first
+        self._failed_ns = SharedTable[str, int](NAMES_MAX)
 
     def add(self, context: RequestContext) -> None:
         """Note the failure of a login."""
-        while self._failed_ns and context.now_ns - next(iter(self._failed_ns.values())) > UNCOUNTED_NS:
-            self._failed_ns.popitem(last=False)
+        self._failed_ns.remove_oldest(lambda failed_ns: context.now_ns - failed_ns > UNCOUNTED_NS, FORGOTTEN_MAX)
         for name in names_of(context)[:1]:
-            key = hash((context.mount.accessor, name))
-            self._failed_ns[key] = context.now_ns
-            self._failed_ns.move_to_end(key)
+            self._failed_ns.put(context.mount.accessor, _key(name), context.now_ns)
 
     def has(self, name: str, context: RequestContext) -> bool:
-        failed_ns = self._failed_ns.get(hash((context.mount.accessor, name)))
+        failed_ns = self._failed_ns.get(context.mount.accessor, _key(name))
         return failed_ns is not None and context.now_ns - failed_ns <= UNCOUNTED_NS
 
 

@@ -28,8 +28,10 @@ PIPE_SHARE: Final = 0.25
 """The part of the time limit that callers wait for a pipe. Readers pause more often than disks hang."""
 THREADED_PER_SECOND: Final = 50
 """Each takes 0.1 ms, but a millisecond or more on an overloaded machine."""
-BURST_SECONDS: Final = 1.0
-"""The unused part of that rate is saved for this long, and so is an excess."""
+SAVED_SECONDS: Final = 0.1
+"""The unused part of that rate is saved for this long. The first records of a burst show that the disk still responds."""
+EXCESS_SECONDS: Final = 1.0
+"""An excess counts for this long."""
 COUNTED_BYTES_MAX: Final = 16 << 10
 """The records at the start of a batch suffice to tell a high load."""
 SLOW_SECONDS: Final = 0.25
@@ -46,8 +48,8 @@ class Rate:
 
     def is_low(self, count: int, now_seconds: float) -> bool:
         """Count some writes; return whether the earlier ones were within `THREADED_PER_SECOND`."""
-        due_seconds = max(self._due_seconds, now_seconds - BURST_SECONDS)
-        self._due_seconds = min(due_seconds, now_seconds + BURST_SECONDS) + count / THREADED_PER_SECOND
+        due_seconds = max(self._due_seconds, now_seconds - SAVED_SECONDS)
+        self._due_seconds = min(due_seconds, now_seconds + EXCESS_SECONDS) + count / THREADED_PER_SECOND
         return due_seconds <= now_seconds
 
 

@@ -136,7 +136,7 @@ async def test_only_a_fast_local_file_without_a_write_timeout_is_written_directl
 @pytest.mark.parametrize("key_bytes", [1, 10_000])
 @on_real_loop
 async def test_a_paused_reader_of_a_fifo_gets_whole_lines_later(tmp_path, monkeypatch, key_bytes):
-    monkeypatch.setattr(threaded_file, "BURST_SECONDS", 0)
+    monkeypatch.setattr(threaded_file, "SAVED_SECONDS", 0)
     os.mkfifo(tmp_path / "fifo")
     reader, read = os.open(tmp_path / "fifo", os.O_RDONLY | os.O_NONBLOCK), bytearray()
     with Node("file", {"file_path": f"{tmp_path}/fifo", "write_timeout": "500ms"}) as node:
@@ -208,7 +208,7 @@ def test_the_time_limit_applies_again_soon_after_a_high_load():
     high = [rate.is_low(1, 100 + number / 1000) for number in range(10_000)]
     low = [rate.is_low(1, 112 + number / 40) for number in range(1000)]
 
-    assert (all(high[:50]), any(high[60:]), all(low)) == (True, False, True)
+    assert (all(high[:5]), any(high[10:]), all(low)) == (True, False, True)
 
 
 @pytest.mark.parametrize("content", [b"data", bytes(9000), b" " * 9000 + b"data"])

@@ -406,19 +406,28 @@ class AuditBroker:
             subject,
         )
 
-    def request_lines(self, lines: Mapping[str, bytes]) -> None:
-        """Do the same as `request` with another process's records, by the paths of their devices."""
-        self._write(lambda path, _style: lines[path], self.metrics.audit_request, self.metrics.audit_request_failure)
-
-    def write_response_lines(self, lines: Mapping[str, bytes]) -> None:
-        """Do the same as `response` with another process's records."""
-
-        def line(path: str, _style: Style) -> bytes:
-            if path not in lines:
-                raise DeviceBusy("it was declared while the request was being committed")
-            return lines[path]
-
-        self._write(line, self.metrics.audit_response, self.metrics.audit_response_failure)
+    def write_prepared(self, records: Sequence[Mapping[str, bytes]], *, are_responses: bool) -> set[int]:
+        """Write the records of prepared writes, each by the paths of its devices. Return the positions of rejected ones."""
+        if self._is_list_unknown:
+            return set(range(len(records)))
+        if not (self._open and records):
+            return set()
+        metrics, began_seconds = self.metrics, time.perf_counter()
+        times = metrics.audit_response if are_responses else metrics.audit_request
+        failures = metrics.audit_response_failure if are_responses else metrics.audit_request_failure
+        left = []
+        for path, opened in self._open.items():
+            lines = [each[path] for each in records if path in each]
+            if len(lines) < len(records) or not opened.take_batch(lines):
+                left.append(path)
+        rejected = set()
+        for position, record in enumerate(records if left else ()):
+            try:
+                self._offer(left, partial(_line_for, record), failures, None, is_taken=len(left) < len(self._open))
+            except RequestError:
+                rejected.add(position)
+        times.observe_many((time.perf_counter() - began_seconds) * 1e3 / len(records), len(records))
+        return rejected
 
     def write_batch(self, lines: BatchLines, read_count: int, *, is_taken: bool = False) -> dict[int, RequestError]:
         """Write the records of reads; return the errors of the rejected ones, by their positions.
@@ -444,7 +453,7 @@ class AuditBroker:
         return errors
 
     def _write(
-        self, line_for: Callable[[str, Style], bytes], times: Summary, failures: Counter, subject: Subject | None = None
+        self, line_for: Callable[[str, Style], bytes], times: Summary, failures: Counter, subject: Subject
     ) -> None:
         if self._is_list_unknown and not _serves_unrecorded(subject):
             raise Unavailable(UNKNOWN_DEVICES)
@@ -499,6 +508,12 @@ def count_batch(metrics: Metrics, read_count: int, began_seconds: float) -> None
     milliseconds = (time.perf_counter() - began_seconds) * 1e3 / (2 * read_count)
     for times in (metrics.audit_request, metrics.audit_response):
         times.observe_many(milliseconds, read_count)
+
+
+def _line_for(record: Mapping[str, bytes], path: str, _style: Style) -> bytes:
+    if path not in record:
+        raise DeviceBusy("it was declared while the request was being committed")
+    return record[path]
 
 
 def _line_at(lines: BatchLines, position: int, path: str, _style: Style) -> bytes:

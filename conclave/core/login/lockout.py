@@ -143,6 +143,7 @@ class UncountedFailures:
 
     The leader repeats such a login, and only then counts it. Meanwhile this process could try any number of guesses, and a
     right one would overtake the wrong ones. So it leaves the next logins of the name to the leader, too.
+    The first logins of several processes still count as simultaneous: a right one succeeds if no failure is counted yet.
     """
 
     def __init__(self) -> None:

@@ -4,7 +4,7 @@ Check and proposal are one step on the event loop, and the batch is one transact
 request, whose outcome is the list of verdicts: it happens exactly once, like any other (`forwarding.py`).
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
@@ -22,6 +22,7 @@ from conclave.core.node.execution import Execution, Settled
 from conclave.core.node.forwarding import Reply, Validator
 from conclave.core.prepared.messages import PreparedWrite, Verdict, Verdicts, encode_copy, rules_id
 from conclave.core.prepared.read_set import ReadSetCheck
+from conclave.core.quotas.lease_counts import CountChange
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import RequestError
@@ -77,6 +78,8 @@ class Validation(Validator):
         )
         rules = self.rules_id() if is_able else b""
         verdicts = Verdicts(now_ns, [self._verdict_on(each, batch, rules, now_ns) for each in writes])
+        if self._unrecorded(writes, verdicts, are_responses=False):  # The usual path has the right responses.
+            verdicts = Verdicts(now_ns, [Verdict.REDO] * len(writes))
         response = _response_with(verdicts)
         settled = partial(self._settled, writes, verdicts, done, origin)
         if Verdict.COMMITTED in verdicts.verdicts:
@@ -87,7 +90,7 @@ class Validation(Validator):
             settled(response)
 
     def _verdict_on(self, write: PreparedWrite, batch: Transaction, rules: bytes, now_ns: int) -> Verdict:
-        """Add a valid write to the batch, after the audit record of its request."""
+        """Add a valid write to the batch."""
         try:
             if not (rules and write.rules_id == rules and 0 <= now_ns - write.time_ns <= AGE_NS_MAX):
                 return Verdict.REDO
@@ -98,24 +101,20 @@ class Validation(Validator):
                 return Verdict.REDO
             if not (self._agrees_with_memory(write) and self.read_sets.holds(write.read_set, batch)):
                 return Verdict.REDO
-            if (count_leases := self._lease_counting(write, batch)) is None:
+            if write.lease_counts and not self._count_leases(write.lease_counts, batch):
                 return Verdict.REDO
-            if write.records is not None:
-                self._broker.request_lines(write.records.request)
-            count_leases()
         except (RequestError, StorageError):  # The usual path has the right response.
             return Verdict.REDO
         barrier.encryption_count += write.encryptions
         batch.adopt(write.puts, write.deletes, write.events)
         return Verdict.COMMITTED
 
-    def _lease_counting(self, write: PreparedWrite, batch: Transaction) -> Callable[[], None] | None:
-        """Return a function that counts the leases of a write for their quotas; None if one is full."""
-        if not write.lease_counts:
-            return lambda: None
+    def _count_leases(self, changes: list[CountChange], batch: Transaction) -> bool:
+        """Count the leases of a write for their quotas; return False if one is full."""
         quotas = leases_of(self._node.view(self._node.serving_keys(), batch)).quotas
-        counts = quotas.counts_after(write.lease_counts)
-        return None if counts is None else partial(quotas.set_counts, counts)
+        if (counts := quotas.counts_after(changes)) is not None:
+            quotas.set_counts(counts)
+        return counts is not None
 
     def _agrees_with_memory(self, write: PreparedWrite) -> bool:
         """Check what only the leader knows: its resources, its plugins and the failed logins."""
@@ -136,24 +135,24 @@ class Validation(Validator):
         if isinstance(outcome, Reply):
             done(outcome)
             return
+        metrics = self._node.pipeline.metrics
         if isinstance(outcome, RequestError):  # Nothing was proposed; the usual path has the right response.
             final = [Verdict.REDO] * len(writes)
         else:
-            final = [each and self._record(write) for write, each in zip(writes, verdicts.verdicts, strict=True)]
-        for each in final:
-            self._node.pipeline.metrics.prepared_writes.add(origin, "refused" if each is Verdict.REDO else "committed")
+            unrecorded = self._unrecorded(writes, verdicts, are_responses=True)
+            final = [Verdict.UNRECORDED if at in unrecorded else each for at, each in enumerate(verdicts.verdicts)]
+        for write, verdict in zip(writes, final, strict=True):
+            metrics.prepared_writes.add(origin, "refused" if verdict is Verdict.REDO else "committed")
+            for labels in () if verdict is Verdict.REDO else write.tokens:
+                metrics.count_token(*labels)
         done(outcome if final == verdicts.verdicts else _response_with(Verdicts(verdicts.time_ns, final)))
 
-    def _record(self, write: PreparedWrite) -> Verdict:
-        """Count a committed write, and record its response."""
-        for labels in write.tokens:
-            self._node.pipeline.metrics.count_token(*labels)
-        try:
-            if write.records is not None:
-                self._broker.write_response_lines(write.records.response)
-        except RequestError:
-            return Verdict.UNRECORDED
-        return Verdict.COMMITTED
+    def _unrecorded(self, writes: Sequence[PreparedWrite], verdicts: Verdicts, *, are_responses: bool) -> set[int]:
+        """Write the audit records of the valid writes. Return the positions of those that no device has accepted."""
+        pairs = {at: each.records for at, each in enumerate(writes) if each.records and verdicts.verdicts[at]}
+        records = [pair.response if are_responses else pair.request for pair in pairs.values()]
+        rejected = self._broker.write_prepared(records, are_responses=are_responses)
+        return {at for number, at in enumerate(pairs) if number in rejected}
 
     # -- copies of resources --
 

@@ -7,6 +7,8 @@ from itertools import pairwise
 import pytest
 from msgspec import Struct
 
+from conclave.core.audit import broker
+from conclave.core.audit.devices import DeviceFailed
 from conclave.core.node.staging import SECONDS_MAX, WRITES_MAX, WRITES_MIN
 from conclave.core.request.pacing import FIRST_WRITES
 from conclave.sdk import Context, Engine, MountContext, Response, operation
@@ -211,3 +213,26 @@ async def test_certificates_are_staged_only_without_reads_beside_them(has_reads)
         await burst(fake, ["pki/issue/web"] * 8, {"common_name": "web"})
 
         assert (staged(fake) > before) is not has_reads
+
+
+@pytest.mark.parametrize(("kind", "is_stored"), [("request", False), ("response", True)])
+@on_real_loop
+async def test_a_rejected_audit_record_fails_only_its_own_write_of_a_slice(tmp_path, monkeypatch, kind, is_stored):
+    take = broker._Open.take
+
+    def reject_one(opened, lines, **more):
+        if any(json.loads(each)["type"] == kind and b'"secret/data/7"' in each for each in lines):
+            raise DeviceFailed("too long")
+        take(opened, lines, **more)
+
+    async with started_vault() as fake:
+        await fake.write("sys/audit/file", {"type": "file", "options": {"file_path": str(tmp_path / "log")}})
+        with monkeypatch.context() as patch:
+            patch.setattr(broker._Open, "take", reject_one)
+            outcomes = await burst(fake, secrets(12), {"data": {}})
+
+        assert staged(fake) + staged(fake, "refused") > WRITES_MIN
+        assert [isinstance(each, Response) for each in outcomes] == [number != 7 for number in range(12)]
+        versions = [await fake.read(path) for path in secrets(12)]
+        assert isinstance(versions.pop(7), Response) is is_stored
+        assert {data_of(each)["metadata"]["version"] for each in versions} == {1}

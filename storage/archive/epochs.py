@@ -4,6 +4,11 @@ Such a holder knows the earlier key terms and the secret of each pairing, and ca
 with a keyring that has the key of the reader's epoch. Unlike key terms, epochs outlast a restore.
 
 A reader that does not know an epoch yet cannot tell the two apart.
+
+* A new writer continues a segment of an earlier epoch only if the last writer has announced its checksum.
+* A restore rejects a bundle whose keys had been replaced more than `LATE_NS_MAX` before its date. The epoch of an unplanned
+  promotion does not count for that.
+* A node without the keys stores the tag with the seal's configuration, and checks it when it is unsealed.
 """
 
 from collections.abc import Sequence

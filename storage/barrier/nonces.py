@@ -4,7 +4,7 @@ A nonce must never repeat under one key, so no copy of this process may use the 
 
 * A forked process discards it.
 * A restored snapshot of a virtual machine cannot be noticed. So a block expires after a millisecond, and later nonces come
-  from the kernel, which reseeds when the hypervisor tells it of the restore.
+  from the kernel, which reseeds when the hypervisor tells it of the restore (Linux 5.18 and later, with a VM generation ID).
 * Threads share the block; `list.pop` gives each nonce to only one of them.
 """
 

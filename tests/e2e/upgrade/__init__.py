@@ -2,5 +2,5 @@
 
 Each storage format has a packed file, `format-N.tar.xz`, with the program of the release that wrote it, the data
 directories of three nodes, a snapshot, and questions with the responses that the release gave. `python -m
-tests.e2e.upgrade.pack COMMIT N` makes one; `docs/internals/storage.md` names the commits.
+tests.e2e.upgrade.pack COMMIT N` makes one; `docs/internals/releases.md` names the commits.
 """

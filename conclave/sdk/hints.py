@@ -4,7 +4,19 @@
     @hints(belongs_to="config", destroys="The current password stops working.")
     async def rotate_root(self, ctx: MountContext, name: str) -> Step: ...
 
-An engine without hints has usable and safe pages. `fields/marks.py` has the marks of fields.
+An engine without hints has usable and safe pages. They are derived from its patterns:
+
+* A LIST at "roles", with "roles/{name}", becomes a list of records with Add, Edit and Delete.
+* A read and a write without placeholders become a setting.
+* "roles/{name}/rotate" becomes an operation on the page of each item. So does "creds/{name}", if only one list has `{name}`.
+* Anything else becomes an operation of the mount.
+
+Pages do not offer unauthenticated paths, further patterns of the same handlers, and patterns that start with an entry of
+`Engine.unlisted`.
+
+Opening a page reads only lists, records and settings, and never a read with `writes=True`. A value with a name such as
+"password" or "key" stays on the server until it is revealed. An edit sends the untouched fields back, and asks for a secret
+that no read returns. `fields/marks.py` has the marks that improve these forms.
 """
 
 from collections.abc import Callable

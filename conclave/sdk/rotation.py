@@ -162,7 +162,11 @@ class _StillUnknown(Unavailable):
 
 
 class PasswordRotation(Rotation, ABC):
-    """The rotation of one account's password. An engine implements the abstract methods."""
+    """The rotation of one account's password. An engine implements the abstract methods, over a record of its own.
+
+    It calls `rotate` in the handler of a rotation, `run_task` in `Engine.run_task`, and `read` in a handler that returns the
+    password. A handler that writes or deletes the record holds `lock`, and calls `schedule` in its step.
+    """
 
     is_root: ClassVar[bool] = False
     """Whether the mount logs in with this account. It must then try both stored passwords."""

@@ -2,6 +2,8 @@
 
 The core keeps the index and applies the policies. The engine says where its secrets are stored, which of its operations
 disclose what about them, and how to summarize a record (`Engine.summarize`). A summary never contains a secret's values.
+
+An engine sets `Engine.searchable`; `engines/kv/search.py` is an example.
 """
 
 from collections.abc import Callable, Mapping, Sequence

@@ -140,6 +140,19 @@ def test_the_table_names_exactly_the_modules_and_packages_of_the_sdk() -> None:
     assert sorted(named) == sorted(module.name for module in pkgutil.iter_modules(sdk.__path__))
 
 
+def test_every_name_of_the_index_is_in_the_files_of_its_row() -> None:
+    rows = [row.split("|") for row in PAGE.partition("| for | names | file |")[2].strip().splitlines()[1:]]
+    missing = []
+
+    for _, _, names, files, _ in rows:
+        paths = [ROOT / "conclave" / "sdk" / file for file in re.findall(r"`(.+?)`", files)]
+        words = {word for path in paths for word in re.findall(r"\w+", path.read_text(encoding="utf-8"))}
+        missing += [name for name in re.findall(r"`(.+?)`", names) if name not in words]
+
+    assert rows
+    assert missing == []
+
+
 def test_every_path_that_the_page_names_exists() -> None:
     named = set(re.findall(r"`((?:conclave|cluster|tests)/[\w/.]+)`", PAGE)) - set(FILES)
 

@@ -61,9 +61,14 @@ class Engine:
     A built-in auth method may also name `renewal`."""
     calls_outside: ClassVar[bool] = False
     """Whether it works with external systems. Its coroutines then end by the request's deadline. If a mount with
-    pending work in such a system is disabled, its records are kept until that is done."""
+    pending work in such a system is disabled, its records are kept until that is done.
+
+    A restore calls `end_lease` for each lease that it drops, on a copy of the mount from before the restore. The setting
+    `pause_jobs` stops the engine's jobs, its lease renewals, and its writing coroutines other than logins. A primary also
+    pauses these while another cluster may have been promoted."""
     only_reads_outside: ClassVar[bool] = False
-    """With `calls_outside`: whether it changes nothing there, so that it also works on a primary that may be replaced."""
+    """With `calls_outside`: whether it changes nothing there. Its coroutines then always run, and only `pause_jobs` stops
+    its jobs."""
     has_roles: ClassVar[bool] = False
     """Whether its logins have roles, which quotas can name. It then implements `login_role` and sets `Login.role`."""
     reads_certificates: ClassVar[bool] = False
@@ -71,7 +76,9 @@ class Engine:
     has_lockout: ClassVar[bool] = False
     """Whether failed logins lock a user of this auth method: true if it implements `login_alias`."""
     names_ignore_case: ClassVar[bool] = False
-    """Whether names that differ only in case are one account or group for this auth method, and so one alias."""
+    """Whether names that differ only in case are one account or group for this auth method, and so one alias.
+    Set it only if "Kate" and "kate" cannot be two accounts. Without it, aliases compare exactly, except for e-mail
+    addresses; see `SubjectLogin`."""
     plugins: ClassVar[Collection[str]] = ()
     """The names of its database plugins. It then implements `reload_plugin`."""
     sets_any_header: ClassVar[bool] = False
@@ -85,9 +92,11 @@ class Engine:
     show records: they generate nothing, and call no external system."""
     recoverable: ClassVar[tuple[Recoverable, ...]] = ()
     """Its roles, which can be read and listed in a loaded snapshot, and recovered. Only an auth method that declares some
-    can be recovered as a whole."""
+    can be recovered as a whole, even with `calls_outside`. It must then list its revocable credentials in `leased`, or
+    invalidate them in `after_recovery`."""
     leased: ClassVar[tuple[str, ...]] = ()
-    """Directories of its storage with records of leases, or revocable credentials. A recovered mount does not get them."""
+    """Directories of its storage with records of leases, or revocable credentials. A recovered mount does not get them.
+    It gets all other records and its tasks, under a new uuid. A secrets engine with `calls_outside` cannot be recovered."""
     spellings: ClassVar[Sequence[Spelling]] = ()
     """The placeholders that have several spellings of one name. Entries of base classes apply, too."""
     same_routes: ClassVar[Sequence[tuple[str, ...]]] = ()
@@ -97,7 +106,8 @@ class Engine:
     using_routes: ClassVar[Sequence[tuple[str, ...]]] = ()
     """The groups of `same_routes` that use their object without changing it. There, a read and an update are one request."""
     subjects: ClassVar[Sequence[Subject]] = ()
-    """For approvals: the writes whose object is not the records behind the read of their path. The first match applies."""
+    """An approved write runs only if the records behind the read of its path are unchanged. Declare the writes here that
+    depend on other state. The first match applies."""
     transient_writes: ClassVar[tuple[str, ...]] = ()
     """The patterns whose writes only use the mount, and do not stop its approved deletion; `*` stands for any text. Those of
     `subjects` with a role need no entry."""
@@ -244,8 +254,9 @@ class Engine:
         which may return a last step; its changes share the entry that removes the lease.
 
         Raises:
-            Unavailable, OSError, TimeoutError: the external system is unreachable. Further work on the same target waits.
-            RequestError: it rejected the call; operators see the message.
+            Unavailable, OSError, TimeoutError: the external system is unreachable. Further work on the same target waits,
+                and one call is retried every few seconds.
+            RequestError: it rejected the call; operators see the message. This lease alone is retried, with backoff.
         """
         del ctx, lease
         return None
@@ -319,7 +330,8 @@ class Engine:
     def knows_login(self, ctx: Context, alias: str) -> bool:
         """Tell whether a name returned by `login_alias` exists; only called for failed logins and locked names.
 
-        Failures of unknown names are counted separately, so that a later user with the same name is not locked.
+        Failures of unknown names are counted separately, so that a later user with the same name is not locked. If only a
+        provider knows the users, raise `InvalidCredentials` with `user_exists` instead of implementing this.
         """
         del ctx, alias
         return True

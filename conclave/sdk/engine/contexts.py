@@ -121,7 +121,10 @@ class Context(Times, Protocol):
         """Return this many bytes from the system's random source."""
 
     def warn(self, text: str) -> None:
-        """Add a warning to the response. An empty response then has a body, and the status 200."""
+        """Add a warning to the response. An empty response then has a body, and the status 200.
+
+        Use it where Vault warns, or where a protection is at stake. Otherwise, use `advise`.
+        """
 
     def advise(self, text: str) -> None:
         """Add a warning that Vault does not give. An empty response keeps the status 204, and has it in a header."""
@@ -262,6 +265,7 @@ class MountContext(Context, Protocol):
         """Schedule a task within this atomic step: `Engine.run_task` is called with its name at that time or soon after.
 
         A task that is already scheduled is moved. After its execution, it is no longer scheduled.
+        `engines/transit/rotation.py` is an example.
 
         Disabling the mount drops its tasks, except those with `is_cleanup`: they remove something from an external system,
         and the mount's storage stays until they succeed. Such a task must not schedule itself forever.
@@ -313,7 +317,7 @@ class MountContext(Context, Protocol):
     def external_key(self, reference: str, *, is_anonymous: bool | None = None) -> ExternalKey:
         """Return the key "CONFIGURATION:KEY" without calling its holder. Only the leader may await its methods.
 
-        A worker or standby leaves the request to the leader here.
+        A worker or standby leaves the request to the leader here. So call it before the handler returns its coroutine.
 
         Args:
             reference: the value of `external_key_ref`. The engine lists those that it stores in `Engine.external_keys`.

@@ -12,6 +12,7 @@
             ctx.note_use(ROLES, name)
 
 The core stores the times of use, deletes them with their records, and applies the policies. Facts never contain a value.
+A login needs no `note_use` if it sets `Login.role`. `engines/kv/reports.py` is an example for secrets.
 """
 
 from collections.abc import Callable, Iterator

@@ -6,7 +6,10 @@
         compared = (Compared(Loss.ROOT_CREDENTIALS, "config", Config, lambda config: [config.password]),)
 
 A record is set back if it has a value today that the snapshot's record lacks. For a credential that works again, it is
-the other way round. Values are compared, and never shown.
+the other way round. Values are compared, and never shown. All other records that differ are only counted.
+
+If the engine rotates the credential, add `rotated`, so that a restore keeps the newer one. `engines/database/restores.py` is
+an example.
 """
 
 from collections.abc import Callable, Hashable, Iterable

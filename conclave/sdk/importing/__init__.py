@@ -1,6 +1,7 @@
 """The translation of an engine's records from a snapshot of Vault or OpenBao. Start with `importer.py`.
 
 An engine's `importer` names its class, which is in a module `importing` beside the engine.
+`engines/totp/importing.py` is a short example.
 """
 
 from conclave.formats.protobuf import DecodeError, Timestamp, message, nanoseconds_of, unknown_fields

@@ -1,1 +1,1 @@
-"""The certificates that a cluster issues for its own listeners."""
+"""The certificates that a cluster issues for its own listeners. Start with `renewal.py`."""

@@ -1,6 +1,8 @@
 """A cluster that archives under load, while its nodes and its bucket fail and its keys and state are replaced.
 
-See docs/internals/faults.md.
+The bucket fails, stalls, loses responses, or stores uploads late. Meanwhile leaders are killed and frozen, keys and shares
+are replaced, a snapshot is imported, and the cluster is restored. At the end, all nodes are killed under load.
+`test_chaos.py` then restores random times, and has the rules. See docs/internals/faults.md.
 """
 
 import base64

@@ -1,4 +1,8 @@
-"""Switchovers and disasters under load, judged only by the responses that clients got. See docs/internals/faults.md."""
+"""Switchovers and disasters under load, judged only by the responses that clients got. See docs/internals/faults.md.
+
+One cluster has Raft and key shares, the other an external store and a static seal. Clients write to both, and no cluster may
+accept a write while the other is the primary. `test_chaos.py` has the other rules.
+"""
 
 import contextlib
 import itertools

@@ -1,4 +1,7 @@
-"""Random sequences of an operator's steps on three clusters, without waiting for secondaries in between."""
+"""Random sequences of an operator's steps on three clusters, without waiting for secondaries in between.
+
+`SEEDS=100` in the environment plays more of them.
+"""
 
 import asyncio
 import os

@@ -6,6 +6,8 @@ No fault loses data that the store has acknowledged. So beside the rules of `cha
 * the cluster is not whole again after a fault, or a node takes no write at the end,
 * no checkpoint was written, or the log before it was not deleted,
 * a file of the store holds something that clients have sent.
+
+A promoted primary of PostgreSQL commits alone until its standby is rebuilt; no fault hits it in that time.
 """
 
 import contextlib

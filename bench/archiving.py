@@ -5,6 +5,8 @@ second would slow down the other cluster.
 
 A replay is `snapshot fetch` and `snapshot verify`, which computes the final state. Each write creates a secret, and the
 base is empty. A restore also stores that state on a new node.
+
+Most of an archive's cost is SHA-256, so it depends on the processor.
 """
 
 import argparse

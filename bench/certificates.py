@@ -8,6 +8,7 @@
 
 `--external COMMIT` measures two other rates of `issue`: with the issuer's key in one OpenBao's transit engine, which both
 programs use; and with an internal key, beside that commit. Each ratio is the median of the rounds' ratios.
+The server that holds the key shares the cores with the clusters.
 
 `bench/certificate_store.py` measures a mount with many certificates.
 """

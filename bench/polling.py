@@ -2,6 +2,8 @@
 
 Both pairs run at the same time, each with its own bucket in SeaweedFS. Then single writes follow, each after a silence. Their
 delays last from the acknowledgement until the archive can restore the write, and until the secondary has applied it.
+
+The archive is new. Beyond 12,000 segments, listings add about 0.16 requests a second.
 """
 
 import argparse

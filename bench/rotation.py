@@ -2,6 +2,9 @@
 
 The rate during a rotation is compared with the mean of the rates before and after it. The fleet's tokens and leases are
 encrypted again, too, so the smaller run takes longer for each secret.
+
+It fails if a request fails, or if the time for each secret grows by half. With many secrets, the fleet must also keep
+most of its rate, and no node's anonymous memory may grow by much.
 """
 
 import argparse

@@ -4,6 +4,9 @@ report   the longest stall of another client during a report: a token whose rule
 page     the CPU time of a page of 100 entities: among many, against among a tenth of them
 read     the instructions of a fleet's read: this tree, against an earlier commit; needs valgrind
 write    the same for a fleet's write
+
+Each measurement is the median on a single node with one worker. A stall is the node's CPU time while a request to
+`sys/health` waits. Instructions are counted with filled caches and without timers, so the state is not flushed.
 """
 
 import argparse

@@ -1,6 +1,8 @@
 """The CPU time of `kv get` from conclave.pyz, beside `bao kv get`. It fails if ours takes more.
 
 The commands take turns against one node, and each figure is a median.
+
+The first start of conclave.pyz is slower, because it fills the cache of bytecode.
 """
 
 import argparse

@@ -1,7 +1,8 @@
 """Some operations beside Vault and OpenBao, with each node in a network namespace of its own and 1 ms between them.
 
 The delay is that of a round trip between two nodes; the clients reach every node without it. `vault` must be on the PATH.
-Needs root, or unprivileged user namespaces.
+Needs `ip`, `unshare`, `nsenter` and `/dev/net/tun`, and root or unprivileged user namespaces. As root, the relay between the
+nodes has real-time priority; otherwise its packets also wait for a core. The result has the measured round trip.
 """
 
 import argparse

@@ -38,13 +38,13 @@ def run_at_a_terminal(script, variables):
 
 
 def test_the_commands_on_the_page_work_through_a_standby(tmp_path):
-    nonce = "$(conclave operator rotate-keys -status | awk '/^Nonce/ { print $2 }')"
-    script = blocks("sh").replace("rotate-keys    #", f'rotate-keys -nonce={nonce} "$SHARE" > new #')
+    nonce = "$(conclave operator rekey -status | awk '/^Nonce/ { print $2 }')"
+    script = blocks("sh").replace("rekey    #", f'rekey -nonce={nonce} "$SHARE" > new #')
     verifying = (
-        f"for it in $(awk '/^Key [123]:/ {{ print $3 }}' new); do conclave operator rotate-keys -verify -nonce={nonce}"
+        f"for it in $(awk '/^Key [123]:/ {{ print $3 }}' new); do conclave operator rekey -verify -nonce={nonce}"
     )
     script = script.replace(
-        "conclave operator rotate-keys -verify", verifying.replace("-status", "-verify -status") + ' "$it"; done'
+        "conclave operator rekey -verify", verifying.replace("-status", "-verify -status") + ' "$it"; done'
     )
     script = re.sub(r"conclave operator (rotate -all|key-status)", r"VAULT_TOKEN=$ROTATOR \g<0>", script)
     with region(tmp_path, "east", 3) as east, region(tmp_path, "west", seal=STATIC_SEAL) as west:

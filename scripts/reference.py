@@ -1,15 +1,15 @@
 """Write the reference pages of docs/ from the declarations they describe, or check that they are up to date.
 
-    python scripts/reference.py            writes the generated pages of docs/reference/, and deletes stale API pages
-    python scripts/reference.py --check    names the pages that are out of date; exit code 1 if any is
+    python -m scripts.reference            writes the generated pages of docs/reference/, and deletes stale API pages
+    python -m scripts.reference --check    names the pages that are out of date; exit code 1 if any is
 
 A page's introduction is written by hand and ends with a marker; the rest is generated: configuration keys from
 `conclave/config/schema.py`, commands from the registry of the command line, metrics from the table in
-`conclave/telemetry/metrics.py`. The API pages, one for each mount, come entirely from the engines' declarations.
+`conclave/telemetry/metrics.py`. `reference_api.py` writes the API pages.
 """
 
-import re
 import sys
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, Literal, get_args, get_origin
@@ -24,37 +24,13 @@ from conclave.config import schema
 from conclave.config.seals import SEALS, Seal
 from conclave.config.unsupported import UNSUPPORTED
 from conclave.config.values import plain_type
-from conclave.engines import REGISTRY as ENGINES
 from conclave.formats.durations import format_duration
-from conclave.methods import REGISTRY as METHODS
-from conclave.sdk.engine import Declaration, Engine, Operation, Works
-from conclave.system.routes.whole import System
 from conclave.telemetry.metrics import Metrics, Summary, prometheus_name
 from conclave.telemetry.prometheus import kind_of
+from scripts import reference_api
 
 DOCS: Final = Path(__file__).resolve().parent.parent / "docs" / "reference"
 API: Final = DOCS / "api"
-SAME_METHODS: Final = {"oidc": "jwt"}
-"""Auth methods that are another one under a second name, and share its page."""
-PLACES: Final = {
-    Works.IN_NAMESPACES: ("namespace", "exists in every namespace", "400 outside the root namespace"),
-    Works.ON_SECONDARY: ("secondary", "works on a DR secondary", "400"),
-    Works.ON_UNCHECKED_STATE: (
-        "unchecked",
-        "works while the node's state is [being checked, or corrupt](../health.md#integrity-checks)",
-        "forwarded or held, or 503",
-    ),
-    Works.UNDER_OVERLOAD: ("overload", "is never rejected for overload", "may get 503"),
-    Works.WITH_FAILED_AUDIT: ("failed audit", "works while all audit devices fail", "rejected"),
-}
-SHARED_FIELDS_MIN: Final = 6
-"""Fewer fields are easier to read again than to look up."""
-MOUNTS: Final[tuple[tuple[str, str, type[Engine]], ...]] = (
-    ("sys.md", "sys", System),
-    *((f"secrets/{name}.md", name, engine) for name, engine in sorted(ENGINES.items())),
-    *((f"auth/{SAME_METHODS.get(name, name)}.md", f"auth/{name}", method) for name, method in sorted(METHODS.items())),
-)
-"""Each API page: its file below `API`, the default path of the mount, and the engine."""
 MARKER: Final = "<!-- What follows is written by scripts/docs. Change the source it describes, and run that. -->\n"
 CONFIGURATION_BLOCKS: Final[tuple[tuple[str, type[Struct]], ...]] = (
     ("Top level", schema.ServerConfig),
@@ -96,15 +72,10 @@ OTHER_SERVERS_FLAGS: Final = frozenset(
     }
 )
 """Flags that the command line has for Vault and OpenBao servers, and that Conclave rejects or ignores."""
-METHODS_OF_OPERATIONS: Final = {
-    Operation.READ: "GET",
-    Operation.CREATE: "POST",
-    Operation.UPDATE: "POST",
-    Operation.PATCH: "PATCH",
-    Operation.DELETE: "DELETE",
-    Operation.LIST: "LIST",
-    Operation.SCAN: "SCAN",
-}
+SHARED_FLAGS_MIN: Final = 3
+"""Fewer flags are easier to read again than to look up."""
+COMMON_FLAGS: Final = ("field", "mount", "dr-token")
+"""Flags that many commands have with one meaning."""
 
 
 def main() -> int:
@@ -125,11 +96,14 @@ def main() -> int:
 
 
 def _pages() -> dict[Path, str]:
-    introduced = {"configuration": configuration(), "api/index": api_index(), "cli": commands(), "metrics": metrics()}
-    pages = {DOCS / f"{name}.md": [_introduction(DOCS / f"{name}.md"), *lines] for name, lines in introduced.items()}
-    pages |= {
-        API / page: list(api_page(mount, engine)) for page, mount, engine in MOUNTS if engine.type not in SAME_METHODS
+    introduced = {
+        "configuration": configuration(),
+        "api/index": reference_api.index(),
+        "cli": commands(),
+        "metrics": metrics(),
     }
+    pages = {DOCS / f"{name}.md": [_introduction(DOCS / f"{name}.md"), *lines] for name, lines in introduced.items()}
+    pages |= {API / file: lines for file, lines in reference_api.pages(MARKER)}
     return {file: "\n".join(lines).rstrip() + "\n" for file, lines in pages.items()}
 
 
@@ -207,134 +181,29 @@ def _default(field: structs.FieldInfo) -> str:
     return f"`{str(default).lower() if isinstance(default, bool) else default}`" if default != "" else ""
 
 
-# -- API --
-
-
-def api_index() -> Iterator[str]:
-    """Yield the table of mounts."""
-    yield from ["## Mounts", "", "| mount | what it is |", "|---|---|"]
-    yield from (f"| [`{mount}`]({page}) | {_summary(engine)} |" for page, mount, engine in MOUNTS)
-
-
-def api_page(mount: str, engine: type[Engine]) -> Iterator[str]:
-    """Yield the page of one mount: a section for each path."""
-    yield from [f"# API: {mount}", "", MARKER, _summary(engine), ""]
-    yield from [f"The [common rules]({'' if engine is System else '../'}index.md) apply to every path.", ""]
-    if engine is System:
-        yield from ["The [last section](#where-each-path-works) shows where each path works.", ""]
-    for name, same in SAME_METHODS.items():
-        if mount == f"auth/{same}":
-            yield from [f"`auth/{name}` has the same paths and fields.", ""]
-    listed = _listed_fields(mount, list(engine.declarations()))
-    by_pattern: dict[str, list[Declaration]] = {}
-    for declared in engine.declarations():
-        by_pattern.setdefault(declared.pattern, []).append(declared)
-    for pattern, declarations in sorted(by_pattern.items()):
-        yield from [f"## `{mount}/{pattern}`", ""]
-        for declared in declarations:
-            yield f"* **{METHODS_OF_OPERATIONS[declared.operation]}**{_notes(declared)}: {declared.summary}"
-            yield from (f"    * {line}" for line in _shared(declared, mount, listed))
-        yield ""
-    if engine is System:
-        yield from _places(by_pattern)
-
-
-def _places(by_pattern: Mapping[str, list[Declaration]]) -> Iterator[str]:
-    """Yield the table of where the paths of `sys/` work."""
-    yield from ["## Where each path works", "", "| column | with *yes*, the path | otherwise |", "|---|---|---|"]
-    yield from (f"| {name} | {meaning} | {otherwise} |" for name, meaning, otherwise in PLACES.values())
-    yield from ["", "Paths of other mounts work in every namespace, and have *yes* in no other column.", ""]
-    yield from [
-        f"| path | methods | {' | '.join(name for name, _, _ in PLACES.values())} |",
-        "|---" * (2 + len(PLACES)) + "|",
-    ]
-    for pattern, declarations in sorted(by_pattern.items()):
-        rows: dict[str, list[str]] = {}
-        for declared in declarations:
-            cells = " | ".join("yes" if place in _in_effect(declared) else "" for place in PLACES)
-            rows.setdefault(cells, []).append(METHODS_OF_OPERATIONS[declared.operation])
-        yield from (f"| `sys/{pattern}` | {', '.join(methods)} | {cells} |" for cells, methods in rows.items())
-
-
-def _in_effect(declared: Declaration) -> Works:
-    """Add what follows from other options: a sealed node has no role and no state, and some routes have no audit records."""
-    if declared.while_sealed:
-        return declared.works | Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE | Works.WITH_FAILED_AUDIT
-    is_unaudited = Works.WITHOUT_AUDIT in declared.works or (declared.is_local and not declared.authenticated)
-    return declared.works | Works.WITH_FAILED_AUDIT if is_unaudited else declared.works
-
-
-def _summary(engine: type[Engine]) -> str:
-    return (engine.__doc__ or "").strip().splitlines()[0]
-
-
-def _notes(declared: Declaration) -> str:
-    notes = [
-        note
-        for note, holds in (
-            ("no token", not declared.authenticated),
-            ("any token", declared.is_granted),
-            ("sudo", declared.sudo),
-            ("while sealed, too", declared.while_sealed),
-            ("no token before initialization", bool(declared.before_init)),
-            ("this node", declared.is_local),
-        )
-        if holds
-    ]
-    return f" ({', '.join(notes)})" if notes else ""
-
-
-def _listed_fields(mount: str, declarations: Sequence[Declaration]) -> dict[str, set[str]]:
-    """Return the long sets of fields, each by the link to the operation with the shortest path that has it."""
-    anchors = [_anchor(mount, pattern) for pattern in {each.pattern for each in declarations}]
-    listed: dict[str, set[str]] = {}
-    for declared in sorted(declarations, key=lambda each: (len(each.pattern), each.operation is Operation.PATCH)):
-        fields = set(_fields(declared))
-        is_linkable = anchors.count(_anchor(mount, declared.pattern)) == 1
-        if is_linkable and len(fields) >= SHARED_FIELDS_MIN and fields not in listed.values():
-            listed[_link(mount, declared)] = fields
-    return listed
-
-
-def _shared(declared: Declaration, mount: str, listed: Mapping[str, set[str]]) -> list[str]:
-    """Return an operation's fields, with a link instead of the largest set that another operation lists."""
-    fields = list(_fields(declared))
-    links = [link for link, each in listed.items() if each <= set(fields) and link != _link(mount, declared)]
-    if not links:
-        return fields
-    link = max(links, key=lambda each: len(listed[each]))
-    return [f"the fields of {link}", *(line for line in fields if line not in listed[link])]
-
-
-def _link(mount: str, declared: Declaration) -> str:
-    method = METHODS_OF_OPERATIONS[declared.operation]
-    return f"[{method} `{mount}/{declared.pattern}`](#{_anchor(mount, declared.pattern)})"
-
-
-def _anchor(mount: str, pattern: str) -> str:
-    return re.sub(r"[^\w-]", "", mount + pattern).lower()
-
-
-def _fields(declared: Declaration) -> Iterator[str]:
-    if declared.fields is None:
-        return
-    for field in structs.fields(declared.fields):
-        description = _description(field)
-        yield f"`{field.encode_name}`" + (f": {description}" if description else "")
-
-
 # -- command line --
 
 
 def commands() -> Iterator[str]:
-    """Yield a section for each command: what its help says, but for the flags that all of them have."""
-    yield from ["## Flags of every command that talks to a server", ""]
-    yield from _flags([*HTTP_FLAGS, FORMAT])
-    for name in sorted(registry.REGISTRY):
-        declared = load(name)
-        yield from [f"## conclave {name}", "", f"`conclave {declared.usage}`", ""]
-        yield from [*_prose(declared.help), ""]
-        yield from _flags([flag for flag in declared.flags if flag is not FORMAT])
+    """Yield a section for each command: what its help says, with a link in place of flags that are stated elsewhere."""
+    loaded = {name: load(name) for name in sorted(registry.REGISTRY)}
+    uses = Counter(_flag(flag) for declared in loaded.values() for flag in declared.flags)
+    common = {
+        max((line for line in uses if line.startswith(f"* `-{name}=")), key=uses.__getitem__) for name in COMMON_FLAGS
+    }
+    yield from ["## Flags of every command that talks to a server", "", *_flags([*HTTP_FLAGS, FORMAT]).values(), ""]
+    yield from ["## Shared flags", "", "A command has these if its section names them.", "", *sorted(common), ""]
+    stated: dict[str, Mapping[str, str]] = {}
+    for name, declared in loaded.items():
+        flags = _flags([flag for flag in declared.flags if flag is not FORMAT])
+        own = {flag: line for flag, line in flags.items() if line not in common}
+        lines = _linked_flags(own, stated)
+        if len(lines) == len(own):
+            stated[name] = own
+        if shared := [f"`-{flag}`" for flag in flags if flag not in own]:
+            lines.append(f"* [Shared](#shared-flags): {', '.join(shared)}")
+        yield from [f"## conclave {name}", "", f"`conclave {declared.usage}`", "", *_prose(declared.help), ""]
+        yield from [*lines, ""] if lines else []
     yield from ["## For other servers", ""]
     yield "These are for Vault and OpenBao servers. Conclave rejects or ignores them."
     yield ""
@@ -353,15 +222,26 @@ def _prose(help_text: str) -> Iterator[str]:
         yield "```"
 
 
-def _flags(flags: Sequence[Flag]) -> Iterator[str]:
-    shown = [flag for flag in flags if flag.name not in OTHER_SERVERS_FLAGS]
-    for flag in shown:
-        value = "" if flag.kind is Kind.BOOLEAN else f"=<{flag.kind.value}>"
-        names = ", ".join(f"`-{name}{value}`" for name in (flag.name, *flag.aliases))
-        variable = f" (`BAO_{flag.variable}`, `VAULT_{flag.variable}`)" if flag.variable else ""
-        yield f"* {names}: {flag.help}{variable}"
-    if shown:
-        yield ""
+def _linked_flags(flags: Mapping[str, str], stated: Mapping[str, Mapping[str, str]]) -> list[str]:
+    """Return a command's flags. Those that an earlier command also has are only named, with a link to it."""
+    same = {name: [flag for flag in flags if others.get(flag) == flags[flag]] for name, others in stated.items()}
+    other = max(same, key=lambda name: len(same[name]), default="")
+    if len(same.get(other, ())) < SHARED_FLAGS_MIN:
+        return list(flags.values())
+    names = ", ".join(f"`-{flag}`" for flag in same[other])
+    link = f"* As for [`{other}`](#conclave-{other.replace(' ', '-')}): {names}"
+    return [*(line for flag, line in flags.items() if flag not in same[other]), link]
+
+
+def _flags(flags: Sequence[Flag]) -> dict[str, str]:
+    return {flag.name: _flag(flag) for flag in flags if flag.name not in OTHER_SERVERS_FLAGS}
+
+
+def _flag(flag: Flag) -> str:
+    value = "" if flag.kind is Kind.BOOLEAN else f"=<{flag.kind.value}>"
+    names = ", ".join(f"`-{name}{value}`" for name in (flag.name, *flag.aliases))
+    variable = f" (`BAO_{flag.variable}`, `VAULT_{flag.variable}`)" if flag.variable else ""
+    return f"* {names}: {flag.help}{variable}"
 
 
 # -- metrics --

@@ -37,7 +37,7 @@ def headings(page: str) -> set[str]:
 
 def test_the_reference_pages_are_what_the_code_says() -> None:
     done = subprocess.run(
-        [sys.executable, ROOT / "scripts" / "reference.py", "--check"], capture_output=True, text=True, check=False
+        [sys.executable, "-m", "scripts.reference", "--check"], cwd=ROOT, capture_output=True, text=True, check=False
     )
 
     assert done.returncode == 0, done.stdout + done.stderr
@@ -134,6 +134,7 @@ def test_every_page_is_in_the_menu() -> None:
 def test_every_page_is_linked_from_an_index() -> None:
     indexes = [page for page in PAGES if page.name == "index.md"]
     linked = {index.parent / link for index in indexes for link in re.findall(r"\]\(([^)#]+)\)", index.read_text())}
+    linked |= set(EMERGENCIES[1:])  # Troubleshooting is their index, which a test below checks.
 
     assert [page for page in PAGES if page not in {*linked, DOCS / "index.md"}] == []
 

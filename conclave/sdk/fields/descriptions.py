@@ -34,6 +34,7 @@ class Field(Struct, frozen=True):
         is_text_map: whether it takes an object whose values are all strings.
         declared_by: the full name of the Struct, or of the base class, that declares it.
         label: what forms call it; only the web interface sets this.
+        sent_kinds: `kind` and `item_kind` as clients send the field, if they differ from the declared type.
         is_confidential: None if the declaration does not say. `marks.py` explains this and those up to `group`.
     """
 
@@ -67,6 +68,8 @@ class Field(Struct, frozen=True):
     is_text_map: bool = False
     declared_by: str = ""
     label: str = ""
+    is_duration_text: bool = False
+    sent_kinds: tuple[str, str] | None = None
 
 
 @cache
@@ -78,6 +81,12 @@ def fields_of(described: type[Struct]) -> tuple[Field, ...]:
         group = field.group or group
         fields.append(structs.replace(field, common_place=places.get(field.name, 0), is_kept=is_kept, group=group))
     return tuple(fields)
+
+
+def as_sent(field: Field) -> Field:
+    """Return a field with the type that clients send."""
+    kind, item_kind = field.sent_kinds or (field.kind, field.item_kind)
+    return structs.replace(field, kind=kind, item_kind=item_kind)
 
 
 def _describe(described: type[Struct], field: structs.FieldInfo) -> Field:

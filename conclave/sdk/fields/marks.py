@@ -3,15 +3,18 @@
     excluded_ranges: Annotated[list[str] | None, needs(Feature.VAULT_FIELDS)] = None
     local: Annotated[bool, ignored("there is no performance replication")] = False
 
+A mark goes into the field's `Annotated`, after its `Meta`. In a union, a constraint belongs to one type, and marks stay
+outside: `Annotated[Annotated[str, Meta(max_length=64)] | None, confidential()]`.
+
 An older leader would ignore the stored value of a new field, so a request that sets one is rejected during an upgrade. If
 the field restricts nothing, `ignored_until` drops it instead, as the older release does.
 A request that sets an ignored field gets a warning. `tests/repo/test_no_ignored_fields.py` checks that every field is either
 used or marked.
 
 Policies judge a field as its handler takes it. So a field says what its type does not: with `normalized`, `older_name_of`,
-`in_path` and `implied_by`.
+`in_path` and `implied_by`. White space around a value needs no mark.
 
-The other marks only shape the forms of the web interface, and change nothing in the API:
+The other marks only shape the forms of the web interface and the descriptions, and change nothing in the API:
 
     @common("username", "password")
     @keeps_omitted
@@ -95,12 +98,16 @@ POLICY_NAMES: Final = Meta(
     extra={FORM + "refers_to": POLICIES, NORMALIZED: lambda text: [name.lower() for name in split_commas(text)]}
 )
 """Marks names of policies, which ignore case."""
-DURATION_TEXT: Final = Meta(extra={NORMALIZED: seconds_in})
+DURATION_TEXT: Final = Meta(extra={NORMALIZED: seconds_in, FORM + "is_duration_text": True})
 """Marks a string that is a duration. A field of the type `Seconds` needs no mark."""
 PASSWORD_POLICY_NAME: Final = _for_forms(refers_to=Reference(("/sys/policies/password",)))
+"""Marks the name of a password policy, so that forms offer the existing ones."""
 ENTITY_IDS: Final = _for_forms(refers_to=ENTITIES)
+"""Marks ids of entities. People choose or type names, and the form converts them."""
 GROUP_IDS: Final = _for_forms(refers_to=GROUPS)
+"""Marks ids of groups. People choose or type names, and the form converts them."""
 AUTH_ACCESSORS: Final = _for_forms(refers_to=AUTH_MOUNTS)
+"""Marks accessors of auth methods. People choose or type names, and the form converts them."""
 
 
 def normalized(normalize: Callable[[str], Any], *, only_denies: bool = False) -> Meta:
@@ -202,6 +209,16 @@ def refers_to(
     return _for_forms(refers_to=Reference(lists, also, is_checked, admitted_by, name_key, id_key))
 
 
+def sent_as(kind: str, *, of: str = "") -> Meta:
+    """Mark a field whose handler converts it, with the type that clients send. OpenAPI and the manual show that type.
+
+    Args:
+        kind: a type of JSON Schema, such as "array" or "boolean".
+        of: the type of an array's items.
+    """
+    return _for_forms(sent_kinds=(kind, of))
+
+
 def one_of(*values: str) -> Meta:
     """Mark the values that forms offer. Unlike with a `Literal`, the handler checks the field, with its own message."""
     return _for_forms(offered=values)
@@ -227,7 +244,10 @@ def group(title: str) -> Meta:
 
 
 def common(*names: str) -> Callable[[S], S]:
-    """Name the fields of a Struct that most people set. Forms show them in this order, and fold the others away."""
+    """Name the fields of a Struct that most people set. Forms show them in this order, and fold the others away.
+
+    Without this mark, forms show the first six fields.
+    """
 
     def mark(declared: S) -> S:
         if unknown := set(names).difference(declared.__struct_encode_fields__):

@@ -15,7 +15,7 @@ from msgspec import Raw
 from conclave.core.routing.mounts import FIXED_PATHS, is_auth_path
 from conclave.sdk.engine import Declaration, Engine, Operation
 from conclave.sdk.fields.bodies import escape_html
-from conclave.sdk.fields.descriptions import Field, fields_of
+from conclave.sdk.fields.descriptions import Field, as_sent, fields_of
 from conclave.sdk.names import AUTH_PREFIX, table_path_of
 
 OPENAPI_VERSION: Final = "3.0.2"
@@ -154,7 +154,7 @@ def _operation_id(declared: Declaration) -> str:
 def _add_fields(operation: dict[str, Any], declared: Declaration) -> None:
     if declared.fields is None:
         return
-    properties = {field.name: _schema(field) for field in fields_of(declared.fields)}
+    properties = {field.name: _schema(as_sent(field)) for field in fields_of(declared.fields)}
     if _METHODS[declared.operation] in ("post", "patch"):
         required = [field.name for field in fields_of(declared.fields) if field.is_required]
         schema = {"type": "object", "properties": properties} | ({"required": required} if required else {})
@@ -227,7 +227,7 @@ def _description(engine: type[Engine]) -> str:
 def _help_on_field(name: str, field: Field | None) -> list[str]:
     if field is None:
         return [f"    {name} (string)", "", "        A part of the path.", ""]
-    kind = "duration" if field.is_seconds else field.kind
+    kind = "duration" if field.is_seconds else as_sent(field).kind
     description = textwrap.wrap(field.description, LINE_CHARACTERS_MAX - 8)
     return [f"    {name} ({kind})", "", *(f"        {line}" for line in description), ""]
 

@@ -86,6 +86,8 @@ def fields_of(described: type[Struct]) -> tuple[Field, ...]:
 def as_sent(field: Field) -> Field:
     """Return a field with the type that clients send."""
     kind, item_kind = field.sent_kinds or (field.kind, field.item_kind)
+    if kind == "duration":
+        return structs.replace(field, is_duration_text=True)
     return structs.replace(field, kind=kind, item_kind=item_kind)
 
 

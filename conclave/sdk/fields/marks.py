@@ -213,7 +213,7 @@ def sent_as(kind: str, *, of: str = "") -> Meta:
     """Mark a field whose handler converts it, with the type that clients send. OpenAPI and the manual show that type.
 
     Args:
-        kind: a type of JSON Schema, such as "array" or "boolean".
+        kind: a type of JSON Schema, such as "array" or "boolean"; or "duration".
         of: the type of an array's items.
     """
     return _for_forms(sent_kinds=(kind, of))

@@ -37,7 +37,7 @@ _Show: TypeAlias = Callable[[list[str]], Response]
 class Page(Struct):
     """A page of a listing."""
 
-    after: Annotated[str, Meta(description="Only names after this one.")] = ""
+    after: Annotated[str, Meta(description="Only names that sort after this one.")] = ""
     limit: Annotated[int, Meta(description="Maximum number of names; unlimited by default.")] = 0
 
 

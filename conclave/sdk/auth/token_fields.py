@@ -37,23 +37,30 @@ class TokenFields(Struct):
     token_policies: Annotated[
         list[str] | None, Meta(description="The policies of tokens from a login."), POLICY_NAMES
     ] = None
-    token_ttl: Annotated[Seconds | None, Meta(description="The lifetime of those tokens.")] = None
-    token_max_ttl: Annotated[Seconds | None, Meta(description="Their maximum lifetime with renewals.")] = None
-    token_explicit_max_ttl: Annotated[Seconds | None, Meta(description="Their final maximum lifetime.")] = None
-    token_period: Annotated[
-        Seconds | None, Meta(description="Their lifetime after each renewal, without a maximum.")
+    token_ttl: Annotated[Seconds | None, Meta(description="A token's lifetime; the mount's by default.")] = None
+    token_max_ttl: Annotated[
+        Seconds | None, Meta(description="A token's maximum lifetime with renewals; the mount's by default.")
     ] = None
-    token_num_uses: Annotated[int | None, Meta(description="Number of uses; 0: unlimited.")] = None
-    token_bound_cidrs: Annotated[list[str] | None, Meta(description="Networks from which they can be used.")] = None
+    token_explicit_max_ttl: Annotated[
+        Seconds | None, Meta(description="A fixed maximum lifetime, which also ends periodic tokens; 0: none.")
+    ] = None
+    token_period: Annotated[
+        Seconds | None,
+        Meta(description="Makes tokens periodic: each renewal gives this lifetime, without a maximum age."),
+    ] = None
+    token_num_uses: Annotated[int | None, Meta(description="Number of requests per token; 0: unlimited.")] = None
+    token_bound_cidrs: Annotated[
+        list[str] | None, Meta(description="Networks from which tokens can be used; empty: any.")
+    ] = None
     token_no_default_policy: Annotated[bool | None, Meta(description="Leave out the policy `default`.")] = None
     token_type: Annotated[
         str | None,
-        Meta(description="`service`, `batch`, or `default`: the mount's setting."),
+        Meta(description="`service`, `batch`, or `default` for the mount's type; `default` by default."),
         one_of("default", "service", "batch"),
     ] = None
     token_strictly_bind_ip: Annotated[
         bool | None,
-        Meta(description="Whether they can only be used from the address of the login."),
+        Meta(description="Whether a token only works from the address of its login."),
         needs(Feature.ADDRESS_BOUND_TOKENS),
     ] = None
     alias_metadata: Annotated[

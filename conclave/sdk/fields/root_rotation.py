@@ -20,13 +20,17 @@ Period: TypeAlias = Annotated[
     Seconds | None, Meta(description="Time between two rotations of the mount's own credential; 0: none."), _GATE
 ]
 Cron: TypeAlias = Annotated[
-    str | None, Meta(description="Or when to rotate it, as in cron; in UTC, or in the zone after `CRON_TZ=`."), _GATE
+    str | None,
+    Meta(description="A cron schedule instead of `rotation_period`; in UTC, or in the zone after `CRON_TZ=`."),
+    _GATE,
 ]
 Window: TypeAlias = Annotated[
-    Seconds | None, Meta(description="How late a scheduled rotation may be; at least an hour. 0: any time."), _GATE
+    Seconds | None,
+    Meta(description="How late a rotation of `rotation_schedule` may start; at least an hour. 0: any time."),
+    _GATE,
 ]
 Policy: TypeAlias = Annotated[str | None, Meta(description="Must be empty: there are no rotation policies."), HIDDEN]
-Disabled: TypeAlias = Annotated[bool | None, Meta(description="Whether the period or schedule is suspended.")]
+Disabled: TypeAlias = Annotated[bool | None, Meta(description="Whether automatic rotations are suspended.")]
 Overwrite: TypeAlias = Annotated[
     bool | None, Meta(description="Store the credential of this request even if a rotation has replaced it.")
 ]
@@ -57,7 +61,7 @@ class RootRotation(Struct):
     rotation_policy: Annotated[str | None, _ONLY_EMPTY, HIDDEN] = None
     disable_automated_rotation: Annotated[
         bool | None,
-        Meta(description="The mount's own password is never changed on a schedule, whatever this says."),
+        Meta(description="The mount's own password is never changed on a schedule, with either value."),
         HIDDEN,
     ] = None
 

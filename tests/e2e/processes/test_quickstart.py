@@ -1,11 +1,13 @@
 """The shell blocks of the README and the quick start, typed in their order by a reader with two terminals.
 
 Installing is left out: test_packages.py does that. The server listens at a free port, which both terminals learn from their
-environment or by its replacing the port on the page.
+environment or by its replacing the port on the page. The README's blocks before the installation need a cluster, and are in
+tests/e2e/setup_command/test_readme.py.
 """
 
 import signal
 import subprocess
+from itertools import dropwhile
 from pathlib import Path
 
 import pytest
@@ -26,7 +28,7 @@ def script_of(block: Block) -> str:
 @pytest.mark.parametrize("page", ["../README.md", "tutorials/quickstart.md"])
 def test_the_commands_on_the_page_work_as_they_stand(page: str, tmp_path: Path) -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    blocks = blocks_of(page)
+    blocks = list(dropwhile(lambda block: "pipx install" not in block.commands, blocks_of(page)))
     begins = next(number for number, block in enumerate(blocks) if "conclave server -dev" in block.commands)
     scripts = [script_of(block).replace(PORT_ON_THE_PAGE, address) for block in blocks]
     server = "\n".join(["set -eu", *scripts[: begins + 1]])

@@ -36,7 +36,7 @@ class Cubbyhole(SecretStore):
 
     @operation("{path...}", read=True)
     def read(self, ctx: Context, path: str) -> Response:
-        """Read a record of this token."""
+        """Read a secret of the calling token."""
         data = None if not path or path.endswith("/") else ctx.storage.get(_storage_path(ctx, path))
         if data is None:
             raise NotFound
@@ -44,7 +44,7 @@ class Cubbyhole(SecretStore):
 
     @operation("{path...}", update=True, body_bytes_max=SENT_BYTES_MAX)
     def write(self, ctx: Context, path: str) -> Response:
-        """Write a record of this token."""
+        """Create or replace a secret of the calling token; the body is its value, a JSON object."""
         if not path or path.endswith("/"):
             raise InvalidRequest("cannot write to a path ending in '/'")
         ctx.storage.put(_storage_path(ctx, path), stored_object(ctx.request.body))
@@ -52,14 +52,14 @@ class Cubbyhole(SecretStore):
 
     @operation("{path...}", delete=True)
     def delete(self, ctx: Context, path: str) -> Response:
-        """Remove a record of this token."""
+        """Remove a secret of the calling token."""
         if path and not path.endswith("/"):
             ctx.storage.delete(_storage_path(ctx, path))
         return Response()
 
     @operation("{path...}", list=Page)
     def list_names(self, ctx: Context, path: str, body: Page) -> Response | Later:
-        """List the names of this token's records."""
+        """List the names of the calling token's secrets."""
         return list_names(ctx.storage, _storage_path(ctx, path), body)
 
 

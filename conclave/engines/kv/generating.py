@@ -47,7 +47,11 @@ class _Options(Struct):
     cas: int = 0
 
 
-Options = Annotated[dict[str, Any], Meta(description="`cas`: the version to replace, 0 for none."), nested(_Options)]
+Options = Annotated[
+    dict[str, Any],
+    Meta(description="With the key `cas`: write only if that is the newest version; 0: only if there is none."),
+    nested(_Options),
+]
 
 
 class Rotation(Struct):

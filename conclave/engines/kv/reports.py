@@ -25,13 +25,15 @@ Owner: TypeAlias = Annotated[
 ]
 ExpireTime: TypeAlias = Annotated[
     str | None,
-    Meta(description="When its value stops working, for reports: `2027-03-01`, or RFC 3339. It stays readable."),
+    Meta(description="When the secret expires, for reports: `2027-03-01`, or RFC 3339. It stays readable."),
     needs(Feature.SECRET_DEADLINES),
     normalized(str.upper),
 ]
 RotationPeriod: TypeAlias = Annotated[
     Seconds | None,
-    Meta(description="How often generated keys get new values; without any, when reports call it overdue. 0: never."),
+    Meta(
+        description="How often generated keys get new values; 0: never. Reports call other secrets overdue at this age."
+    ),
     needs(Feature.SECRET_DEADLINES),
 ]
 

@@ -8,6 +8,7 @@ from msgspec import Meta, Struct
 from conclave.engines.kv import generating, reports
 from conclave.engines.kv.records import NO_UPKEEP, VERSIONS_MAX, Secret, Upkeep, load_config, save
 from conclave.sdk import Context, Feature, InvalidRequest, MountContext, needs
+from conclave.sdk.fields.marks import sent_as
 from conclave.sdk.formats import Seconds, SignedSeconds
 
 CUSTOM_KEYS_MAX: Final = 64
@@ -24,28 +25,43 @@ STORED_NAMES: Final = {
 
 
 class Settings(Struct):
-    max_versions: Annotated[int | None, Meta(description="Number of versions to keep; 0 means 10.")] = None
-    cas_required: Annotated[bool | None, Meta(description="Whether each write needs `cas`.")] = None
-    delete_version_after: Annotated[
-        SignedSeconds | None, Meta(description="Lifetime of a version; 0: the mount's setting; negative: unlimited.")
+    max_versions: Annotated[
+        int | None,
+        Meta(
+            description="Versions to keep. The larger of the mount's and the secret's number applies; 10 if both are 0."
+        ),
     ] = None
-    metadata_cas_required: Annotated[bool | None, Meta(description="The same for writes of metadata.")] = None
+    cas_required: Annotated[bool | None, Meta(description="Whether each write of a version needs `options.cas`.")] = (
+        None
+    )
+    delete_version_after: Annotated[
+        SignedSeconds | None,
+        Meta(description="The maximum lifetime of new versions; 0 or negative: unlimited."),
+        sent_as("duration"),
+    ] = None
+    metadata_cas_required: Annotated[
+        bool | None, Meta(description="Whether each write of metadata needs `metadata_cas`.")
+    ] = None
 
 
 class MetadataWrite(Settings):
     delete_version_after: Annotated[
-        Seconds | None, Meta(description="Lifetime of a version; 0: the mount's setting.")
+        Seconds | None, Meta(description="The lifetime of new versions, at most the mount's; 0: the mount's.")
     ] = None
     custom_metadata: Annotated[
         dict[str, str] | None, Meta(description="Free text by name; replaces the current entries.")
     ] = None
-    metadata_cas: Annotated[int | None, Meta(description="The version of the metadata to replace.")] = None
+    metadata_cas: Annotated[int | None, Meta(description="Write only if this is the `current_metadata_version`.")] = (
+        None
+    )
     owner: reports.Owner = None
     expire_time: reports.ExpireTime = None
     rotation_period: reports.RotationPeriod = None
     generate: Annotated[
         dict[str, str] | None,
-        Meta(description="The keys that a rotation generates, each with a password policy, or empty for the default."),
+        Meta(
+            description="The keys that a rotation generates, each with its password policy; empty: the default policy."
+        ),
         needs(Feature.GENERATED_VALUES),
     ] = None
 
@@ -54,10 +70,12 @@ class MetadataPatch(Settings):
     """Changes of a secret's metadata; null resets a field."""
 
     delete_version_after: Annotated[
-        Seconds | None, Meta(description="Lifetime of a version; 0: the mount's setting.")
+        Seconds | None, Meta(description="The lifetime of new versions, at most the mount's; 0: the mount's.")
     ] = None
     custom_metadata: Annotated[dict[str, Any] | None, Meta(description="Entries to set; null removes an entry.")] = None
-    metadata_cas: Annotated[int | None, Meta(description="The version of the metadata to replace.")] = None
+    metadata_cas: Annotated[int | None, Meta(description="Write only if this is the `current_metadata_version`.")] = (
+        None
+    )
     owner: reports.Owner = None
     expire_time: reports.ExpireTime = None
     rotation_period: reports.RotationPeriod = None

@@ -65,7 +65,7 @@ class KvV1(SecretStore):
 
     @operation("{path...}", read=True, invalidated_by=("kv-v1/write", "kv-v1/delete"), is_repeatable=True)
     def read(self, ctx: Context, path: str) -> Response:
-        """Read a secret."""
+        """Read a secret; `?revision=true` also returns its revision."""
         data = None if not path or path.endswith("/") else ctx.storage.get(f"data/{path}")
         if data is None:
             raise NotFound
@@ -78,7 +78,7 @@ class KvV1(SecretStore):
 
     @operation("{path...}", update=True, body_bytes_max=SENT_BYTES_MAX)
     def write(self, ctx: Context, path: str) -> Response:
-        """Write a secret."""
+        """Create or replace a secret; the body is its value, a JSON object."""
         if not path or path.endswith("/"):
             raise InvalidRequest("cannot write to a path ending in '/'")
         if ctx.request.query:
@@ -89,7 +89,7 @@ class KvV1(SecretStore):
 
     @operation("{path...}", delete=True)
     def delete(self, ctx: Context, path: str) -> Response:
-        """Remove a secret; with `?revision=`, only if it has not changed."""
+        """Remove a secret; with `?revision=`, only if it still has that revision."""
         if not path or path.endswith("/"):
             return Response()
         revisions.check(revisions.expected_by(ctx), partial(ctx.storage.revision, f"data/{path}"))

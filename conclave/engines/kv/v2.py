@@ -99,13 +99,13 @@ _encode_sorted = msgspec.json.Encoder(order="sorted").encode
 class Write(Struct):
     """A new version."""
 
-    data: Annotated[Raw, Meta(description="The secret: a JSON object.")] = Raw(b"")
+    data: Annotated[Raw, Meta(description="Required. The keys and values of the secret.")] = Raw(b"")
     options: generating.Options = {}
     version: Annotated[int, Meta(description="Ignored.")] = 0
 
 
 class ReadVersion(Struct):
-    version: Annotated[int, Meta(description="Its number; the newest by default.")] = 0
+    version: Annotated[int, Meta(description="The number of the version; the newest by default.")] = 0
 
 
 class Names(Page):
@@ -117,12 +117,12 @@ class Names(Page):
 class Subkeys(Struct):
     """Options for the structure of a secret."""
 
-    version: Annotated[int, Meta(description="Its number; the newest by default.")] = 0
-    depth: Annotated[int, Meta(description="The maximum depth; 0: unlimited.")] = 0
+    version: Annotated[int, Meta(description="The number of the version; the newest by default.")] = 0
+    depth: Annotated[int, Meta(description="The levels of nested keys to show; 0: all.")] = 0
 
 
 class VersionNumbers(Struct):
-    versions: Annotated[list[int], Meta(description="Their numbers.")] = []
+    versions: Annotated[list[int], Meta(description="Required. The numbers of the versions.")] = []
 
 
 # -- the engine --
@@ -282,7 +282,7 @@ class Kv(SecretStore):
 
     @operation("undelete/{path...}", update=VersionNumbers)
     def undelete(self, ctx: MountContext, path: str, body: VersionNumbers) -> Response:
-        """Undelete versions; if versions expire, their time starts again."""
+        """Undelete versions; their `delete_version_after` starts again."""
         wanted, secret = _wanted(body), load(ctx, path)
         if secret is not None:
             change = undeleted(deletion_ns(secret, load_config(ctx), ctx.now_ns))
@@ -351,7 +351,7 @@ class Kv(SecretStore):
 
     @operation("metadata/{path...}", read=True)
     def read_metadata(self, ctx: Context, path: str) -> Response:
-        """Show the metadata of a secret and its versions."""
+        """Show the metadata of a secret and its versions; `?revision=true` also returns its revision."""
         secret = load(ctx, path)
         if secret is None:
             raise NotFound
@@ -363,7 +363,7 @@ class Kv(SecretStore):
 
     @operation("metadata/{path...}", update=MetadataWrite)
     def write_metadata(self, ctx: MountContext, path: str, body: MetadataWrite) -> Response:
-        """Set the metadata of a secret, which need not exist yet."""
+        """Create or change the metadata of a secret, which need not exist yet."""
         _check_path(path)
         sent = ctx.request.parameters()
         if METADATA_NAMES.isdisjoint(sent):
@@ -376,7 +376,7 @@ class Kv(SecretStore):
 
     @operation("metadata/{path...}", patch=MetadataPatch)
     def patch_metadata(self, ctx: MountContext, path: str, body: MetadataPatch) -> Response:
-        """Change the settings of a secret."""
+        """Change the metadata of an existing secret; null resets a field."""
         secret = load_to_change(ctx, path)
         if secret is None:
             return Response(status=404, raw=b"", content_type="application/json")  # no body at all, as measured
@@ -399,7 +399,7 @@ class Kv(SecretStore):
 
     @operation("metadata/{path...}", delete=True)
     def delete_metadata(self, ctx: MountContext, path: str) -> Response | Coroutine[Any, Any, Step]:
-        """Remove a secret with all its versions; with `?revision=`, only if it has not changed."""
+        """Remove a secret with all its versions; with `?revision=`, only if it still has that revision."""
         secret = load(ctx, path)
         if secret is not None and len(secret.versions) > REMOVED_MAX:
             return _remove_in_steps(ctx, path)
@@ -422,7 +422,7 @@ class Kv(SecretStore):
 
     @operation("config", update=Settings)
     def write_config(self, ctx: Context, body: Settings) -> Response:
-        """Configure this mount."""
+        """Change the configuration of this mount."""
         given = given_settings(ctx, body)
         if "delete_version_after_seconds" in given:
             given["delete_version_after_seconds"] = max(-1, given["delete_version_after_seconds"])

@@ -1,6 +1,6 @@
 """The operations that start, cancel, schedule and report runs of tidy; `tidy_runs.py` does the work."""
 
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, structs
 
@@ -28,9 +28,7 @@ _IGNORED_SECONDS: Final = {
     "revocation_queue_safety_buffer": 48 * 3600,
 }
 """Vault's defaults of durations that are only stored. Their fields default to None, so that only a given value warns."""
-_Backoff: TypeAlias = Annotated[
-    Seconds | None, ignored("the schedule is stored, so a start of the server causes no run")
-]
+_NO_BACKOFF: Final = "the schedule is stored, so a start of the server causes no run"
 OVERDUE_NS_MAX: Final = 3 * 86_400 * NANOSECONDS
 """The default safety buffer. A later run may follow a start with a clock that is ahead, and remove valid revocations."""
 _DUE: Final = "tidy/due"  # in decimal digits; a running task no longer knows its time
@@ -54,8 +52,16 @@ class AutoTidy(TidyOptions):
     interval_duration: Annotated[Seconds, Meta(description="The time between two runs.", ge=1)] = 12 * 3600
     maintain_stored_certificate_counts: Annotated[bool, ignored("stored certificates are not counted")] = False
     publish_stored_certificate_count_metrics: Annotated[bool, ignored("stored certificates are not counted")] = False
-    min_startup_backoff_duration: _Backoff = None
-    max_startup_backoff_duration: _Backoff = None
+    min_startup_backoff_duration: Annotated[
+        Seconds | None,
+        Meta(description=f"Has no effect: {_NO_BACKOFF}. Reads show `5m` by default."),
+        ignored(_NO_BACKOFF),
+    ] = None
+    max_startup_backoff_duration: Annotated[
+        Seconds | None,
+        Meta(description=f"Has no effect: {_NO_BACKOFF}. Reads show `15m` by default."),
+        ignored(_NO_BACKOFF),
+    ] = None
 
 
 class TidyOperations(Engine):
@@ -73,7 +79,7 @@ class TidyOperations(Engine):
     @operation("tidy-status", read=True)
     @hints(is_viewable=True)
     def read_tidy_status(self, ctx: Context) -> Response:
-        """Return the options and the progress of the current or last run."""
+        """Return the options and the progress of the current or last run of tidy."""
         data: dict[str, Any] = dict.fromkeys([*_shown(TidyOptions()), *COUNTS, *_NULL_BY_DEFAULT])
         data |= {"state": "Inactive", "internal_backend_uuid": ctx.mount.uuid}
         run = last_run(ctx.storage)
@@ -90,7 +96,7 @@ class TidyOperations(Engine):
     @operation("tidy-cancel", update=True)
     @hints(title="Cancel the tidy", destroys="")
     def cancel_tidy(self, ctx: Context) -> Response:
-        """Stop the current run."""
+        """Stop the current run of tidy."""
         run = last_run(ctx.storage)
         if run is None or run.state is not State.RUNNING:
             return Response(warnings=["Tidy operation cannot be cancelled as none is currently running."])

@@ -47,8 +47,11 @@ class TidyOptions(Struct):
     tidy_acme: Annotated[bool, Meta(description="Remove old ACME orders, accounts and bindings.")] = False
     acme_account_safety_buffer: Annotated[_Buffer, Meta(description="How long unused ACME accounts stay.")] = 30 * _DAY
     safety_buffer: Annotated[_Buffer, Meta(description="How long certificates stay after their expiry.")] = 3 * _DAY
-    revoked_safety_buffer: Annotated[Seconds, Meta(description="The same for revocations; 0: `safety_buffer`.")] = 0
-    issuer_safety_buffer: Annotated[_Buffer, Meta(description="The same for issuers.")] = 365 * _DAY
+    revoked_safety_buffer: Annotated[
+        Seconds,
+        Meta(description="How long revoked certificates stay after expiry; by default as long as `safety_buffer`."),
+    ] = 0
+    issuer_safety_buffer: Annotated[_Buffer, Meta(description="How long issuers stay after their expiry.")] = 365 * _DAY
     page_size: Annotated[int, Meta(description="Records per step; the server uses 48 at most.", ge=5)] = 1000
     pause_duration: Annotated[String, Meta(description="A pause between two steps."), DURATION_TEXT] = "0s"
     tidy_revoked_cert_issuer_associations: Annotated[bool, ignored("revocations never lose their issuer")] = False
@@ -56,7 +59,11 @@ class TidyOptions(Struct):
     tidy_move_legacy_ca_bundle: Annotated[bool, ignored("there is no legacy bundle")] = False
     tidy_revocation_queue: _Replicated = False
     tidy_cross_cluster_revoked_certs: _Replicated = False
-    revocation_queue_safety_buffer: Annotated[Seconds | None, ignored("there is no performance replication")] = None
+    revocation_queue_safety_buffer: Annotated[
+        Seconds | None,
+        Meta(description="Has no effect: there is no performance replication. Reads show `48h` by default."),
+        ignored("there is no performance replication"),
+    ] = None
     tidy_cert_metadata: Annotated[bool, ignored("certificates have no metadata")] = False
     tidy_cmpv2_nonce_store: Annotated[bool, ignored("there is no CMPv2")] = False
 

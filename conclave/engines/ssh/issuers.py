@@ -112,7 +112,9 @@ class Issuers(Struct, frozen=True, array_like=True):
 
 class Name(Struct):
     issuer_name: Annotated[
-        str, Meta(description="A unique name, by which roles can refer to the issuer."), in_path("issuer_name")
+        str,
+        Meta(description="A unique name, by which roles can refer to the issuer; required to rename one."),
+        in_path("issuer_name"),
     ] = ""
 
 
@@ -120,15 +122,27 @@ class Name(Struct):
 class NewAuthority(Name):
     """A key pair, or the kind of key to generate."""
 
-    generate_signing_key: Annotated[bool | None, Meta(description="Generate the key; the default without keys.")] = None
+    generate_signing_key: Annotated[
+        bool | None, Meta(description="Generate the key; true by default, unless the request has a key.")
+    ] = None
     key_type: Annotated[
-        str, Meta(description="rsa, ec, ed25519, or OpenSSH's name of a type."), one_of("rsa", "ec", "ed25519")
+        str,
+        Meta(description="The type of a generated key: rsa, ec, ed25519, or its name in OpenSSH."),
+        one_of("rsa", "ec", "ed25519"),
     ] = "ssh-rsa"
     key_bits: Annotated[int, Meta(description="The size of the key; 0: 4096 for rsa, 256 for ec.")] = 0
     private_key: Annotated[
-        str, Meta(description="An existing key without a passphrase.", max_length=TEXT_CHARACTERS_MAX), confidential()
+        str,
+        Meta(description="A private key to import, without a passphrase.", max_length=TEXT_CHARACTERS_MAX),
+        confidential(),
     ] = ""
-    public_key: Annotated[str, Meta(description="Its public key.", max_length=TEXT_CHARACTERS_MAX)] = ""
+    public_key: Annotated[
+        str,
+        Meta(
+            description="Required with `private_key`: its public half. The generated key's by default.",
+            max_length=TEXT_CHARACTERS_MAX,
+        ),
+    ] = ""
     managed_key_name: ManagedKey = ""
     managed_key_id: ManagedKey = ""
 
@@ -136,13 +150,15 @@ class NewAuthority(Name):
 class NewIssuer(NewAuthority):
     """A further issuer."""
 
-    set_default: Annotated[bool, Meta(description="Make it the default; the first issuer always is.")] = False
+    set_default: Annotated[bool, Meta(description="Make this issuer the default; the first issuer always is.")] = False
 
 
 class Default(Struct):
     """The issuer for roles that name none."""
 
-    default: Annotated[str, Meta(description="Its id or name."), refers_to("issuers", name_key="issuer_name")] = ""
+    default: Annotated[
+        str, Meta(description="Required. The id or name of the issuer."), refers_to("issuers", name_key="issuer_name")
+    ] = ""
 
 
 def issuers_of(ctx: Context) -> Issuers:
@@ -179,7 +195,7 @@ class IssuerOperations(Engine):
     @operation("config/ca", read=True)
     @operation("issuer/{issuer_ref}", read=True)
     def read_issuer(self, ctx: Context, issuer_ref: str = DEFAULT) -> Response:
-        """Show the id, name and public key of an issuer."""
+        """Show the id, name and public key of an issuer. `{issuer_ref}` is an id, a name or `default`."""
         return _described(issuers_of(ctx).resolve(issuer_ref))
 
     @operation("public_key", read=True, authenticated=False)

@@ -54,19 +54,21 @@ class PasswordLease(Struct, frozen=True, array_like=True):
 
 
 class Host(Struct):
-    ip: Annotated[str, Meta(description="The address of the host.", max_length=128), normalized(normal_address)] = ""
+    ip: Annotated[
+        str, Meta(description="Required. The IP address of the host.", max_length=128), normalized(normal_address)
+    ] = ""
 
 
 class Account(Host):
     """A user at a host."""
 
-    username: Annotated[str, Meta(description="The user; by default the role's default_user.", max_length=1024)] = ""
+    username: Annotated[str, Meta(description="The user; the role's `default_user` by default.", max_length=1024)] = ""
 
 
 class Verify(Struct):
     """The password that a host was given."""
 
-    otp: Annotated[str, Meta(description="The password.")] = ""
+    otp: Annotated[str, Meta(description="Required. The one-time password.")] = ""
 
 
 class PasswordOperations(Engine):

@@ -48,16 +48,22 @@ class WriteRole(Struct, frozen=True):
 
     key_type: Annotated[
         str,
-        Meta(description="ca for certificates, otp for one-time passwords."),
+        Meta(description="Required. ca for certificates, otp for one-time passwords."),
         one_of("ca", "otp"),
         normalized(str.lower),
     ] = ""
-    default_user: Annotated[str, Meta(description="The user if a request names none."), normalized(split_commas)] = ""
+    default_user: Annotated[
+        str, Meta(description="The user if a request names none; required for otp."), normalized(split_commas)
+    ] = ""
     allowed_users: Annotated[
-        str, Meta(description="The users that a request may name; * for all."), normalized(split_commas)
+        str,
+        Meta(description="The users that a request may name, separated by commas; * for all."),
+        normalized(split_commas),
     ] = ""
     cidr_list: Annotated[
-        str, Meta(description="For otp: the address ranges of the hosts."), normalized(split_commas)
+        str,
+        Meta(description="For otp: the address ranges of the hosts, separated by commas."),
+        normalized(split_commas),
     ] = ""
     exclude_cidr_list: Annotated[
         str, Meta(description="For otp: exceptions from cidr_list."), normalized(split_commas)
@@ -70,39 +76,59 @@ class WriteRole(Struct, frozen=True):
     ] = DEFAULT
     algorithm_signer: Annotated[
         str,
-        Meta(description="For an RSA issuer: rsa-sha2-256 (default), rsa-sha2-512 or ssh-rsa."),
+        Meta(description="An RSA issuer's algorithm: rsa-sha2-256 (also called default), rsa-sha2-512 or ssh-rsa."),
         one_of("default", "rsa-sha2-256", "rsa-sha2-512", "ssh-rsa"),
     ] = DEFAULT
     ttl: Annotated[Seconds, Meta(description="The lifetime of a certificate; 0: the mount's default.")] = 0
     max_ttl: Annotated[Seconds, Meta(description="The longest lifetime; 0: the mount's maximum.")] = 0
     not_before_duration: Annotated[Seconds, Meta(description="How far certificates are backdated.")] = 30
-    allow_user_certificates: Annotated[bool, Meta(description="Sign keys of users.")] = False
+    allow_user_certificates: Annotated[
+        bool, Meta(description="Sign keys of users. A ca role needs this or `allow_host_certificates`.")
+    ] = False
     allow_host_certificates: Annotated[bool, Meta(description="Sign keys of hosts.")] = False
     allow_empty_principals: Annotated[bool, Meta(description="Sign certificates that name no user or host.")] = False
-    allowed_domains: Annotated[str, Meta(description="The domains of hosts; * for all."), normalized(split_commas)] = ""
-    allow_bare_domains: Annotated[bool, Meta(description="Allow the domains themselves as host names.")] = False
-    allow_subdomains: Annotated[bool, Meta(description="Allow host names below the domains.")] = False
+    allowed_domains: Annotated[
+        str, Meta(description="The domains of hosts, separated by commas; * for all."), normalized(split_commas)
+    ] = ""
+    allow_bare_domains: Annotated[bool, Meta(description="Allow the `allowed_domains` themselves as host names.")] = (
+        False
+    )
+    allow_subdomains: Annotated[bool, Meta(description="Allow host names below the `allowed_domains`.")] = False
     allow_user_key_ids: Annotated[bool, Meta(description="Let requests choose the key id, which sshd logs.")] = False
     key_id_format: Annotated[
-        str, Meta(description="The key id, with {{token_display_name}}, {{role_name}} and {{public_key_hash}}.")
+        str,
+        Meta(
+            description="The key id, with {{token_display_name}}, {{role_name}} and {{public_key_hash}}. Empty: "
+            "vault-DISPLAY_NAME-HASH."
+        ),
     ] = ""
     allowed_user_key_lengths: Annotated[
         dict[str, Any], Meta(description="The allowed key types, each with its sizes in bits; empty for all.")
     ] = {}
     allowed_critical_options: Annotated[
-        str, Meta(description="Options that requests may set; empty for all."), normalized(split_commas)
+        str,
+        Meta(description="Critical options that requests may set, separated by commas; empty for all."),
+        normalized(split_commas),
     ] = ""
-    default_critical_options: Annotated[dict[str, str], Meta(description="The options if a request sets none.")] = {}
+    default_critical_options: Annotated[
+        dict[str, str], Meta(description="The critical options if a request sets none.")
+    ] = {}
     allowed_extensions: Annotated[
-        str, Meta(description="Extensions that requests may set; * for all."), normalized(split_commas)
+        str,
+        Meta(description="Extensions that requests may set, separated by commas; * for all."),
+        normalized(split_commas),
     ] = ""
     default_extensions: Annotated[dict[str, str], Meta(description="The extensions if a request sets none.")] = {}
     default_user_template: Annotated[bool, Meta(description="Fill identity templates in default_user.")] = False
     allowed_users_template: Annotated[bool, Meta(description="Fill identity templates in allowed_users.")] = False
     allowed_domains_template: Annotated[bool, Meta(description="Fill identity templates in allowed_domains.")] = False
-    default_extensions_template: Annotated[bool, Meta(description="Fill them in default_extensions.")] = False
+    default_extensions_template: Annotated[bool, Meta(description="Fill identity templates in default_extensions.")] = (
+        False
+    )
     allow_commas_in_identity_templates: Annotated[bool, Meta(description="Let a template yield several names.")] = False
-    allow_wildcards_in_identity_templates: Annotated[bool, Meta(description="Let a template yield a *.")] = False
+    allow_wildcards_in_identity_templates: Annotated[bool, Meta(description="Accept `*` in a template's value.")] = (
+        False
+    )
 
 
 class Role(WriteRole, frozen=True, array_like=True, dict=True):
@@ -137,7 +163,11 @@ class Role(WriteRole, frozen=True, array_like=True, dict=True):
 class WriteZeroAddress(Struct, frozen=True):
     """The roles whose one-time passwords are for any address."""
 
-    roles: Annotated[list[str], Meta(description="Their names.", max_length=256), refers_to("roles")] = []
+    roles: Annotated[
+        list[str],
+        Meta(description="Required. The names of the roles; replaces the current list.", max_length=256),
+        refers_to("roles"),
+    ] = []
 
 
 class ZeroAddress(WriteZeroAddress, frozen=True, array_like=True):

@@ -30,12 +30,23 @@ _KEY_ID_VARIABLE: Final = re.compile(r"\{\{(token_display_name|role_name|public_
 class CertificateRequest(Struct):
     """The requested content of a certificate."""
 
-    cert_type: Annotated[str, Meta(description="user or host."), one_of("user", "host")] = "user"
-    valid_principals: Annotated[str, Meta(description="User or host names, separated by commas."), COMMA_SEPARATED] = ""
-    ttl: Annotated[Seconds, Meta(description="The lifetime; 0: the role's.")] = 0
-    key_id: Annotated[str, Meta(description="The text that sshd logs; needs allow_user_key_ids.")] = ""
-    critical_options: Annotated[dict[str, str], Meta(description="Options instead of the role's defaults.")] = {}
-    extensions: Annotated[dict[str, str], Meta(description="Extensions instead of the role's defaults.")] = {}
+    cert_type: Annotated[str, Meta(description="The kind of certificate: user or host."), one_of("user", "host")] = (
+        "user"
+    )
+    valid_principals: Annotated[
+        str,
+        Meta(description="User or host names, separated by commas; for users, the role's `default_user` by default."),
+        COMMA_SEPARATED,
+    ] = ""
+    ttl: Annotated[Seconds, Meta(description="The lifetime of the certificate; 0: the role's.")] = 0
+    key_id: Annotated[
+        str,
+        Meta(description="The text that sshd logs; the role's `key_id_format` by default. Needs `allow_user_key_ids`."),
+    ] = ""
+    critical_options: Annotated[
+        dict[str, str], Meta(description="Critical options by name; the role's by default.")
+    ] = {}
+    extensions: Annotated[dict[str, str], Meta(description="Extensions by name; the role's by default.")] = {}
 
 
 def grant_for(ctx: MountContext, role: Role, request: CertificateRequest) -> Grant:

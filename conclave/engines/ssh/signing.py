@@ -17,14 +17,16 @@ from conclave.sdk import Engine, InvalidRequest, Later, MountContext, Response, 
 class Sign(CertificateRequest):
     """The key to sign, and the content of its certificate."""
 
-    public_key: Annotated[str, Meta(description="The line of a .pub file.")] = ""
+    public_key: Annotated[str, Meta(description="Required. The key to sign: the line of a .pub file.")] = ""
 
 
 @common("valid_principals", "cert_type", "key_type", "ttl")
 class Issue(CertificateRequest):
     """The key to generate, and the content of its certificate."""
 
-    key_type: Annotated[str, Meta(description="rsa, ec or ed25519."), one_of("rsa", "ec", "ed25519")] = "rsa"
+    key_type: Annotated[
+        str, Meta(description="The type of the key: rsa, ec or ed25519."), one_of("rsa", "ec", "ed25519")
+    ] = "rsa"
     key_bits: Annotated[int, Meta(description="The size of the key; 0: 4096 for rsa, 256 for ec.")] = 0
 
 

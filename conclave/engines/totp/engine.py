@@ -59,14 +59,16 @@ class UsedCodes(Struct, frozen=True, array_like=True):
 class CreateKey(Struct):
     """A key of another service, or the settings of a key to generate."""
 
-    generate: Annotated[bool, Meta(description="Generate the secret; otherwise `url` or `key` has it.")] = False
+    generate: Annotated[bool, Meta(description="Generate the secret; otherwise `url` or `key` is required.")] = False
     url: Annotated[
         str, Meta(description="An otpauth:// URL; its values override the other fields."), confidential()
     ] = ""
     key: Annotated[str, Meta(description="The secret, base32."), confidential()] = ""
     issuer: Annotated[str, Meta(description="The name of the service; required with `generate`.")] = ""
     account_name: Annotated[str, Meta(description="The name of the account; required with `generate`.")] = ""
-    algorithm: Annotated[str, Meta(description="SHA1, SHA256 or SHA512."), one_of("SHA1", "SHA256", "SHA512")] = "SHA1"
+    algorithm: Annotated[
+        str, Meta(description="The hash function: SHA1, SHA256 or SHA512."), one_of("SHA1", "SHA256", "SHA512")
+    ] = "SHA1"
     digits: Annotated[int, Meta(description="The length of a code: 6 or 8.")] = 6
     period: Annotated[Seconds, Meta(description="The lifetime of a code.")] = 30
     skew: Annotated[int, Meta(description="1 also accepts the previous and the next code, 0 does not.")] = 1
@@ -76,7 +78,7 @@ class CreateKey(Struct):
 
 
 class Validate(Struct):
-    code: Annotated[str, Meta(description="The digits that the user entered.")] = ""
+    code: Annotated[str, Meta(description="Required. The digits that the user entered.")] = ""
 
 
 class Totp(Engine):

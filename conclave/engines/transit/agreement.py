@@ -17,13 +17,13 @@ from conclave.sdk import MULTILINE, Context, Engine, InvalidRequest, Response, h
 class DeriveKey(Struct):
     """The two keys of an agreement."""
 
-    base_key_name: Annotated[str, Meta(description="An ECDSA key of this mount."), refers_to("keys")] = ""
-    base_key_version: Annotated[int, Meta(description="Its version; 0 for the latest.")] = 0
+    base_key_name: Annotated[str, Meta(description="Required. An ECDSA key of this mount."), refers_to("keys")] = ""
+    base_key_version: Annotated[int, Meta(description="The version of the base key; 0 for the latest.")] = 0
     peer_public_key: Annotated[
-        str, Meta(description="The peer's key on the same curve, PEM.", max_length=16384), MULTILINE
+        str, Meta(description="Required. The peer's key on the same curve, PEM.", max_length=16384), MULTILINE
     ] = ""
     derived_key_type: Annotated[str, Meta(description="The type of the new key, a symmetric cipher.")] = "aes256-gcm96"
-    key_derivation_algorithm: Annotated[str, Meta(description="Only ecdh.")] = "ecdh"
+    key_derivation_algorithm: Annotated[str, Meta(description="Must be ecdh.")] = "ecdh"
 
 
 class AgreementOperations(Engine):

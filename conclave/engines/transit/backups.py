@@ -44,11 +44,11 @@ _JSON_START: Final = "ey"  # in base64
 
 class Backup(Struct):
     backup: Annotated[
-        Data, Meta(description="The result of `backup`, also of Vault or OpenBao."), confidential(), MULTILINE
+        Data, Meta(description="Required. The result of `backup`, also of Vault or OpenBao."), confidential(), MULTILINE
     ] = ""
-    name: Annotated[str, Meta(description="Another name for the key."), in_path("name")] = ""
+    name: Annotated[str, Meta(description="The name of the key; the backup's by default."), in_path("name")] = ""
     force: Annotated[bool, Meta(description="Replace an existing key.")] = False
-    auto_rotate_period: Annotated[Seconds | None, Meta(description="The rotation period, instead of the backup's.")] = (
+    auto_rotate_period: Annotated[Seconds | None, Meta(description="The rotation period; the backup's by default.")] = (
         None
     )
 
@@ -60,7 +60,7 @@ class BackupOperations(Engine):
 
     @operation("backup/{name}", read=True)
     def backup(self, ctx: Context, name: str) -> Response:
-        """Return a key with all its versions, unencrypted."""
+        """Return a key with all its versions, unencrypted. It needs `exportable` and `allow_plaintext_backup`."""
         key = keyset.find(ctx, name)
         if key is None:
             raise InvalidReference(f'1 error occurred:\n\t* key "{name}" not found\n\n')

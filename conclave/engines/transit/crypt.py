@@ -35,11 +35,12 @@ from conclave.sdk import (
     operation,
 )
 from conclave.sdk.fields.bodies import INTEGER_MAX
+from conclave.sdk.fields.marks import sent_as
 
 DATA_KEY_BITS: Final = (128, 256, 512)
 Padding: TypeAlias = Annotated[
     str,
-    Meta(description="For an RSA key: oaep (the default), or pkcs1v15 for old systems."),
+    Meta(description="The padding of RSA: oaep, or pkcs1v15 for old systems; `oaep` by default."),
     one_of("oaep", "pkcs1v15"),
     normalized(str.lower),
 ]
@@ -69,16 +70,24 @@ class Item(Struct):
 
 @common("plaintext", "context")
 class Encrypt(Struct):
-    plaintext: Annotated[str, Meta(description="The value, base64.")] = MISSING
+    plaintext: Annotated[str, Meta(description="Required without `batch_input`. The value, base64.")] = MISSING
     context: batches.KeyContext = ""
     associated_data: Annotated[
-        AssociatedData, Meta(description="Authenticated together with the ciphertext; base64.")
+        AssociatedData, Meta(description="Unencrypted data that must match at decryption; base64.")
     ] = ""
     key_version: KeyVersion = 0
-    batch_input: Annotated[Raw, Meta(description="Several values at once, each with the fields above.")] = Raw(b"")
-    type: Annotated[str, Meta(description="Type of a new key.")] = "aes256-gcm96"
-    convergent_encryption: Annotated[bool, Meta(description="For a new key.")] = False
-    partial_failure_response_code: Annotated[int, Meta(description="HTTP code if some of a batch fail.")] = 0
+    batch_input: Annotated[
+        Raw,
+        Meta(description="Items, each with `plaintext`, `context`, `associated_data`, `key_version` and `reference`."),
+        sent_as("array", of="object"),
+    ] = Raw(b"")
+    type: Annotated[str, Meta(description="The type of the key, if this request creates it.")] = "aes256-gcm96"
+    convergent_encryption: Annotated[
+        bool, Meta(description="Enable convergent encryption, if this request creates the key; needs `context`.")
+    ] = False
+    partial_failure_response_code: Annotated[
+        int, Meta(description="The HTTP status if only some items of a batch fail; `400` by default.")
+    ] = 0
     padding_scheme: Annotated[Padding, batches.also_in_items("padding_scheme", str.lower)] = ""
     nonce: Nonce = ""
     iv: Annotated[str, ignored("no key type uses CBC")] = ""
@@ -86,11 +95,19 @@ class Encrypt(Struct):
 
 @common("ciphertext", "context")
 class Decrypt(Struct):
-    ciphertext: Annotated[str, Meta(description="The result of `encrypt`.")] = MISSING
+    ciphertext: Annotated[str, Meta(description="Required without `batch_input`. The result of `encrypt`.")] = MISSING
     context: batches.KeyContext = ""
-    associated_data: Annotated[AssociatedData, Meta(description="The same as for the encryption; base64.")] = ""
-    batch_input: Annotated[Raw, Meta(description="Several values at once, each with the fields above.")] = Raw(b"")
-    partial_failure_response_code: Annotated[int, Meta(description="HTTP code if some of a batch fail.")] = 0
+    associated_data: Annotated[
+        AssociatedData, Meta(description="Unencrypted data that must match at decryption; base64.")
+    ] = ""
+    batch_input: Annotated[
+        Raw,
+        Meta(description="Items, each with `ciphertext`, `context`, `associated_data` and `reference`."),
+        sent_as("array", of="object"),
+    ] = Raw(b"")
+    partial_failure_response_code: Annotated[
+        int, Meta(description="The HTTP status if only some items of a batch fail; `400` by default.")
+    ] = 0
     padding_scheme: Annotated[Padding, batches.also_in_items("padding_scheme", str.lower)] = ""
     nonce: Annotated[str, ignored("a ciphertext contains its nonce")] = ""
 
@@ -99,23 +116,29 @@ class Decrypt(Struct):
 class Rewrap(Struct):
     """The value to encrypt again with a newer version of the key."""
 
-    ciphertext: Annotated[str, Meta(description="The result of `encrypt`.")] = MISSING
+    ciphertext: Annotated[str, Meta(description="Required without `batch_input`. The result of `encrypt`.")] = MISSING
     context: batches.KeyContext = ""
-    associated_data: Annotated[AssociatedData, Meta(description="The same as for the encryption; base64.")] = ""
+    associated_data: Annotated[
+        AssociatedData, Meta(description="Unencrypted data that must match at decryption; base64.")
+    ] = ""
     key_version: KeyVersion = 0
-    batch_input: Annotated[Raw, Meta(description="Several values at once, each with the fields above.")] = Raw(b"")
+    batch_input: Annotated[
+        Raw,
+        Meta(description="Items, each with `ciphertext`, `context`, `associated_data`, `key_version` and `reference`."),
+        sent_as("array", of="object"),
+    ] = Raw(b"")
     decrypt_padding_scheme: Annotated[Padding, batches.also_in_items("decrypt_padding_scheme", str.lower)] = ""
     encrypt_padding_scheme: Annotated[Padding, batches.also_in_items("encrypt_padding_scheme", str.lower)] = ""
     nonce: Nonce = ""
 
 
 class DataKey(Struct):
-    bits: Annotated[int, Meta(description="Its length: 128, 256 or 512.")] = 256
+    bits: Annotated[int, Meta(description="The length of the data key: 128, 256 or 512.")] = 256
     context: Annotated[str, Meta(description="For a derived key: its context, base64."), batches.BASE64] = ""
     associated_data: Annotated[
-        str, Meta(description="Authenticated together with the ciphertext; base64."), batches.BASE64
+        str, Meta(description="Unencrypted data that must match at decryption; base64."), batches.BASE64
     ] = ""
-    key_version: Annotated[int, Meta(description="The version to encrypt it with; 0 for the latest.")] = 0
+    key_version: Annotated[int, Meta(description="The version that encrypts the data key; 0 for the latest.")] = 0
     padding_scheme: Padding = ""
     nonce: Nonce = ""
 
@@ -135,7 +158,7 @@ class CryptOperations(Engine):
 
     @operation("encrypt/{name}", update=Encrypt, only_creates=True)
     def encrypt(self, ctx: MountContext, name: str, body: Encrypt) -> Response | Later:
-        """Encrypt a value, or a batch of them."""
+        """Encrypt a value, or a batch of them. A missing key is created, unless the mount has `disable_upsert`."""
         _reject_nonce(body.nonce)
         items = batches.parse_items(body.batch_input, Item, [("plaintext", "encrypt")])
         if items is None and body.plaintext == MISSING:
@@ -197,7 +220,7 @@ class CryptOperations(Engine):
 
     @operation("datakey/{form}/{name}", update=DataKey, writes=False)
     def data_key(self, ctx: MountContext, form: str, name: str, body: DataKey) -> Response | Later:
-        """Generate a data key: encrypted, and with `plaintext` also in clear."""
+        """Generate a data key. `{form}` is `wrapped` (return it encrypted) or `plaintext` (also unencrypted)."""
         _reject_nonce(body.nonce)
         if form not in ("plaintext", "wrapped"):
             raise InvalidRequest("Invalid path, must be 'plaintext' or 'wrapped'")

@@ -28,14 +28,20 @@ _PUBLIC_KINDS: Final = ("public-key", "certificate-chain")
 class Export(Struct):
     """The form of the exported key."""
 
-    format: Annotated[str, Meta(description="raw, der or pem (PKCS #8 or PKIX); the default depends on the type.")] = ""
+    format: Annotated[
+        str,
+        Meta(
+            description="raw, der or pem (PKCS #8 or PKIX). By default, RSA and ECDSA keys are traditional PEM, and "
+            "others raw."
+        ),
+    ] = ""
 
 
 class WrappedExport(Struct):
     """The options of the wrapping."""
 
     hash: Annotated[
-        str, Meta(description="For OAEP: SHA1, SHA224, SHA256, SHA384 or SHA512."), normalized(str.upper)
+        str, Meta(description="The hash of RSA-OAEP: SHA1, SHA224, SHA256, SHA384 or SHA512."), normalized(str.upper)
     ] = "SHA256"
 
 
@@ -47,7 +53,7 @@ class ExportOperations(Engine):
     @operation("export/{kind}/{name}", read=Export)
     @operation("export/{kind}/{name}/{version}", read=Export)
     def export(self, ctx: Context, kind: str, name: str, body: Export, version: str = "") -> Response | Later:
-        """Return all usable versions of an exportable key, one version, or the `latest`."""
+        """Export an encryption-key, signing-key, hmac-key, public-key or certificate-chain; `{version}` may be `latest`."""
         if kind not in _SECRET_KINDS + _PUBLIC_KINDS:
             raise InvalidRequest(f"invalid export type: {kind}")
         key = or_not_found(keyset.find(ctx, name))
@@ -63,7 +69,7 @@ class ExportOperations(Engine):
     def export_wrapped(
         self, ctx: Context, destination: str, source: str, body: WrappedExport, version: str = ""
     ) -> Response | Later:
-        """Return an exportable key, wrapped for an RSA key of this mount, such as another server's wrapping key."""
+        """Return the exportable key `{source}`, wrapped for the RSA key `{destination}` of this mount."""
         found_target, found = keyset.find(ctx, destination), keyset.find(ctx, source)
         if found_target is None:
             raise InvalidReference("no such destination key to export to")

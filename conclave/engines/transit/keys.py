@@ -35,9 +35,7 @@ CONFIG: Final = "config"
 
 @common("type", "auto_rotate_period", "exportable")
 class CreateKey(Struct):
-    type: Annotated[
-        str, Meta(description="Its type, such as aes256-gcm96, ed25519, ecdsa-p256, rsa-2048."), one_of(*ALL_TYPES)
-    ] = "aes256-gcm96"
+    type: Annotated[str, Meta(description="The type of the key."), one_of(*ALL_TYPES)] = "aes256-gcm96"
     derived: Annotated[
         bool, Meta(description="Derive a separate key for each context, which every request must contain.")
     ] = False
@@ -46,11 +44,11 @@ class CreateKey(Struct):
     ] = False
     exportable: Annotated[bool, Meta(description="Whether the key can be exported; cannot be disabled later.")] = False
     allow_plaintext_backup: Annotated[
-        bool, Meta(description="Whether it can be backed up; cannot be disabled later.")
+        bool, Meta(description="Whether an exportable key can be backed up; cannot be disabled later.")
     ] = False
-    key_size: Annotated[int, Meta(description="Length in bytes of a key of type hmac: 32 to 512.")] = 0
+    key_size: Annotated[int, Meta(description="Required for the type hmac. The length in bytes: 32 to 512.")] = 0
     auto_rotate_period: Annotated[
-        Seconds, Meta(description="Maximum age of a version before the next rotation; 0, or at least an hour.")
+        Seconds, Meta(description="The time between automatic rotations, at least an hour; 0: none.")
     ] = 0
     context: Annotated[str, Meta(description="For a derived ed25519 key: shows the public key of this context.")] = ""
     managed_key_name: ManagedKey = ""
@@ -66,20 +64,30 @@ class ReadKey(Struct):
 class Config(Struct):
     """The changed settings; missing fields stay unchanged."""
 
-    min_decryption_version: Annotated[int | None, Meta(description="The oldest version that may decrypt.")] = None
+    min_decryption_version: Annotated[
+        int | None, Meta(description="The oldest version that may decrypt or verify; `1` by default.")
+    ] = None
     min_encryption_version: Annotated[
-        int | None, Meta(description="The oldest version that may encrypt; 0: the latest.")
+        int | None, Meta(description="The oldest version that may encrypt or sign; 0: any that may decrypt.")
     ] = None
     deletion_allowed: Annotated[bool | None, Meta(description="Whether the key can be deleted.")] = None
-    exportable: Annotated[bool | None, Meta(description="True makes it exportable, permanently.")] = None
+    exportable: Annotated[bool | None, Meta(description="True makes the key exportable, permanently.")] = None
     allow_plaintext_backup: Annotated[bool | None, Meta(description="True allows backups, permanently.")] = None
-    auto_rotate_period: Annotated[Seconds | None, Meta(description="As for a new key.")] = None
+    auto_rotate_period: Annotated[
+        Seconds | None, Meta(description="The time between automatic rotations, at least an hour; 0: none.")
+    ] = None
 
 
 class Trim(Struct):
     """The versions to remove."""
 
-    min_available_version: Annotated[int | None, Meta(description="The oldest version to keep.")] = None
+    min_available_version: Annotated[
+        int | None,
+        Meta(
+            description="Required. The oldest version to keep; at most the key's `min_decryption_version` and "
+            "`min_encryption_version`."
+        ),
+    ] = None
 
 
 @keeps_omitted
@@ -156,7 +164,7 @@ class KeyOperations(Engine):
     @operation("keys/{name}", delete=True)
     @hints(destroys="All versions of the key are lost, and data encrypted with them cannot be decrypted.")
     def delete_key(self, ctx: MountContext, name: str) -> Response:
-        """Delete a key permanently; data encrypted with it is lost."""
+        """Delete a key that has `deletion_allowed`; data encrypted with it is lost."""
         key = keyset.find(ctx, name)
         if key is None:
             raise InvalidRequest(f"error deleting policy {name}: could not delete key; not found")
@@ -209,7 +217,7 @@ class KeyOperations(Engine):
 
     @operation("config/keys", update=KeysConfig)
     def write_config(self, ctx: Context, body: KeysConfig) -> Response:
-        """Configure this mount."""
+        """Change the configuration of this mount."""
         if body.disable_upsert is not None:
             ctx.storage.put(CONFIG, MountConfig(body.disable_upsert, mount_config(ctx).cache_size))
         return self.read_config(ctx)

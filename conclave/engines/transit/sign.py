@@ -28,6 +28,7 @@ from conclave.sdk import (
     one_of,
     operation,
 )
+from conclave.sdk.fields.marks import sent_as
 from conclave.sdk.formats import Data
 
 RANDOM_BYTES_MAX: Final = 131_072
@@ -57,10 +58,10 @@ class Sign(Struct):
 
     input: Annotated[str, Meta(description="The message, base64; with `prehashed` its hash.")] = ""
     context: batches.KeyContext = ""
-    key_version: Annotated[int, Meta(description="The version to use; 0 for the latest.")] = 0
+    key_version: Annotated[int, Meta(description="The version to sign with; 0 for the latest.")] = 0
     hash_algorithm: Annotated[
         str,
-        Meta(description="Hash function: sha2-256 by default; none: see prehashed."),
+        Meta(description="The hash function; `sha2-256` by default. For none, see `prehashed`."),
         one_of(*HASHES, "none"),
         in_path("algorithm"),
     ] = ""
@@ -76,12 +77,16 @@ class Sign(Struct):
         str, Meta(description="Form of ECDSA signatures: asn1 or jws."), one_of("asn1", "jws")
     ] = "asn1"
     signature_algorithm: Annotated[
-        str, Meta(description="Scheme of RSA signatures: pss or pkcs1v15."), one_of("pss", "pkcs1v15")
+        str, Meta(description="Scheme of RSA signatures: pss or pkcs1v15; `pss` by default."), one_of("pss", "pkcs1v15")
     ] = ""
     salt_length: Annotated[str, Meta(description="Salt of PSS: auto (or 0), hash (or -1), or a number of bytes.")] = (
         "auto"
     )
-    batch_input: Annotated[Raw, Meta(description="Several messages at once, each with input and context.")] = Raw(b"")
+    batch_input: Annotated[
+        Raw,
+        Meta(description="Items, each with `input`, `context` and `reference`; to verify, also `signature` or `hmac`."),
+        sent_as("array", of="object"),
+    ] = Raw(b"")
     signature_context: Annotated[
         str, Meta(description="Must be empty: no signature scheme here has a context."), HIDDEN
     ] = ""
@@ -91,7 +96,7 @@ class Sign(Struct):
 class Verify(Sign):
     """The message to verify, and the options of its signature."""
 
-    signature: Annotated[str, Meta(description="The result of `sign`.")] = ""
+    signature: Annotated[str, Meta(description="The result of `sign`. Required without `hmac` or `batch_input`.")] = ""
     hmac: Annotated[str, Meta(description="The result of `hmac`.")] = ""
     cmac: Annotated[str, Meta(description="Must be empty: there are no CMAC keys."), HIDDEN] = ""
 
@@ -99,30 +104,38 @@ class Verify(Sign):
 class Hmac(Struct):
     """The message for an HMAC."""
 
-    input: Annotated[str, Meta(description="The message, base64.")] = MISSING
-    algorithm: Annotated[
-        str, Meta(description="Hash function: sha2-256 by default."), one_of(*HASHES), in_path("algorithm")
-    ] = "sha2-256"
-    key_version: Annotated[int, Meta(description="The version to use; 0 for the latest.")] = 0
-    batch_input: Annotated[Raw, Meta(description="Several messages at once.")] = Raw(b"")
+    input: Annotated[str, Meta(description="Required without `batch_input`. The message, base64.")] = MISSING
+    algorithm: Annotated[str, Meta(description="The hash function."), one_of(*HASHES), in_path("algorithm")] = (
+        "sha2-256"
+    )
+    key_version: Annotated[int, Meta(description="The version to sign with; 0 for the latest.")] = 0
+    batch_input: Annotated[
+        Raw, Meta(description="Items, each with `input` and `reference`."), sent_as("array", of="object")
+    ] = Raw(b"")
 
 
 class Hash(Struct):
     """The message to hash."""
 
-    input: Annotated[Data, Meta(description="The message, base64.")] = MISSING
+    input: Annotated[Data, Meta(description="Required. The message, base64.")] = MISSING
     algorithm: Annotated[
-        str, Meta(description="Hash function: sha2-256 by default."), one_of(*HASHES), in_path("algorithm")
+        str, Meta(description="The hash function; sha1 is rejected."), one_of(*HASHES), in_path("algorithm")
     ] = "sha2-256"
-    format: Annotated[str, Meta(description="hex or base64."), one_of("hex", "base64")] = "hex"
+    format: Annotated[str, Meta(description="The encoding of the result: hex or base64."), one_of("hex", "base64")] = (
+        "hex"
+    )
 
 
 class RandomBytes(Struct):
     """The number of bytes, and their encoding."""
 
-    bytes: Annotated[int, Meta(description="How many.")] = 32
-    format: Annotated[str, Meta(description="hex or base64."), one_of("hex", "base64")] = "base64"
-    source: Annotated[str, Meta(description="platform, seal or all; each is the system's source.")] = "platform"
+    bytes: Annotated[int, Meta(description="The number of bytes.")] = 32
+    format: Annotated[str, Meta(description="The encoding of the result: hex or base64."), one_of("hex", "base64")] = (
+        "base64"
+    )
+    source: Annotated[str, Meta(description="platform, seal or all; each uses the operating system's generator.")] = (
+        "platform"
+    )
     drbg: Annotated[str, ignored("all bytes come from the system's source")] = ""
 
 
@@ -224,7 +237,7 @@ class SignOperations(Engine):
     @operation("random/{first}", update=RandomBytes, writes=False)
     @operation("random/{first}/{second}", update=RandomBytes, writes=False)
     def random(self, ctx: Context, body: RandomBytes, first: str = "", second: str = "") -> Response:
-        """Return random bytes. The path can contain their number, or a source (all sources are the system's)."""
+        """Return random bytes. The path can end in the value of `bytes`, of `source`, or in `source/bytes`."""
         is_source_first = second or first in _SOURCES
         source, count_text = (first, second) if is_source_first else (body.source or "platform", first)
         if source not in _SOURCES:

@@ -27,7 +27,7 @@ from conclave.sdk.formats import NANOSECONDS
 class WriteStatus(Struct):
     """The fields of a change of an account."""
 
-    status: Annotated[str, Meta(description="`revoked` or `valid`."), one_of("valid", "revoked")] = ""
+    status: Annotated[str, Meta(description="Required. `revoked` or `valid`."), one_of("valid", "revoked")] = ""
 
 
 class ManagementOperations(Engine):

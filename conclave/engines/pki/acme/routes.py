@@ -69,7 +69,7 @@ class AcmeOperations(ManagementOperations):
     @_in_directories("new-eab", update=True)
     @hints(title="Create an ACME account binding")
     def create_binding(self, ctx: Context, issuer_ref: str = "", role: str = "") -> Response:
-        """Create a key that registers one ACME account in this directory."""
+        """Create an external account binding: a key that registers one ACME account in this directory."""
         return bindings.create(ctx, directory.path_of(issuer_ref, role))
 
     @operation("eab", list=Page)
@@ -139,7 +139,7 @@ class AcmeOperations(ManagementOperations):
     def acme_challenge(
         self, ctx: MountContext, body: Signed, auth_id: str, challenge_type: str, issuer_ref: str = "", role: str = ""
     ) -> Response:
-        """Read a challenge, or start its validation."""
+        """Read a challenge (`http-01`, `dns-01` or `tls-alpn-01`), or start its validation."""
         return _serve(ctx, issuer_ref, role, body, lambda call: orders.challenge(call, auth_id, challenge_type))
 
     @_signed("order/{order_id}/finalize", "one certificate for each order whose names are proved")

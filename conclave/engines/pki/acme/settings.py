@@ -66,23 +66,30 @@ class WriteSettings(Struct):
     enabled: Annotated[bool | None, Meta(description="Whether the mount serves ACME requests.")] = None
     allowed_issuers: Annotated[
         list[str] | None,
-        Meta(description="Issuers that a directory's URL may name, or *."),
+        Meta(description="Issuers that a directory's URL may name; `*` by default."),
         refers_to("issuers", also=("*", "default"), name_key="issuer_name"),
     ] = None
     allowed_roles: Annotated[
-        list[str] | None, Meta(description="Roles that ACME may use, or *."), refers_to("roles", also=("*",))
+        list[str] | None, Meta(description="Roles that ACME may use; `*` by default."), refers_to("roles", also=("*",))
     ] = None
     allow_role_ext_key_usage: Annotated[
         bool | None, Meta(description="Use the role's extended key usages instead of only ServerAuth.")
     ] = None
     default_directory_policy: Annotated[
-        str | None, Meta(description="For directories without a role: sign-verbatim, forbid or role:NAME.")
+        str | None,
+        Meta(description="For directories without a role: forbid, role:NAME, or `sign-verbatim` by default."),
     ] = None
-    dns_resolver: Annotated[str | None, Meta(description="DNS server for challenges, as IP:port.")] = None
+    dns_resolver: Annotated[
+        str | None, Meta(description="DNS server for challenges, as IP:port; the system's by default.")
+    ] = None
     eab_policy: Annotated[
-        str | None, Meta(description="not-required, new-account-required or always-required."), one_of(*_EAB_POLICIES)
+        str | None,
+        Meta(description="Whether accounts need an external binding; `not-required` by default."),
+        one_of(*_EAB_POLICIES),
     ] = None
-    max_ttl: Annotated[Seconds | None, Meta(description="Longest lifetime of a certificate; initially 90 days.")] = None
+    max_ttl: Annotated[Seconds | None, Meta(description="Longest lifetime of a certificate; `2160h` by default.")] = (
+        None
+    )
     challenge_permitted_ip_ranges: Annotated[
         list[str] | None,
         Meta(description="The only address ranges that challenges may contact; empty for all."),

@@ -28,7 +28,7 @@ HOST_NAMES: Final = normalized(spellings.host, only_denies=True)
 
 String: TypeAlias = Annotated[str, Meta(max_length=TEXT_CHARACTERS_MAX)]
 Strings: TypeAlias = Annotated[list[String], Meta(max_length=NAMES_MAX)]
-Csr: TypeAlias = Annotated[str, Meta(description="The certificate signing request, in PEM form."), MULTILINE]
+Csr: TypeAlias = Annotated[str, Meta(description="Required. The certificate signing request, in PEM form."), MULTILINE]
 IssuerRef: TypeAlias = Annotated[
     String,
     Meta(description="The name or id of the issuer, or `default`."),
@@ -38,25 +38,29 @@ IssuerName: TypeAlias = Annotated[str, Meta(description="A name for the issuer, 
 KeyName: TypeAlias = Annotated[str, Meta(description="A name for the key, unique in the mount.")]
 KeyRef: TypeAlias = Annotated[
     String,
-    Meta(description="For the type `existing`: the name or id of the key."),
+    Meta(description="If the path ends in `existing`: the key's name or id."),
     refers_to("keys", also=("default",), name_key="key_name"),
 ]
 ExternalKeyRef: TypeAlias = Annotated[
-    String, Meta(description="For the type `kms`: a key of `sys/external-keys`, as `CONFIGURATION:KEY`.")
+    String, Meta(description="Required for `kms`. A key of `sys/external-keys`, as `CONFIGURATION:KEY`.")
 ]
-KeyType: TypeAlias = Annotated[String, Meta(description="`rsa`, `ec`, `ed25519` or `mldsa`."), one_of(*KEY_TYPES)]
+KeyType: TypeAlias = Annotated[
+    String, Meta(description="The key type: `rsa`, `ec`, `ed25519` or `mldsa`."), one_of(*KEY_TYPES)
+]
 KeyBits: TypeAlias = Annotated[
     int,
     Meta(
-        description="RSA: 2048 (default), 3072, 4096 or 8192. EC: 224, 256 (default), 384 or 521. "
-        "ML-DSA: 44 (default), 65 or 87."
+        description="The key size. RSA: 2048 (by default), 3072, 4096 or 8192. EC: 224, 256 (by default), 384 or 521. "
+        "ML-DSA: 44 (by default), 65 or 87."
     ),
 ]
-SignatureBits: TypeAlias = Annotated[int, Meta(description="The hash of RSA signatures: 256 (default), 384 or 512.")]
+SignatureBits: TypeAlias = Annotated[
+    int, Meta(description="The hash size of RSA signatures: 256 (by default), 384 or 512.")
+]
 UsePss: TypeAlias = Annotated[bool, Meta(description="Use PSS instead of PKCS#1 v1.5 for RSA signatures.")]
 KeyUsages: TypeAlias = Annotated[
     Strings,
-    Meta(description="Key usages, such as `DigitalSignature`."),
+    Meta(description="Key usages; authorities also get `CertSign` and `CRLSign`."),
     one_of(
         "DigitalSignature",
         "ContentCommitment",
@@ -70,13 +74,19 @@ KeyUsages: TypeAlias = Annotated[
 ]
 Purposes: TypeAlias = Annotated[
     Strings,
-    Meta(description="Extended key usages, such as `ServerAuth`."),
+    Meta(description="Extended key usages."),
     one_of("ServerAuth", "ClientAuth", "CodeSigning", "EmailProtection", "TimeStamping", "OCSPSigning"),
     normalized(str.lower),
 ]
 PurposeOids: TypeAlias = Annotated[Strings, Meta(description="Further extended key usages, as OIDs.")]
-Backdating: TypeAlias = Annotated[Seconds, Meta(description="How far in the past the validity starts.")]
-SubjectPart: TypeAlias = Annotated[Strings, Meta(description="The values of this attribute in the subject.")]
+Backdating: TypeAlias = Annotated[Seconds, Meta(description="How far certificates are backdated; 0 means `30s`.")]
+Countries: TypeAlias = Annotated[Strings, Meta(description="The subject's country codes (C).")]
+Provinces: TypeAlias = Annotated[Strings, Meta(description="The subject's states or provinces (ST).")]
+Localities: TypeAlias = Annotated[Strings, Meta(description="The subject's cities (L).")]
+Streets: TypeAlias = Annotated[Strings, Meta(description="The subject's street addresses.")]
+PostalCodes: TypeAlias = Annotated[Strings, Meta(description="The subject's postal codes.")]
+Organizations: TypeAlias = Annotated[Strings, Meta(description="The subject's organizations (O).")]
+Units: TypeAlias = Annotated[Strings, Meta(description="The subject's organizational units (OU).")]
 MarksLeaf: TypeAlias = Annotated[bool, Meta(description="Add basic constraints that say `CA:FALSE`.")]
 
 
@@ -85,7 +95,10 @@ class CertificateFields(Struct):
 
     common_name: Annotated[
         String,
-        Meta(description="The common name."),
+        Meta(
+            description="The subject's common name. Required by roles with `require_cn`, and for a root without other "
+            "subject fields."
+        ),
         HOST_NAMES,
         implied_by(partial(spellings.in_punycode, "common_name"), only_denies=True),
     ] = ""
@@ -95,29 +108,40 @@ class CertificateFields(Struct):
         HOST_NAMES,
         implied_by(partial(spellings.in_punycode, "alt_names"), only_denies=True),
     ] = []
-    ip_sans: Annotated[list[String], Meta(description="IP addresses."), normalized(normal_address)] = []
-    uri_sans: Annotated[list[String], Meta(description="URIs."), normalized(spellings.uri)] = []
+    ip_sans: Annotated[
+        list[String], Meta(description="IP addresses, as alternative names."), normalized(normal_address)
+    ] = []
+    uri_sans: Annotated[list[String], Meta(description="URIs, as alternative names."), normalized(spellings.uri)] = []
     other_sans: Annotated[
         list[String], Meta(description="Other names, each as `OID;UTF8:value`."), normalized(spellings.other_name)
     ] = []
     serial_number: Annotated[String, Meta(description="The subject's serial number, not the certificate's.")] = ""
     user_ids: Annotated[Strings, Meta(description="User ids in the subject.")] = []
     exclude_cn_from_sans: Annotated[bool, Meta(description="Omit the common name from the alternative names.")] = False
-    ttl: Annotated[Seconds, Meta(description="The lifetime; by default that of the role or mount.")] = 0
-    not_before: Annotated[String, Meta(description="The start of the validity, as `YYYY-MM-DDTHH:MM:SSZ`.")] = ""
+    ttl: Annotated[Seconds, Meta(description="The lifetime; the role's or the mount's by default.")] = 0
+    not_before: Annotated[
+        String,
+        Meta(description="The start of the validity, as `YYYY-MM-DDTHH:MM:SSZ`; `not_before_duration` ago by default."),
+    ] = ""
     not_after: Annotated[String, Meta(description="The end of the validity, instead of `ttl`.")] = ""
     format: Annotated[
         str,
-        Meta(description="`pem`, `pem_bundle`; in Base64: `der`, `pkcs12_bundle` or `jks_bundle`."),
+        Meta(
+            description="The result's format: `pem`, `pem_bundle`; in Base64: `der`, `pkcs12_bundle` or `jks_bundle`."
+        ),
         one_of("pem", "pem_bundle", "der", *KEYSTORE_FORMATS),
     ] = "pem"
     private_key_format: Annotated[
-        str, Meta(description="`pkcs8` returns a private key as PKCS#8."), one_of("der", "pkcs8")
+        str,
+        Meta(description="`pkcs8`, or `der` for the traditional form of RSA and EC keys; `format` chooses PEM or DER."),
+        one_of("der", "pkcs8"),
     ] = "der"
     pkcs12_password: Annotated[String, Meta(description="The password of a `pkcs12_bundle`.")] = KEYSTORE_PASSWORD
     pkcs12_encoder: Annotated[
         String,
-        Meta(description="`modern2026` uses PBMAC1; programs that lack it need `modern2023`."),
+        Meta(
+            description="`modern2026` protects a `pkcs12_bundle` with PBMAC1; programs that lack it need `modern2023`."
+        ),
         one_of("modern2026", "modern2023"),
     ] = "modern2026"
     jks_password: Annotated[String, Meta(description="The password of a `jks_bundle`.")] = KEYSTORE_PASSWORD

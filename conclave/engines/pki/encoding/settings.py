@@ -97,7 +97,7 @@ class CrlSettings(Struct):
     disable: Annotated[bool, Meta(description="Publish empty CRLs; revocations are still recorded.")] = False
     ocsp_disable: Annotated[bool, Meta(description="Respond to OCSP requests with `unauthorized`.")] = False
     ocsp_expiry: Annotated[
-        String, Meta(description="The lifetime of an OCSP response; 0 states none."), DURATION_TEXT
+        String, Meta(description="The lifetime of an OCSP response; 0: responses state no expiry."), DURATION_TEXT
     ] = "12h"
     auto_rebuild: Annotated[bool, Meta(description="Rebuild CRLs before they expire, not at each revocation.")] = False
     auto_rebuild_grace_period: Annotated[
@@ -113,7 +113,7 @@ class CrlSettings(Struct):
     unified_crl_on_existing_paths: _Replicated = False
     max_crl_entries: Annotated[
         int,
-        Meta(description="The most entries of one CRL; further revocations fail. -1: no limit.", ge=-1),
+        Meta(description="The most entries of one CRL; further revocations fail. -1: no limit; 0: unchanged.", ge=-1),
         ignored_until(Feature.VAULT_FIELDS),
     ] = CRL_ENTRIES_DEFAULT
 

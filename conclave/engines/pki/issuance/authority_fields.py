@@ -21,13 +21,13 @@ from conclave.sdk.formats import Seconds
 class AuthorityFields(fields.CertificateFields):
     """The fields of certificates and signing requests of authorities."""
 
-    country: fields.SubjectPart = []
-    province: fields.SubjectPart = []
-    locality: fields.SubjectPart = []
-    street_address: fields.SubjectPart = []
-    postal_code: fields.SubjectPart = []
-    organization: fields.SubjectPart = []
-    ou: fields.SubjectPart = []
+    country: fields.Countries = []
+    province: fields.Provinces = []
+    locality: fields.Localities = []
+    street_address: fields.Streets = []
+    postal_code: fields.PostalCodes = []
+    organization: fields.Organizations = []
+    ou: fields.Units = []
     signature_bits: fields.SignatureBits = 0
     use_pss: fields.UsePss = False
     key_usage: fields.KeyUsages = []
@@ -66,7 +66,7 @@ class ConstrainedFields(AuthorityFields):
     ext_key_usage: fields.Purposes = []
     ext_key_usage_oids: fields.PurposeOids = []
     max_path_length: Annotated[
-        int, Meta(description="Levels of authorities below it; -1: as many as its issuer allows.")
+        int, Meta(description="Levels of authorities below this one; -1: as many as its issuer allows.")
     ] = -1
     permitted_dns_domains: Annotated[Strings, Meta(description="Name constraint: the only allowed domains.")] = []
     excluded_dns_domains: Annotated[Strings, Meta(description="Name constraint: forbidden domains.")] = []

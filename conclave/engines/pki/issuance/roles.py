@@ -59,29 +59,40 @@ class Domains(Struct, frozen=True):
 @common("allowed_domains", "allow_subdomains", "allow_bare_domains", "ttl", "max_ttl", "key_type")
 class Role(Struct, dict=True):
     issuer_ref: Annotated[fields.IssuerRef, group("Issuer and validity")] = DEFAULT
-    ttl: Annotated[Seconds, Meta(description="The default lifetime; 0: the mount's.")] = 0
+    ttl: Annotated[Seconds, Meta(description="The default lifetime of certificates; 0: the mount's.")] = 0
     max_ttl: Annotated[Seconds, Meta(description="The longest `ttl`; 0: the mount's.")] = 0
     not_before_duration: fields.Backdating = 30
     not_before: Annotated[String, Meta(description="A fixed start of the validity, as `YYYY-MM-DDTHH:MM:SSZ`.")] = ""
     not_after: Annotated[String, Meta(description="A fixed end of the validity.")] = ""
     not_before_bound: Annotated[
         String,
-        Meta(description="For a request's `not_before`: `permit`, `duration` or `forbid`."),
+        Meta(
+            description="For a request's `not_before`: `permit`, `forbid`, `duration` (within `not_before_duration`)."
+        ),
         one_of("permit", "duration", "forbid"),
     ] = "permit"
     not_after_bound: Annotated[
-        String, Meta(description="For a request's `not_after`: `permit`, `ttl-limited`, `forbid`, or the latest time.")
+        String,
+        Meta(
+            description="For a request's `not_after`: `permit`, `forbid`, `ttl-limited` (within the role's `ttl`), "
+            "or the latest time."
+        ),
     ] = "permit"
 
     allowed_domains: Annotated[
         list[String],
-        Meta(description="Domains, for the three `allow_…domains` options.", max_length=DOMAINS_MAX),
+        Meta(
+            description="The domains for `allow_bare_domains`, `allow_subdomains` and `allow_glob_domains`.",
+            max_length=DOMAINS_MAX,
+        ),
         group("Host names"),
         fields.HOST_NAMES,
     ] = []
-    allowed_domains_template: Annotated[bool, Meta(description="Fill identity templates in the domains.")] = False
-    allow_bare_domains: Annotated[bool, Meta(description="Allow the domains themselves.")] = False
-    allow_subdomains: Annotated[bool, Meta(description="Allow names below the domains, at any depth.")] = False
+    allowed_domains_template: Annotated[bool, Meta(description="Fill identity templates in `allowed_domains`.")] = False
+    allow_bare_domains: Annotated[bool, Meta(description="Allow the `allowed_domains` themselves.")] = False
+    allow_subdomains: Annotated[bool, Meta(description="Allow names below the `allowed_domains`, at any depth.")] = (
+        False
+    )
     allow_glob_domains: Annotated[bool, Meta(description="Let `*` in a domain match any characters.")] = False
     allow_globs_in_identity_templates: Annotated[bool, Meta(description="Accept `*` in a template's value.")] = False
     allow_wildcard_certificates: Annotated[bool, Meta(description="Allow names such as `*.example.com`.")] = True
@@ -90,9 +101,11 @@ class Role(Struct, dict=True):
     allow_token_displayname: Annotated[bool, Meta(description="Allow the display name of the client's token.")] = False
     enforce_hostnames: Annotated[bool, Meta(description="Allow only well-formed host names.")] = True
     allow_ip_sans: Annotated[bool, Meta(description="Allow IP addresses."), group("Other names")] = True
-    allowed_ip_sans_cidr: Annotated[Strings, Meta(description="The ranges of these addresses; empty: all.")] = []
+    allowed_ip_sans_cidr: Annotated[Strings, Meta(description="Allowed ranges of IP addresses; empty: all.")] = []
     allowed_uri_sans: Annotated[Strings, Meta(description="Allowed URIs, with globs.")] = []
-    allowed_uri_sans_template: Annotated[bool, Meta(description="Fill identity templates in the URIs.")] = False
+    allowed_uri_sans_template: Annotated[bool, Meta(description="Fill identity templates in `allowed_uri_sans`.")] = (
+        False
+    )
     allowed_other_sans: Annotated[Strings, Meta(description="Allowed other names, as `OID;UTF8:glob`; `*`: all.")] = []
     allowed_serial_numbers: Annotated[Strings, Meta(description="Allowed serial numbers of subjects, with globs.")] = []
     allowed_user_ids: Annotated[Strings, Meta(description="Allowed user ids, with globs.")] = []
@@ -112,7 +125,7 @@ class Role(Struct, dict=True):
 
     key_type: Annotated[
         String,
-        Meta(description="`rsa`, `ec`, `ed25519`, `mldsa` or `any`."),
+        Meta(description="The key type: `rsa`, `ec`, `ed25519`, `mldsa` or `any`."),
         one_of(*KEY_TYPES, "any"),
         group("Key and signature"),
     ] = "rsa"
@@ -133,13 +146,13 @@ class Role(Struct, dict=True):
     ] = []
     basic_constraints_valid_for_non_ca: fields.MarksLeaf = False
 
-    country: Annotated[fields.SubjectPart, group("Subject")] = []
-    province: fields.SubjectPart = []
-    locality: fields.SubjectPart = []
-    street_address: fields.SubjectPart = []
-    postal_code: fields.SubjectPart = []
-    organization: fields.SubjectPart = []
-    ou: fields.SubjectPart = []
+    country: Annotated[fields.Countries, group("Subject")] = []
+    province: fields.Provinces = []
+    locality: fields.Localities = []
+    street_address: fields.Streets = []
+    postal_code: fields.PostalCodes = []
+    organization: fields.Organizations = []
+    ou: fields.Units = []
 
     generate_lease: Annotated[
         bool,

@@ -65,7 +65,7 @@ from conclave.sdk.x509 import Certificate
 
 class SignSelfIssued(Struct):
     certificate: Annotated[
-        str, Meta(description="The self-issued certificate of an authority, in PEM form."), MULTILINE
+        str, Meta(description="Required. The self-issued certificate of an authority, in PEM form."), MULTILINE
     ] = ""
     issuer_ref: Annotated[IssuerRef, in_path("issuer_ref")] = DEFAULT
     require_matching_certificate_algorithms: Annotated[
@@ -80,7 +80,7 @@ class AuthorityOperations(Engine):
     @operation("root/generate/{exported}", update=GenerateRoot)
     @hints(title="Generate a root")
     async def generate_root(self, ctx: MountContext, exported: str, body: GenerateRoot) -> Step:
-        """Create a self-signed issuer; its key is `internal`, `exported`, `existing` or `kms`."""
+        """Create a root. `{exported}` is `internal`, `exported` (returns the key), `existing` or `kms`."""
         check_name(catalog_of(ctx.storage).issuers, "issuer", body.issuer_name)
         issuer_id = new_uuid(ctx.random)
         draft = await _draft_root(ctx, issuer_id, exported, body)
@@ -112,7 +112,7 @@ class AuthorityOperations(Engine):
     @operation("root/rotate/{exported}", update=GenerateRoot)
     @hints(title="Generate the next root", destroys="")
     async def rotate_root(self, ctx: MountContext, exported: str, body: GenerateRoot) -> Step:
-        """Create another root, named `next` by default; `root/replace` makes it the default issuer."""
+        """Create another root like `root/generate`, named `next` by default; `root/replace` makes it the default."""
         if not body.issuer_name and catalog_of(ctx.storage).find_issuer("next") is None:
             body.issuer_name = "next"
         return await self.generate_root(ctx, exported, body)
@@ -122,7 +122,7 @@ class AuthorityOperations(Engine):
     @operation("intermediate/generate/{exported}", update=GenerateCsr)
     @hints(title="Generate an intermediate's CSR")
     async def generate_csr(self, ctx: MountContext, body: GenerateCsr, exported: str = "existing") -> Step:
-        """Create the signing request of an intermediate; its key is `internal`, `exported`, `existing` or `kms`."""
+        """Create an intermediate's CSR. `{exported}` is as for `root/generate`; `cross-sign` uses an existing key."""
         if body.format in KEYSTORE_FORMATS:
             raise InvalidRequest(f"a signing request has no certificate for the format {body.format}")
         subject, listed = body.identity(ctx)

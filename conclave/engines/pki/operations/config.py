@@ -17,7 +17,9 @@ class SetDefault(Struct):
     """The choice of a default issuer."""
 
     default: Annotated[
-        String, Meta(description="The name or id of the new default."), refers_to("issuers", name_key="issuer_name")
+        String,
+        Meta(description="The name or id of the new default issuer."),
+        refers_to("issuers", name_key="issuer_name"),
     ] = ""
 
 
@@ -25,7 +27,9 @@ class SetDefaultKey(Struct):
     """The choice of a default key."""
 
     default: Annotated[
-        String, Meta(description="The name or id of the new default."), refers_to("keys", name_key="key_name")
+        String,
+        Meta(description="Required. The name or id of the new default key."),
+        refers_to("keys", name_key="key_name"),
     ] = ""
 
 
@@ -46,7 +50,7 @@ class ConfigOperations(Engine):
 
     @operation("config/cluster", update=Cluster)
     def write_cluster(self, ctx: Context, body: Cluster) -> Response:
-        """Set the addresses of this mount, for ACME and for templates in URLs."""
+        """Change the addresses of this mount, for ACME and for templates in URLs."""
         cluster = merged(
             ctx, settings.cluster_of(ctx.storage), Cluster(clean_value(body.path), clean_value(body.aia_path))
         )
@@ -63,7 +67,7 @@ class ConfigOperations(Engine):
 
     @operation("config/urls", update=Urls)
     def write_urls(self, ctx: Context, body: Urls) -> Response:
-        """Set the URLs that new certificates contain."""
+        """Change the URLs that new certificates contain."""
         urls = merged(ctx, settings.urls_of(ctx.storage), body)
         urls.check(has_templates=urls.enable_templating)
         ctx.storage.put(settings.URLS, urls)
@@ -76,7 +80,7 @@ class ConfigOperations(Engine):
 
     @operation("config/crl", update=CrlSettings)
     def write_crl_settings(self, ctx: MountContext, body: CrlSettings) -> Response:
-        """Set the options of CRLs and OCSP; a change rebuilds the CRLs."""
+        """Change the options of CRLs and OCSP, which rebuilds the CRLs."""
         current = settings.crl_settings_of(ctx.storage)
         changed = merged(ctx, current, body)
         changed.max_crl_entries = changed.max_crl_entries or current.max_crl_entries  # Clients send 0 for no change.
@@ -97,7 +101,7 @@ class ConfigOperations(Engine):
 
     @operation("config/issuers", update=SetDefaultIssuer)
     def write_default_issuer(self, ctx: Context, body: SetDefaultIssuer) -> Response:
-        """Set the default issuer."""
+        """Change the default issuer, or how it is chosen; one field is required."""
         catalog = editable_catalog(ctx.storage)
         if body.default_follows_latest_issuer is not None:
             catalog.default_follows_latest_issuer = body.default_follows_latest_issuer
@@ -112,7 +116,7 @@ class ConfigOperations(Engine):
     @operation("root/replace", update=SetDefault)
     @hints(title="Replace the default issuer", destroys="")
     def replace_root(self, ctx: Context, body: SetDefault) -> Response:
-        """Set the default issuer; without a field, to the one named `next`."""
+        """Set the default issuer; without `default`, to the one named `next`."""
         return self.write_default_issuer(ctx, SetDefaultIssuer(body.default or "next"))
 
     @operation("config/keys", read=True)

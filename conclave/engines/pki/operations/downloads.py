@@ -66,7 +66,7 @@ class DownloadOperations(Engine):
 
     @_public("ca", "ca/pem", "cert/ca/raw", "cert/ca/raw/pem", "issuer/{issuer_ref}/der", "issuer/{issuer_ref}/pem")
     def download_issuer(self, ctx: MountContext, issuer_ref: str = "") -> Response:
-        """Return the certificate of an issuer, or of the default one, as a file."""
+        """Return the certificate of an issuer, or of the default one, as a DER file; at `/pem`, as PEM."""
         issuer, form = _chosen(ctx, issuer_ref), _form(ctx)
         if issuer is None:
             return _file(b"", _CERTIFICATE_TYPES[form])
@@ -104,13 +104,13 @@ class DownloadOperations(Engine):
     @_public("issuer/{issuer_ref}/crl/der", "issuer/{issuer_ref}/crl/pem")
     @_public("crl", "crl/pem", "cert/crl/raw", "cert/crl/raw/pem")
     def download_crl(self, ctx: MountContext, issuer_ref: str = "") -> Response | Later:
-        """Return the CRL of an issuer, or of the default one, as a file."""
+        """Return the CRL of an issuer, or of the default one, as a DER file; at `/pem`, as PEM."""
         return _crl_file(ctx, issuer_ref, FULL)
 
     @_public("issuer/{issuer_ref}/crl/delta/der", "issuer/{issuer_ref}/crl/delta/pem")
     @_public("crl/delta", "crl/delta/pem", "cert/delta-crl/raw", "cert/delta-crl/raw/pem")
     def download_delta_crl(self, ctx: MountContext, issuer_ref: str = "") -> Response | Later:
-        """Return the delta CRL of an issuer, or of the default one, as a file."""
+        """Return the delta CRL of an issuer, or of the default one, as a DER file; at `/pem`, as PEM."""
         return _crl_file(ctx, issuer_ref, DELTA)
 
     @_public("cert/crl", "issuer/{issuer_ref}/crl")
@@ -138,7 +138,7 @@ class DownloadOperations(Engine):
 
     @_public("cert/{serial}/raw", "cert/{serial}/raw/pem")
     def download_certificate(self, ctx: Context, serial: str) -> Response:
-        """Return a stored certificate as a file."""
+        """Return a stored certificate as a DER file; at `/pem`, as PEM."""
         stored, form = find_certificate(ctx.storage, serial), _form(ctx)
         if stored is None:
             return _file(b"", _CERTIFICATE_TYPES[form])

@@ -45,13 +45,16 @@ class CrlFields(Struct):
     delta_crl_base_number: Annotated[int, Meta(description="For a delta CRL: the number of its base.", ge=-1)] = -1
     next_update: Annotated[Seconds, Meta(description="The lifetime of the CRL.", ge=1)] = 72 * 3600
     format: Annotated[
-        str, Meta(description="`pem`, or `der` in Base64."), one_of("pem", "der"), normalized(str.lower)
+        str,
+        Meta(description="The CRL's format: `pem`, or `der` in Base64."),
+        one_of("pem", "der"),
+        normalized(str.lower),
     ] = "pem"
 
 
 class ResignCrls(CrlFields):
     crls: Annotated[
-        list[str], Meta(description="CRLs of this issuer, in PEM form.", max_length=CRLS_MAX), MULTILINE
+        list[str], Meta(description="Required. CRLs of this issuer, in PEM form.", max_length=CRLS_MAX), MULTILINE
     ] = []
 
 

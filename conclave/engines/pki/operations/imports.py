@@ -25,14 +25,18 @@ BUNDLE_CHARACTERS_MAX: Final = 256 * 1024
 class Bundle(Struct):
     """The fields of an import."""
 
-    pem_bundle: Annotated[str, Meta(description="Certificates and unencrypted keys, in PEM form."), MULTILINE] = ""
+    pem_bundle: Annotated[
+        str,
+        Meta(description="Required. Certificates in PEM form, and unencrypted keys if the path accepts them."),
+        MULTILINE,
+    ] = ""
 
 
 class SetSigned(Struct):
     """The fields of `intermediate/set-signed`."""
 
     certificate: Annotated[
-        str, Meta(description="The signed certificate, optionally with its chain, in PEM form."), MULTILINE
+        str, Meta(description="Required. The signed certificate, optionally with its chain, in PEM form."), MULTILINE
     ] = ""
 
 

@@ -46,7 +46,7 @@ class IssuerOperations(Engine):
 
     @operation("issuer/{issuer_ref}", read=True)
     def read_issuer(self, ctx: Context, issuer_ref: str) -> Response:
-        """Return an issuer with its chain and settings."""
+        """Return an issuer with its chain and settings. `{issuer_ref}` is an id, a name or `default`."""
         catalog = catalog_of(ctx.storage)
         issuer = catalog.issuer(issuer_ref)
         data = structs.asdict(issuer.settings) | public_data(catalog, issuer)

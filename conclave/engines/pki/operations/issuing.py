@@ -49,7 +49,7 @@ class LeafFields(fields.CertificateFields):
     remove_roots_from_chain: Annotated[bool, Meta(description="Omit self-signed issuers from `ca_chain`.")] = False
     issuer_ref: Annotated[
         fields.String,
-        Meta(description="The issuer for `sign-verbatim` without a role; else the path or the role names it."),
+        Meta(description="Only for `sign-verbatim` without a role: the issuer; the mount's default issuer by default."),
         refers_to("issuers", also=("default",), name_key="issuer_name"),
         in_path("issuer_ref"),
     ] = ""
@@ -59,7 +59,9 @@ class LeafFields(fields.CertificateFields):
 @common("common_name", "alt_names", "ip_sans", "ttl")
 class Issue(LeafFields):
     key_type: Annotated[
-        str, Meta(description="`rsa`, `ec`, `ed25519` or `mldsa`, if the role's type is `any`."), one_of(*KEY_TYPES)
+        str,
+        Meta(description="Required if the role's key type is `any`, else ignored: `rsa`, `ec`, `ed25519` or `mldsa`."),
+        one_of(*KEY_TYPES),
     ] = ""
     key_bits: fields.KeyBits = 0
 
@@ -75,7 +77,7 @@ class SignVerbatim(Sign):
 
     role: Annotated[
         fields.String,
-        Meta(description="A role for the issuer, the lifetimes, leases and storage."),
+        Meta(description="A role that supplies the issuer, the lifetimes, `generate_lease` and `no_store`."),
         refers_to("roles"),
         in_path("role"),
     ] = ""

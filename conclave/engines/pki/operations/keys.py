@@ -57,7 +57,7 @@ class GenerateKey(NameKey):
 class ImportKey(NameKey):
     """The fields of `keys/import`."""
 
-    pem_bundle: Annotated[str, Meta(description="One unencrypted private key, in PEM form."), MULTILINE] = ""
+    pem_bundle: Annotated[str, Meta(description="Required. One unencrypted private key, in PEM form."), MULTILINE] = ""
 
 
 class KeyOperations(Engine):
@@ -73,7 +73,7 @@ class KeyOperations(Engine):
     @operation("keys/generate/{exported}", update=GenerateKey)
     @hints(title="Generate a key")
     async def generate_key(self, ctx: MountContext, exported: str, body: GenerateKey) -> Step:
-        """Create a key, `internal` or `exported`; `kms` links an external key."""
+        """Create a key. `{exported}` is `internal`, `exported` (returns the key) or `kms` (links an external key)."""
         key = await requested_key(ctx, exported, body)
         if isinstance(key, LinkedKey):
             more = {"key_type": kind_of(key.public).type}  # as in OpenBao, only here
@@ -92,7 +92,7 @@ class KeyOperations(Engine):
 
     @operation("key/{key_ref}", read=True)
     def read_key(self, ctx: Context, key_ref: str) -> Response:
-        """Return the name, type and identifier of a key."""
+        """Return the name, type and identifier of a key. `{key_ref}` is an id, a name or `default`."""
         key = catalog_of(ctx.storage).key(key_ref)
         identifier = x509.SubjectKeyIdentifier.from_public_key(signing_key_of(ctx.storage, key.id).public_key())
         return Response(_shown(key) | {"subject_key_id": identifier.digest.hex(":")})

@@ -60,16 +60,16 @@ class LeasedCertificate(Struct, frozen=True, array_like=True):
 
 class Revoke(Struct):
     serial_number: Annotated[
-        String, Meta(description="The serial number, in hexadecimal with colons or dashes."), normalized(normal_serial)
+        String,
+        Meta(description="Required without `certificate`. The serial number, in hexadecimal with colons or dashes."),
+        normalized(normal_serial),
     ] = ""
-    certificate: Annotated[
-        str, Meta(description="Or the certificate in PEM form; it need not be stored."), MULTILINE
-    ] = ""
+    certificate: Annotated[str, Meta(description="The certificate in PEM form; it need not be stored."), MULTILINE] = ""
 
 
 class RevokeWithKey(Revoke):
     private_key: Annotated[
-        str, Meta(description="The certificate's private key, in PEM form."), confidential(), MULTILINE
+        str, Meta(description="Required. The certificate's private key, in PEM form."), confidential(), MULTILINE
     ] = ""
 
 

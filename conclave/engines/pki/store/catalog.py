@@ -75,13 +75,16 @@ class IssuerSettings(Locations):
     issuer_name: IssuerName = ""
     usage: Annotated[
         Strings,
-        Meta(description="`issuing-certificates`, `crl-signing`, `ocsp-signing`, `read-only`."),
+        Meta(description="The allowed uses: `issuing-certificates`, `crl-signing`, `ocsp-signing`, `read-only`."),
         one_of(*USAGES),
         normalized(str.lower),
     ] = field(default_factory=lambda: list(USAGES))
     leaf_not_after_behavior: Annotated[
         String,
-        Meta(description="For certificates that would outlive it: `err`, `truncate`, `permit`, `always_enforce_err`."),
+        Meta(
+            description="If a leaf would outlive the issuer: `err`, `truncate` or `permit`. `always_enforce_err` also "
+            "rejects intermediates."
+        ),
         one_of("err", "truncate", "permit", "always_enforce_err"),
     ] = "err"
     manual_chain: Annotated[
@@ -90,9 +93,13 @@ class IssuerSettings(Locations):
         refers_to("issuers", also=("self",), name_key="issuer_name"),
     ] = []
     revocation_signature_algorithm: Annotated[
-        String, Meta(description="For CRLs, such as `SHA384WithRSA`."), normalized(str.lower)
+        String,
+        Meta(description="The algorithm of CRLs, such as `SHA384WithRSA`; chosen from the key by default."),
+        normalized(str.lower),
     ] = ""
-    enable_aia_url_templating: Annotated[bool, Meta(description="Replace templates, as in `config/urls`.")] = False
+    enable_aia_url_templating: Annotated[
+        bool, Meta(description="Fill templates in the issuer's URLs, as in `config/urls`.")
+    ] = False
 
 
 class _References(Struct):

@@ -80,7 +80,9 @@ class WriteRoot(ScheduleFields):
     access_key: Annotated[
         str | None, Meta(description="The id of the mount's access key. Empty: the node's own credentials."), NOT_SECRET
     ] = None
-    secret_key: Annotated[str | None, Meta(description="Its secret."), confidential(set_if="access_key")] = None
+    secret_key: Annotated[
+        str | None, Meta(description="The secret of the access key."), confidential(set_if="access_key")
+    ] = None
     region: Annotated[
         str | None, Meta(description="Selects the default endpoints. Empty: the node's `AWS_REGION`, or us-east-1.")
     ] = None
@@ -90,14 +92,15 @@ class WriteRoot(ScheduleFields):
     sts_fallback_endpoints: Annotated[
         list[str] | None, Meta(description="Further addresses of STS, tried in turn while it is unavailable.")
     ] = None
-    sts_fallback_regions: Annotated[list[str] | None, Meta(description="The region of each of them.")] = None
+    sts_fallback_regions: Annotated[list[str] | None, Meta(description="The region of each fallback endpoint.")] = None
     max_retries: Annotated[
-        int | None, Meta(description="How often a throttled or failed call is repeated; -1: three times.")
+        int | None, Meta(description="Retries of a throttled or failed call; `-1` by default, which means three.")
     ] = None
     username_template: Annotated[
         str | None,
         Meta(
-            description="A template for the names of users and sessions, with `.Type`, `.DisplayName` and `.PolicyName`."
+            description="A template for the names of users and sessions, with `.Type`, `.DisplayName` and "
+            "`.PolicyName`; Vault's by default."
         ),
     ] = None
     role_arn: Annotated[str, _NO_FEDERATION, HIDDEN] = ""
@@ -108,9 +111,11 @@ class WriteRoot(ScheduleFields):
 class WriteLease(Struct):
     """The fields of `config/lease`; both are required."""
 
-    lease: Annotated[Seconds | None, Meta(description="Lifetime of an IAM user; 0 for the mount's default.")] = None
+    lease: Annotated[
+        Seconds | None, Meta(description="Required. Lifetime of an IAM user; 0 for the mount's default.")
+    ] = None
     lease_max: Annotated[
-        Seconds | None, Meta(description="How long renewals can keep one; 0 for the mount's maximum.")
+        Seconds | None, Meta(description="Required. Maximum lifetime with renewals; 0 for the mount's maximum.")
     ] = None
 
 
@@ -120,7 +125,7 @@ class ConfigOperations(Engine):
     @operation("config/root", update=WriteRoot)
     @hints(title="Access to AWS")
     def write_root(self, ctx: MountContext, body: WriteRoot) -> Response | Later:
-        """Set the mount's credentials and the endpoints of AWS."""
+        """Set or change the mount's credentials and the endpoints of AWS."""
         return ROOT_KEY.write(ctx, body, self._store_config)
 
     def _store_config(self, ctx: MountContext, body: WriteRoot) -> Response:

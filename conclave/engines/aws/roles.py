@@ -93,7 +93,7 @@ class WriteRole(Struct):
 
     credential_type: Annotated[
         str | None,
-        Meta(description="One of `iam_user`, `assumed_role`, `federation_token` and `session_token`."),
+        Meta(description="Required for a new role. `iam_user`, `assumed_role`, `federation_token` or `session_token`."),
         one_of("iam_user", *_STS_TYPES),
     ] = None
     role_arns: Annotated[
@@ -108,7 +108,7 @@ class WriteRole(Struct):
     ] = None
     policy_document: Annotated[
         str | None,
-        Meta(description="A policy as JSON, with the same effect."),
+        Meta(description="An inline policy as JSON, applied like `policy_arns`."),
         MULTILINE,
         implied_by(partial(_legacy_values, "policy_document")),
     ] = None
@@ -131,7 +131,7 @@ class WriteRole(Struct):
     mfa_serial_number: Annotated[
         str | None, Meta(description="For `session_token`: the MFA device whose code clients send as `mfa_code`.")
     ] = None
-    policy: Annotated[str, Meta(description="Deprecated: use `policy_document`."), HIDDEN] = ""
+    policy: Annotated[str, Meta(description="Deprecated: use `policy_document`. Replaces the whole role."), HIDDEN] = ""
     arn: Annotated[str, Meta(description="Deprecated: use `role_arns` or `policy_arns`."), older_name_of("policy")] = ""
 
 

@@ -41,7 +41,10 @@ class Issue(Struct):
     role_session_name: Annotated[
         str, Meta(description="For `assumed_role`: the session's name; empty: from the template.", max_length=64)
     ] = ""
-    ttl: Annotated[Seconds, Meta(description="Lifetime of a session, at least 15 minutes; 0: the role's default.")] = 0
+    ttl: Annotated[
+        Seconds,
+        Meta(description="Lifetime of a session, at least 15 minutes; the role's `default_sts_ttl` by default."),
+    ] = 0
     mfa_code: Annotated[str, Meta(description="For `session_token`: the code of the MFA device.", max_length=64)] = ""
 
 

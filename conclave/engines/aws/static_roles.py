@@ -106,20 +106,22 @@ class Attempt(Struct, frozen=True, array_like=True):
 class WriteStaticRole(Struct):
     """The fields of a static role; omitted ones stay unchanged."""
 
-    username: Annotated[str | None, Meta(description="An existing IAM user; it cannot be changed.")] = None
-    rotation_period: Annotated[Seconds | None, Meta(description="How often its key is rotated; at least a minute.")] = (
-        None
-    )
+    username: Annotated[
+        str | None, Meta(description="Required for a new role. An existing IAM user; cannot be changed.")
+    ] = None
+    rotation_period: Annotated[
+        Seconds | None, Meta(description="Required for a new role. Time between rotations; at least a minute.")
+    ] = None
     assume_role_arn: Annotated[
         str | None,
         Meta(description="An IAM role that the mount assumes for a user in another account."),
     ] = None
     assume_role_session_name: Annotated[
-        str | None, Meta(description="The name of that session; empty: `conclave`.")
+        str | None, Meta(description="The session name for `assume_role_arn`; empty: `conclave`.")
     ] = None
-    external_id: Annotated[str | None, Meta(description="The external id that this role's trust policy requires.")] = (
-        None
-    )
+    external_id: Annotated[
+        str | None, Meta(description="The external id that the trust policy of `assume_role_arn` requires.")
+    ] = None
 
 
 class StaticRoleOperations(Engine):

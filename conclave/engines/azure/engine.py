@@ -70,9 +70,13 @@ class Credential(Struct, frozen=True, array_like=True):
 class WriteConfig(AccountFields):
     """The fields of `config`. Fields that are left out keep their values."""
 
-    subscription_id: Annotated[str | None, Meta(description="The subscription in which role names are looked up.")] = (
-        None
-    )
+    subscription_id: Annotated[
+        str | None,
+        Meta(
+            description="Required, unless the node has `AZURE_SUBSCRIPTION_ID`. "
+            "The subscription in which role names are looked up."
+        ),
+    ] = None
 
 
 class Azure(Engine):
@@ -92,7 +96,7 @@ class Azure(Engine):
 
     @operation("config", update=WriteConfig)
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response | Later:
-        """Configure the subscription, and the account that creates service principals."""
+        """Set or change the subscription, and the account that creates service principals."""
         return ROOT_SECRET.write(ctx, body, self._store_config)
 
     def _store_config(self, ctx: MountContext, body: WriteConfig) -> Response:
@@ -132,7 +136,7 @@ class Azure(Engine):
 
     @operation("roles/{name}", update=WriteRole)
     async def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Response:
-        """Create or change a role. The Azure roles, groups and application that it names must exist."""
+        """Create or change a role. It must name existing Azure roles, groups or an application."""
         async with applications.role_lock(ctx, name):
             azure = _session(ctx)
             before = await latest(ctx, ROLES.path(name), Role) or Role()

@@ -17,6 +17,7 @@ from conclave.providers.azure.session import Session, literal
 from conclave.sdk import Collection, Context, InvalidRequest, common, one_of
 from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT
+from conclave.sdk.fields.marks import sent_as
 from conclave.sdk.formats import Seconds, clean_value
 
 T = TypeVar("T")
@@ -84,24 +85,38 @@ ROLES: Final = Collection("roles/{name}", "roles", Role, str.lower)
 class WriteRole(Struct):
     """The fields of a role. Fields that are left out keep their values, except `permanently_delete`."""
 
-    azure_roles: Annotated[Any, Meta(description="Roles to assign, as JSON: [{role_name or role_id, scope}].")] = None
-    azure_groups: Annotated[Any, Meta(description="Groups to join, as JSON: [{group_name or object_id}].")] = None
+    azure_roles: Annotated[
+        Any,
+        Meta(description="Roles to assign, each with `scope`, and `role_name` or `role_id`. Also as JSON text."),
+        sent_as("array", of="object"),
+    ] = None
+    azure_groups: Annotated[
+        Any,
+        Meta(description="Groups to join, each with `group_name` or `object_id`. Also as JSON text."),
+        sent_as("array", of="object"),
+    ] = None
     application_object_id: Annotated[
         str | None, Meta(description="An existing application; each lease gets a password of it.")
     ] = None
     sign_in_audience: Annotated[
         str | None,
-        Meta(description=f"Who can sign in to new applications: {', '.join(AUDIENCES)}."),
+        Meta(description="Who can sign in to new applications; only the mount's tenant by default."),
         one_of("", *AUDIENCES),
     ] = None
     tags: Annotated[list[str] | None, Meta(description="Tags of new applications.")] = None
     ttl: Annotated[Seconds | None, Meta(description="Lifetime of a lease; 0 for the mount's default.")] = None
-    max_ttl: Annotated[Seconds | None, Meta(description="Its maximum with renewals; 0 for the mount's.")] = None
+    max_ttl: Annotated[
+        Seconds | None, Meta(description="Maximum lifetime with renewals; 0 for the mount's maximum.")
+    ] = None
     explicit_max_ttl: Annotated[
         Seconds | None, Meta(description="Lifetime of the password in Azure, which no lease exceeds; 0 for ten years.")
     ] = None
     permanently_delete: Annotated[
-        bool, Meta(description="Whether deleted applications are also removed from Entra ID's recycle bin.")
+        bool,
+        Meta(
+            description="Also remove deleted applications from Entra ID's recycle bin. "
+            "A write without this field resets it."
+        ),
     ] = False
     persist_app: Annotated[
         bool | None, Meta(description="Whether the role keeps one application; each lease gets a password of it.")

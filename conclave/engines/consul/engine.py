@@ -103,12 +103,10 @@ class WriteAccess(Struct):
         confidential(),
         kept_while("address", "scheme", "ca_cert"),
     ] = ""
-    ca_cert: Annotated[
-        str, Meta(description="Authorities of the agent's certificate, as PEM."), MULTILINE, kept_while()
-    ] = ""
+    ca_cert: Annotated[str, Meta(description="CA certificates for the agent, as PEM."), MULTILINE, kept_while()] = ""
     client_cert: Annotated[str, Meta(description="A client certificate, as PEM."), MULTILINE, kept_while()] = ""
     client_key: Annotated[
-        str, Meta(description="The key of that certificate, as PEM."), confidential(), MULTILINE, kept_while()
+        str, Meta(description="The key of `client_cert`, as PEM."), confidential(), MULTILINE, kept_while()
     ] = ""
     keep_stored: KeepStored = []
 
@@ -128,7 +126,7 @@ class Consul(Engine):
     @operation("config/access", update=WriteAccess)
     @hints(title="Connection")
     async def configure(self, ctx: MountContext, body: WriteAccess) -> Step:
-        """Set how Consul is reached."""
+        """Set or replace the connection to Consul."""
         config = new_config(with_stored(body, body.keep_stored, _keepable(ctx, body)))
         access = checked_access(config.access)
         if not access.token:
@@ -150,7 +148,7 @@ class Consul(Engine):
 
     @operation("roles/{name}", update=WriteRole)
     def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
-        """Create or replace a role."""
+        """Create or replace a role. A `client` role needs a policy, role or identity."""
         ctx.storage.put(ROLES.path(name), new_role(body))
         return Response()
 

@@ -55,7 +55,7 @@ class WriteRole(Struct):
     max_ttl: Annotated[Seconds, Meta(description="How long renewals can keep a token; 0 for the mount's maximum.")] = 0
     local: Annotated[bool, Meta(description="Whether the tokens are valid only in the server's datacenter.")] = False
     consul_namespace: Annotated[str, Meta(description="Consul Enterprise: the namespace of the tokens.")] = ""
-    partition: Annotated[str, Meta(description="Consul Enterprise: their admin partition.")] = ""
+    partition: Annotated[str, Meta(description="Consul Enterprise: the admin partition of the tokens.")] = ""
     policy: Annotated[
         str,
         Meta(

@@ -189,7 +189,7 @@ class Database(Engine):
 
     @operation("reload/{plugin}", update=True)
     async def reload(self, ctx: Context, plugin: str) -> Response:
-        """Close all connections of a plugin and open them again."""
+        """Close and reopen all connections whose `plugin_name` is `{plugin}`."""
         check_name(plugin)
         names: list[str] = []
         page = Page(limit=VISITED_AT_ONCE)
@@ -359,7 +359,7 @@ class Database(Engine):
     @operation("static-creds/{name}", read=True)
     @hints(title="Show the credentials", belongs_to="static-roles")
     def static_credentials(self, ctx: Context, name: str) -> Response | Later:
-        """Return the current password of an account."""
+        """Return the current password of a static role."""
         check_path(ctx, STATIC_ROLES, name)
 
         def respond() -> Response:

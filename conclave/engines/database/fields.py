@@ -24,6 +24,7 @@ from conclave.sdk import (
     refers_to,
 )
 from conclave.sdk.databases.statements import statement_list
+from conclave.sdk.fields.marks import sent_as
 from conclave.sdk.fields.root_rotation import ScheduleFields, described_rotation
 from conclave.sdk.formats import Seconds, matches_glob, rfc3339
 
@@ -45,6 +46,7 @@ OWN_FIELDS: Final = frozenset(
     }
 )
 _CONNECTION: Final = refers_to("config", admitted_by="allowed_roles")
+_STATEMENTS: Final = sent_as("array", of="string")
 _KEYS: Final = frozenset({"tls_certificate_key", "private_key"})
 TLS_FIELDS: Final = (
     "tls",
@@ -64,15 +66,16 @@ class WriteConnection(ScheduleFields):
     """The fields of a connection; those that are not sent stay as they are."""
 
     plugin_name: Annotated[
-        str | None, Meta(description="The kind of database, for example postgresql-database-plugin.")
+        str | None,
+        Meta(description="Required for a new connection. The kind of database, such as `postgresql-database-plugin`."),
     ] = None
     plugin_version: Annotated[str | None, ignored("each node runs the version that is installed")] = None
     verify_connection: Annotated[
-        bool | None, Meta(description="Whether to log in before the write succeeds; true by default.")
+        bool | None, Meta(description="Whether to log in before the write succeeds; `true` by default.")
     ] = None
     skip_static_role_import_rotation: Annotated[
         bool | None,
-        Meta(description="Whether the accounts of new static roles keep their passwords at first."),
+        Meta(description="The default of `skip_import_rotation` for new static roles."),
         needs(Feature.VAULT_FIELDS),
     ] = None
     auth_type: Annotated[
@@ -88,7 +91,8 @@ class WriteConnection(ScheduleFields):
     ] = None
     root_rotation_statements: Annotated[
         Any,
-        Meta(description="Statements that change the engine's own password."),
+        Meta(description="SQL statements that change the engine's own password; the plugin's by default."),
+        _STATEMENTS,
         read_as("root_credentials_rotate_statements"),
         MULTILINE,
     ] = None
@@ -97,30 +101,38 @@ class WriteConnection(ScheduleFields):
     ] = None
     connection_url: Annotated[
         str | None,
-        Meta(description="The address, with {{username}} and {{password}} in their places."),
+        Meta(
+            description="Required for a new connection, except to Redis. "
+            "The address, with the placeholders {{username}} and {{password}}."
+        ),
         redacted_in_reads(REDACTION),
     ] = None
     username: Annotated[str | None, Meta(description="The engine's own account.")] = None
-    password: Annotated[str | None, Meta(description="The password of that account."), confidential()] = None
-    username_template: Annotated[str | None, Meta(description="A template for the names of accounts.")] = None
+    password: Annotated[str | None, Meta(description="The password of `username`."), confidential()] = None
+    username_template: Annotated[
+        str | None, Meta(description="A template for the names of accounts; the plugin's by default.")
+    ] = None
     disable_escaping: Annotated[
         bool | None, Meta(description="Put username and password into the address as they are.")
     ] = None
     max_open_connections: Annotated[
-        int | None, Meta(description="The most open connections; 4 by default, never more than 100.")
+        int | None, Meta(description="Maximum of open connections, up to 100; `4` by default.")
     ] = None
-    max_idle_connections: Annotated[int | None, Meta(description="The most idle ones; 0: as many as may be open.")] = (
-        None
-    )
+    max_idle_connections: Annotated[
+        int | None, Meta(description="Maximum of idle connections; `max_open_connections` by default.")
+    ] = None
     max_connection_lifetime: Annotated[
-        str | int | None, Meta(description="How old a connection may become; 0s: any age.")
+        str | int | None, Meta(description="Maximum age of a connection; 0: unlimited."), sent_as("duration")
     ] = None
     password_authentication: Annotated[
-        str | None, Meta(description="PostgreSQL: `scram-sha-256` keeps passwords out of the database's log.")
+        str | None,
+        Meta(
+            description="PostgreSQL: `password` by default; `scram-sha-256` keeps passwords out of the database's log."
+        ),
     ] = None
     tls_ca: Annotated[
         str | None,
-        Meta(description="PostgreSQL, MySQL and MongoDB: authorities of the server's certificate, as PEM."),
+        Meta(description="PostgreSQL, MySQL and MongoDB: CA certificates for the server, as PEM."),
         MULTILINE,
     ] = None
     tls_certificate: Annotated[
@@ -131,7 +143,7 @@ class WriteConnection(ScheduleFields):
     ] = None
     private_key: Annotated[
         str | None,
-        Meta(description="PostgreSQL: the key of that certificate, as PEM."),
+        Meta(description="PostgreSQL: the key of `tls_certificate`, as PEM."),
         needs(Feature.VAULT_FIELDS),
         confidential(),
         MULTILINE,
@@ -152,22 +164,23 @@ class WriteConnection(ScheduleFields):
     connect_timeout: Annotated[
         str | int | None,
         Meta(description="MongoDB: the longest wait for a new connection, in nanoseconds; a minute by default."),
+        sent_as("integer"),
     ] = None
     server_selection_timeout: Annotated[
         str | int | None,
         Meta(description="MongoDB: the longest wait for a primary, in nanoseconds; 30 seconds by default."),
+        sent_as("integer"),
     ] = None
     socket_timeout: Annotated[
         str | int | None,
         Meta(description="MongoDB: the longest wait for a response, in nanoseconds; a minute by default."),
+        sent_as("integer"),
     ] = None
-    host: Annotated[str | None, Meta(description="Redis: the server.")] = None
-    port: Annotated[int | None, Meta(description="Redis: its port.")] = None
+    host: Annotated[str | None, Meta(description="Redis: the server; required without `connection_url`.")] = None
+    port: Annotated[int | None, Meta(description="Redis: the port; required without `connection_url`.")] = None
     tls: Annotated[bool | None, Meta(description="Redis: whether the server has TLS.")] = None
     insecure_tls: Annotated[bool | None, Meta(description="Redis: accept any certificate.")] = None
-    ca_cert: Annotated[
-        str | None, Meta(description="Redis: authorities of the server's certificate, as PEM."), MULTILINE
-    ] = None
+    ca_cert: Annotated[str | None, Meta(description="Redis: CA certificates for the server, as PEM."), MULTILINE] = None
 
 
 @common("db_name", "creation_statements", "default_ttl", "max_ttl")
@@ -175,15 +188,34 @@ class WriteConnection(ScheduleFields):
 class WriteRole(Struct):
     """The fields of a role; those that are not sent stay as they are."""
 
-    db_name: Annotated[str | None, Meta(description="The connection."), _CONNECTION] = None
-    creation_statements: Annotated[Any, Meta(description="Statements that create an account."), MULTILINE] = None
-    revocation_statements: Annotated[Any, Meta(description="Statements that delete it."), MULTILINE] = None
-    renew_statements: Annotated[Any, Meta(description="Statements that renew it."), MULTILINE] = None
-    rollback_statements: Annotated[Any, ignored("a failed creation is rolled back, or the account is deleted")] = None
+    db_name: Annotated[str | None, Meta(description="Required for a new role. The connection's name."), _CONNECTION] = (
+        None
+    )
+    creation_statements: Annotated[
+        Any, Meta(description="Statements that create an account; only Redis has a default."), _STATEMENTS, MULTILINE
+    ] = None
+    revocation_statements: Annotated[
+        Any,
+        Meta(description="Statements that delete an account; the plugin's by default. Redis ignores them."),
+        _STATEMENTS,
+        MULTILINE,
+    ] = None
+    renew_statements: Annotated[
+        Any, Meta(description="SQL statements that renew an account; the plugin's by default."), _STATEMENTS, MULTILINE
+    ] = None
+    rollback_statements: Annotated[
+        Any, ignored("a failed creation is rolled back, or the account is deleted"), _STATEMENTS
+    ] = None
     default_ttl: Annotated[Seconds | None, Meta(description="Lifetime of accounts; 0 for the mount's default.")] = None
-    max_ttl: Annotated[Seconds | None, Meta(description="Their maximum lifetime; 0 for the mount's maximum.")] = None
-    credential_type: Annotated[str | None, Meta(description="What accounts log in with; `password`.")] = None
-    credential_config: Annotated[dict[str, str] | None, Meta(description="`password_policy` for the passwords.")] = None
+    max_ttl: Annotated[
+        Seconds | None, Meta(description="Maximum lifetime with renewals; 0 for the mount's maximum.")
+    ] = None
+    credential_type: Annotated[str | None, Meta(description="`password` by default; no other type is supported.")] = (
+        None
+    )
+    credential_config: Annotated[
+        dict[str, str] | None, Meta(description="Its key `password_policy` overrides the connection's.")
+    ] = None
 
 
 @common("db_name", "username", "rotation_period", "rotation_schedule")
@@ -191,26 +223,42 @@ class WriteRole(Struct):
 class WriteStaticRole(Struct):
     """The fields of a static role; those that are not sent stay as they are."""
 
-    db_name: Annotated[str | None, Meta(description="The connection."), _CONNECTION] = None
-    username: Annotated[str | None, Meta(description="The existing account.")] = None
-    rotation_period: Annotated[Seconds | None, Meta(description="Time between two rotations of the password.")] = None
+    db_name: Annotated[str | None, Meta(description="Required for a new role. The connection's name."), _CONNECTION] = (
+        None
+    )
+    username: Annotated[
+        str | None, Meta(description="Required for a new role. An existing account; cannot be changed.")
+    ] = None
+    rotation_period: Annotated[
+        Seconds | None, Meta(description="Time between rotations. A role needs either this or `rotation_schedule`.")
+    ] = None
     rotation_schedule: Annotated[
-        str | None, Meta(description="Or when to rotate it, as in cron; in UTC, or in the zone after `CRON_TZ=`.")
+        str | None,
+        Meta(description="When to rotate the password, as in cron; in UTC, or in the zone after `CRON_TZ=`."),
     ] = None
     rotation_window: Annotated[
-        Seconds | None, Meta(description="How late a scheduled rotation may be; at least an hour.")
+        Seconds | None, Meta(description="How late a scheduled rotation may be; at least an hour. 0: any time.")
     ] = None
-    rotation_statements: Annotated[Any, Meta(description="Statements that change the password."), MULTILINE] = None
+    rotation_statements: Annotated[
+        Any,
+        Meta(description="SQL statements that change the password; the plugin's by default."),
+        _STATEMENTS,
+        MULTILINE,
+    ] = None
     skip_import_rotation: Annotated[
         bool | None,
-        Meta(description="Whether the account keeps its password until it is due; by default as the connection says."),
+        Meta(description="Keep the password until the first rotation; the connection's setting by default."),
         needs(Feature.VAULT_FIELDS),
     ] = None
     self_managed_password: Annotated[
         str | None, Meta(description="Must be empty: only Vault Enterprise has this."), HIDDEN
     ] = None
-    credential_type: Annotated[str | None, Meta(description="What the account logs in with; `password`.")] = None
-    credential_config: Annotated[dict[str, str] | None, Meta(description="`password_policy` for the passwords.")] = None
+    credential_type: Annotated[str | None, Meta(description="`password` by default; no other type is supported.")] = (
+        None
+    )
+    credential_config: Annotated[
+        dict[str, str] | None, Meta(description="Its key `password_policy` overrides the connection's.")
+    ] = None
 
 
 def changed_connection(before: Connection | None, sent: WriteConnection) -> Connection:

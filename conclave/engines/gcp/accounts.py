@@ -29,7 +29,7 @@ class AccountFields(Struct):
 
     secret_type: Annotated[
         str | None,
-        Meta(description="`access_token` (default) or `service_account_key`; it cannot change."),
+        Meta(description="`service_account_key`, or `access_token` by default; cannot be changed."),
         NOT_SECRET,
         one_of("access_token", "service_account_key"),
     ] = None
@@ -39,7 +39,11 @@ class AccountFields(Struct):
         MULTILINE,
         read_as_map(as_text),
     ] = None
-    token_scopes: Annotated[list[str] | None, Meta(description="The OAuth scopes of access tokens."), NOT_SECRET] = None
+    token_scopes: Annotated[
+        list[str] | None,
+        Meta(description="Required for the type `access_token`. The OAuth scopes of the tokens."),
+        NOT_SECRET,
+    ] = None
 
 
 def check_name(name: str) -> None:

@@ -52,9 +52,17 @@ IMPERSONATED_ACCOUNTS: Final = Collection("impersonated-account/{name}", IMPERSO
 class WriteImpersonated(Struct):
     """The fields of an impersonated account. Fields that are left out keep their values."""
 
-    service_account_email: Annotated[str | None, Meta(description="An existing account; it cannot change.")] = None
-    token_scopes: Annotated[list[str] | None, Meta(description="The OAuth scopes of access tokens."), NOT_SECRET] = None
-    ttl: Annotated[Seconds | None, Meta(description="Their lifetime; 0: the `ttl` of config, or an hour.")] = None
+    service_account_email: Annotated[
+        str | None, Meta(description="Required in the first write. An existing service account; cannot be changed.")
+    ] = None
+    token_scopes: Annotated[
+        list[str] | None,
+        Meta(description="Required in the first write. The OAuth scopes of access tokens."),
+        NOT_SECRET,
+    ] = None
+    ttl: Annotated[
+        Seconds | None, Meta(description="Lifetime of tokens, at most 12 hours; 0: the `ttl` of `config`, or an hour.")
+    ] = None
 
 
 class _Generated(Struct, rename="camel"):

@@ -66,7 +66,7 @@ class KeyOptions(Struct):
         NOT_SECRET,
         one_of("TYPE_GOOGLE_CREDENTIALS_FILE", "TYPE_PKCS12_FILE"),
     ] = JSON_FILE
-    ttl: Annotated[Seconds, Meta(description="Its lifetime; 0: the `ttl` of config.")] = 0
+    ttl: Annotated[Seconds, Meta(description="Lifetime of the key; the `ttl` of `config` by default.")] = 0
 
 
 class IssuingOperations(Engine):

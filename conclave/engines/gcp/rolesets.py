@@ -40,7 +40,10 @@ _DISPLAY_CHARACTERS_MAX: Final = 100
 class WriteRoleset(AccountFields):
     """The fields of a roleset. Fields that are left out keep their values."""
 
-    project: Annotated[str | None, Meta(description="The id of the project for its account; it cannot change.")] = None
+    project: Annotated[
+        str | None,
+        Meta(description="Required for a new roleset. The id of the service account's project; cannot be changed."),
+    ] = None
 
 
 class RolesetOperations(AccountOperations):
@@ -48,7 +51,7 @@ class RolesetOperations(AccountOperations):
 
     @operation("roleset/{name}", update=WriteRoleset)
     async def write_roleset(self, ctx: MountContext, name: str, body: WriteRoleset) -> Response:
-        """Create or change a roleset. Other bindings replace its service account."""
+        """Create or change a roleset. It needs `bindings`; changing them replaces its service account."""
         path = ROLESETS.path(name)
         accounts.check_name(name)
         async with accounts.rotation_of(path).lock(ctx):

@@ -24,8 +24,19 @@ class Config(Struct, frozen=True, array_like=True):
 class WriteConfig(AccessFields):
     """The fields of `config`. Fields that are left out keep their values."""
 
-    ttl: Annotated[Seconds | None, Meta(description="Lifetime of keys and impersonated tokens; 0: the default.")] = None
-    max_ttl: Annotated[Seconds | None, Meta(description="Their maximum lifetime; 0: the mount's maximum.")] = None
+    ttl: Annotated[
+        Seconds | None,
+        Meta(
+            description="Lifetime of keys and impersonated tokens; 0: the mount's default for keys, an hour for tokens."
+        ),
+    ] = None
+    max_ttl: Annotated[
+        Seconds | None,
+        Meta(
+            description="Maximum lifetime of keys and impersonated tokens; "
+            "0: the mount's maximum for keys, 12 hours for tokens."
+        ),
+    ] = None
 
 
 def config_of(ctx: Context) -> Config:
@@ -38,7 +49,7 @@ class ConfigOperations(GoogleMount):
 
     @operation("config", update=WriteConfig)
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
-        """Set the credentials for Google's APIs, and the lifetimes of secrets."""
+        """Set or change the credentials for Google's APIs, and the lifetimes of secrets."""
         store_access = await access_change(ctx, body, sorted({"iamcredentials", "oauth2", *SERVICES}))
 
         def write(step: MountContext) -> Response:

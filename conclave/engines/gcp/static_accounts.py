@@ -22,7 +22,9 @@ from conclave.sdk.connectors.locks import latest, locked
 class WriteStaticAccount(AccountFields):
     """The fields of a static account. Fields that are left out keep their values."""
 
-    service_account_email: Annotated[str | None, Meta(description="An existing account; it cannot change.")] = None
+    service_account_email: Annotated[
+        str | None, Meta(description="Required in the first write. An existing service account; cannot be changed.")
+    ] = None
 
 
 class StaticAccountOperations(AccountOperations):

@@ -39,16 +39,28 @@ from conclave.sdk.formats import rfc3339
 class WriteAlias(TrimmedIds):
     """The fields of an alias; missing ones stay unchanged."""
 
-    id: Annotated[str, Meta(description="The id of the alias to change."), HIDDEN] = ""
-    name: Annotated[str, Meta(description="The name at the auth mount."), normalized(str.lower, only_denies=True)] = ""
-    mount_accessor: Annotated[str, Meta(description="The auth mount's accessor."), AUTH_ACCESSORS] = ""
-    canonical_id: Annotated[str, Meta(description="The id of its entity."), ENTITY_IDS] = ""
+    id: Annotated[str, Meta(description="The id of the alias to change; a new id by default."), HIDDEN] = ""
+    name: Annotated[
+        str,
+        Meta(description="Required without an id. The user's name at the auth mount."),
+        normalized(str.lower, only_denies=True),
+    ] = ""
+    mount_accessor: Annotated[
+        str, Meta(description="Required without an id. The auth mount's accessor."), AUTH_ACCESSORS
+    ] = ""
+    canonical_id: Annotated[
+        str, Meta(description="The id of the alias's entity; a new entity by default."), ENTITY_IDS
+    ] = ""
     entity_id: Annotated[str, older_name_of("canonical_id")] = ""
-    custom_metadata: Annotated[dict[str, str] | None, Meta(description="Free text by name.")] = None
+    custom_metadata: Annotated[dict[str, str] | None, Meta(description="Your own keys, with string values.")] = None
     external_id: Annotated[
         Name, Meta(description="The user's id at an identity provider; cannot be changed."), needs(Feature.VAULT_FIELDS)
     ] = ""
-    issuer: Annotated[Name, Meta(description="That provider; cannot be changed."), needs(Feature.VAULT_FIELDS)] = ""
+    issuer: Annotated[
+        Name,
+        Meta(description="The identity provider of `external_id`; cannot be changed."),
+        needs(Feature.VAULT_FIELDS),
+    ] = ""
 
 
 class AliasOperations(Engine):

@@ -29,9 +29,10 @@ class EntityPage(IdPage):
     display_names: Annotated[
         bool,
         Meta(
-            description="Add `display_name`, which is the first login if the name is generated, and `sort_key`, which "
-            f"`after` takes with `by_name` or `search`. Among up to {SORTED_ENTITIES_MAX} entities, these two then use "
-            "display names, and `search` finds parts of all logins. Also add `disabled`."
+            description="Also return `disabled`, `display_name` (the first login, if the name is generated) and "
+            "`sort_key` (the `after` for `by_name` or `search`). "
+            f"With up to {SORTED_ENTITIES_MAX} entities, `by_name` and `search` then use display names, and `search` "
+            "finds parts of logins."
         ),
     ] = False
 

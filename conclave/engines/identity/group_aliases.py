@@ -34,20 +34,20 @@ Saved: TypeAlias = Response | Coroutine[Any, Any, Step]
 
 @common("name", "mount_accessor", "canonical_id")
 class WriteGroupAlias(TrimmedIds):
-    id: Annotated[str, Meta(description="The id of the alias to change."), HIDDEN] = ""
+    id: Annotated[str, Meta(description="The id of the alias to change; a new id by default."), HIDDEN] = ""
     name: Annotated[
-        str, Meta(description="The group's name at the auth mount."), normalized(str.lower, only_denies=True)
+        str, Meta(description="Required. The group's name at the auth mount."), normalized(str.lower, only_denies=True)
     ] = ""
-    mount_accessor: Annotated[str, Meta(description="The auth mount's accessor."), AUTH_ACCESSORS] = ""
+    mount_accessor: Annotated[str, Meta(description="Required. The auth mount's accessor."), AUTH_ACCESSORS] = ""
     canonical_id: Annotated[
-        str, Meta(description="The id of its group, which must have the type `external`."), GROUP_IDS
+        str, Meta(description="The id of an `external` group; a new group by default."), GROUP_IDS
     ] = ""
 
 
 class GroupAliasOperations(Engine):
     @operation("group-alias", update=WriteGroupAlias)
     def write_group_alias(self, ctx: RequestContext, body: WriteGroupAlias) -> Saved:
-        """Create a group alias, with a group of its own if none is named, or change the one with this id."""
+        """Create a group alias, or change the one with this id."""
         return _save(ctx, body, body.id)
 
     @operation("group-alias/id", list=Page)

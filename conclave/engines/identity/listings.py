@@ -36,7 +36,7 @@ class IdPage(Page):
     search: Annotated[
         str,
         Meta(
-            description="Only those with this id, or with this text in their name or an alias, in any case; implies "
+            description="Only records with this id, or with this text in their name or an alias, in any case; implies "
             f"`by_name`. Among more than {SEARCHED_ALIASES_MAX} aliases, the text must be a whole alias.",
         ),
     ] = ""

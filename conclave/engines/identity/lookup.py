@@ -29,11 +29,13 @@ from conclave.sdk import (
 class Lookup(TrimmedIds):
     """The search criterion, exactly one."""
 
-    id: Annotated[str, Meta(description="An id.")] = ""
-    name: Annotated[str, Meta(description="A name."), normalized(str.lower)] = ""
+    id: Annotated[str, Meta(description="The id to find.")] = ""
+    name: Annotated[str, Meta(description="The name to find."), normalized(str.lower)] = ""
     alias_id: Annotated[str, Meta(description="An alias's id.")] = ""
-    alias_name: Annotated[str, Meta(description="An alias's name; needs alias_mount_accessor.")] = ""
-    alias_mount_accessor: Annotated[str, Meta(description="The accessor of that alias's mount."), AUTH_ACCESSORS] = ""
+    alias_name: Annotated[str, Meta(description="An alias's name.")] = ""
+    alias_mount_accessor: Annotated[
+        str, Meta(description="Required with `alias_name`. The accessor of the alias's mount."), AUTH_ACCESSORS
+    ] = ""
 
 
 class LookupOperations(Engine):

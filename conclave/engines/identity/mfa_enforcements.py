@@ -35,7 +35,7 @@ class WriteEnforcement(Struct):
 
     mfa_method_ids: Annotated[
         Names | None,
-        Meta(description="MFA methods; a code of one of them is enough."),
+        Meta(description="Required in the first write. MFA methods; a code of one of them is enough."),
         refers_to("mfa/method", name_key="name", id_key="id"),
     ] = None
     auth_method_accessors: Annotated[
@@ -64,7 +64,7 @@ class MfaEnforcementOperations(Engine):
 
     @operation("mfa/login-enforcement/{name}", update=WriteEnforcement)
     def write_enforcement(self, ctx: RequestContext, name: str, body: WriteEnforcement) -> Response:
-        """Create or change an enforcement."""
+        """Create or change an enforcement. It must apply to a mount, type, entity or group."""
         check_name(name)
         records = identities(ctx).mfa
         if not (records.enforcements() or ctx.supports(Feature.LOGIN_MFA)):

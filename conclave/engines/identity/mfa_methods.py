@@ -48,21 +48,23 @@ class WriteMethod(Struct):
     name: Annotated[
         Name, Meta(description="A unique name, which logins may use instead of the id."), read_as("name")
     ] = field(default="", name="method_name")
-    issuer: Annotated[Name, Meta(description="The organization that authenticator apps show.")] = ""
-    period_seconds: Annotated[Duration, Meta(description="Lifetime of a code; 30s by default."), reset_by("30s")] = (
+    issuer: Annotated[
+        Name, Meta(description="Required for a new method. The organization that authenticator apps show.")
+    ] = ""
+    period_seconds: Annotated[Duration, Meta(description="Lifetime of a code; `30s` by default."), reset_by("30s")] = (
         field(default=0, name="period")
     )
-    key_size: Annotated[int | None, Meta(description="Bytes of a secret; 20 by default.")] = None
-    qr_size: Annotated[int | None, Meta(description="Side of the QR code in pixels; 200 by default, 0 for none.")] = (
-        None
-    )
-    algorithm: Annotated[
-        Literal["SHA1", "SHA256", "SHA512"] | None, Meta(description="`SHA1` (default), `SHA256` or `SHA512`.")
+    key_size: Annotated[int | None, Meta(description="Bytes of a secret; `20` by default.")] = None
+    qr_size: Annotated[
+        int | None, Meta(description="Width of the QR code in pixels; `200` by default, 0 for none.")
     ] = None
-    digits: Annotated[int | None, Meta(description="Length of a code: 6 (default) or 8.")] = None
-    skew: Annotated[int | None, Meta(description="Tolerance for clocks, in periods: 0 or 1 (default).")] = None
+    algorithm: Annotated[
+        Literal["SHA1", "SHA256", "SHA512"] | None, Meta(description="`SHA256`, `SHA512`, or `SHA1` by default.")
+    ] = None
+    digits: Annotated[int | None, Meta(description="Length of a code: `8`, or `6` by default.")] = None
+    skew: Annotated[int | None, Meta(description="Allowed clock drift in periods: `0`, or `1` by default.")] = None
     max_validation_attempts: Annotated[
-        int, Meta(description="Wrong codes before a pause; 5 by default.", ge=0), reset_by(5)
+        int, Meta(description="Wrong codes before a temporary lockout; `5` by default.", ge=0), reset_by(5)
     ] = 0
 
 
@@ -92,14 +94,14 @@ class OwnSecret(TrimmedIds):
     """An authenticator of the caller."""
 
     method_id: Annotated[
-        str, Meta(description="The id of the method."), refers_to("mfa/method", name_key="name", id_key="id")
+        str, Meta(description="Required. The method's id."), refers_to("mfa/method", name_key="name", id_key="id")
     ] = ""
 
 
 class EntitySecret(OwnSecret):
     """An authenticator of any entity."""
 
-    entity_id: Annotated[str, Meta(description="The id of the entity."), ENTITY_IDS] = ""
+    entity_id: Annotated[str, Meta(description="Required. The entity's id."), ENTITY_IDS] = ""
 
 
 class MfaMethodOperations(Engine):

@@ -88,14 +88,14 @@ class WriteConfig(Struct):
         str | None, Meta(description="The API server; by default that of the pod's cluster.")
     ] = None
     kubernetes_ca_cert: Annotated[
-        str | None, Meta(description="Authorities of the API server's certificate, as PEM."), MULTILINE
+        str | None, Meta(description="CA certificates for the API server, as PEM; the pod's by default."), MULTILINE
     ] = None
     service_account_jwt: Annotated[
-        str | None, Meta(description="The token that manages accounts and roles."), confidential()
+        str | None, Meta(description="The token that manages accounts and roles; the pod's by default."), confidential()
     ] = None
     disable_local_ca_jwt: Annotated[
         bool | None,
-        Meta(description="Whether the pod's own authorities and token are not used as defaults."),
+        Meta(description="Never use the CA certificates and token of Conclave's own pod."),
     ] = None
 
 
@@ -103,11 +103,11 @@ class CredentialsRequest(Struct):
     """The fields of a request for a token."""
 
     kubernetes_namespace: Annotated[
-        str, Meta(description="The namespace; not needed where the role allows exactly one.")
+        str, Meta(description="Required, unless the role allows exactly one namespace. The account's namespace.")
     ] = ""
     cluster_role_binding: Annotated[bool, Meta(description="Whether the role is bound in the whole cluster.")] = False
-    ttl: Annotated[Seconds, Meta(description="How long the token lives; 0 for the role's default.")] = 0
-    audiences: Annotated[list[str] | None, Meta(description="The token's audiences.")] = None
+    ttl: Annotated[Seconds, Meta(description="Lifetime of the token; the role's by default.")] = 0
+    audiences: Annotated[list[str] | None, Meta(description="The token's audiences; the role's by default.")] = None
 
 
 class Kubernetes(Engine):
@@ -134,7 +134,7 @@ class Kubernetes(Engine):
 
     @operation("config", update=WriteConfig)
     def write_config(self, ctx: Context, body: WriteConfig) -> Response:
-        """Set how the cluster is reached."""
+        """Set or change the connection to the cluster."""
         before = ctx.storage.get("config", Config) or Config()
         host = (before.written_host or before.address) if body.kubernetes_host is None else body.kubernetes_host
         if not host:

@@ -67,24 +67,37 @@ class WriteRole(Struct):
     """The fields of a role; those that are not sent stay as they are."""
 
     allowed_kubernetes_namespaces: Annotated[
-        list[str] | None, Meta(description="Namespaces in which accounts may be; `*` for all.")
+        list[str] | None, Meta(description="The allowed namespaces; `*` for all. A role needs these or a selector.")
     ] = None
     allowed_kubernetes_namespace_selector: Annotated[
         str | None, Meta(description="A label selector for more namespaces, as JSON or YAML."), MULTILINE
     ] = None
-    service_account_name: Annotated[str | None, Meta(description="An existing service account.")] = None
+    service_account_name: Annotated[
+        str | None,
+        Meta(
+            description="An existing service account. "
+            "A role needs exactly one of this field, `kubernetes_role_name` and `generated_role_rules`."
+        ),
+    ] = None
     kubernetes_role_name: Annotated[str | None, Meta(description="An existing role for generated accounts.")] = None
     kubernetes_role_type: Annotated[
-        str | None, Meta(description="Role or ClusterRole."), one_of("Role", "ClusterRole"), normalized(str.lower)
+        str | None,
+        Meta(description="The kind of Kubernetes role: `ClusterRole`, or `Role` by default."),
+        one_of("Role", "ClusterRole"),
+        normalized(str.lower),
     ] = None
     generated_role_rules: Annotated[
         str | None, Meta(description="Rules of a generated role, as JSON or YAML."), MULTILINE
     ] = None
-    name_template: Annotated[str | None, Meta(description="A template for the names of generated objects.")] = None
-    token_default_ttl: Annotated[Seconds | None, Meta(description="Lifetime of tokens if the request sets none.")] = (
-        None
-    )
-    token_max_ttl: Annotated[Seconds | None, Meta(description="Maximum lifetime of tokens.")] = None
+    name_template: Annotated[
+        str | None, Meta(description="A template for the names of generated objects; built-in by default.")
+    ] = None
+    token_default_ttl: Annotated[
+        Seconds | None, Meta(description="Lifetime of tokens if the request sets none; the mount's by default.")
+    ] = None
+    token_max_ttl: Annotated[
+        Seconds | None, Meta(description="Maximum lifetime of tokens; the mount's by default.")
+    ] = None
     token_default_audiences: Annotated[list[str] | None, Meta(description="The default audiences of tokens.")] = None
     extra_labels: Annotated[dict[str, str] | None, Meta(description="More labels of generated objects.")] = None
     extra_annotations: Annotated[dict[str, str] | None, Meta(description="More annotations of generated objects.")] = (

@@ -55,20 +55,23 @@ class WriteConfig(Struct):
 
     issuer: Annotated[
         Issuer | None,
-        Meta(description="The issuer (`iss`) of all tokens: the API server's first `--service-account-issuer`."),
+        Meta(
+            description="Required in the first write. "
+            "The issuer (`iss`) of all tokens: the API server's first `--service-account-issuer`."
+        ),
     ] = None
     algorithm: Annotated[
         Algorithm | None,
-        Meta(description="The algorithm of the next key; ES256 by default."),
+        Meta(description="The algorithm of the next key; `ES256` by default."),
     ] = None
     max_token_ttl: Annotated[
-        Duration | None, Meta(description="The longest lifetime of any token; 24h by default, and at least 10m.")
+        Duration | None, Meta(description="The longest lifetime of any token, at least 10m; `24h` by default.")
     ] = None
     rotation_period: Annotated[
-        Duration | None, Meta(description="How long a key signs; 30 days by default. With 0, only `rotate` ends that.")
+        Duration | None, Meta(description="Time between key rotations; `30d` by default. 0: no automatic rotation.")
     ] = None
     publish_period: Annotated[
-        Duration | None, Meta(description="How long a new key is published before it signs; 5m by default.")
+        Duration | None, Meta(description="How long a new key is published before it signs; `5m` by default.")
     ] = None
 
 

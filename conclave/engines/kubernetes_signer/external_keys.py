@@ -59,12 +59,14 @@ class WriteExternalKey(Struct):
 
     public_key: Annotated[
         Annotated[str, Meta(max_length=64 * 1024)] | None,
-        Meta(description="One or more public keys or certificates, as PEM: RSA, P-256, P-384 or P-521."),
+        Meta(
+            description="Required in the first write. Public keys or certificates, as PEM: RSA, P-256, P-384 or P-521."
+        ),
         MULTILINE,
         NOT_SECRET,
     ] = None
     ttl: Annotated[
-        Duration | None, Meta(description="How long they are published, from this write; 0 for no limit.")
+        Duration | None, Meta(description="How long the keys are published, from this write; 0 for no limit.")
     ] = None
 
 
@@ -93,7 +95,7 @@ class ExternalKeyOperations(Engine):
 
     @operation("external-keys/{name}", update=WriteExternalKey)
     def write_external_key(self, ctx: Context, name: str, body: WriteExternalKey) -> Response:
-        """Publish public keys, so that tokens that were signed elsewhere stay valid."""
+        """Add or change public keys, so that tokens that were signed elsewhere stay valid."""
         check_name(name)
         before = _entries(ctx.storage)
         entry = before.get(name) or Entry([], ctx.now_ns)
@@ -112,7 +114,7 @@ class ExternalKeyOperations(Engine):
 
     @operation("external-keys/{name}", delete=True)
     def delete_external_key(self, ctx: Context, name: str) -> Response:
-        """Delete external keys, which ends their tokens."""
+        """Delete external keys, which invalidates their tokens."""
         entries = _entries(ctx.storage)
         if name in entries:
             ctx.storage.put(_EXTERNAL_KEYS, Entries({other: each for other, each in entries.items() if other != name}))

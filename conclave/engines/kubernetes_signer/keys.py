@@ -32,8 +32,8 @@ class Rotate(Struct):
     emergency: Annotated[
         bool,
         Meta(
-            description="Whether the new key signs at once, and all other keys are removed, also the external ones. "
-            "That ends every existing token."
+            description="Sign with the new key at once, and remove all other keys, including external ones. "
+            "Every existing token becomes invalid."
         ),
     ] = False
 

@@ -114,20 +114,21 @@ class WriteRule(Struct):
     """The fields of a rule. Fields that are left out keep their values."""
 
     namespaces: Annotated[
-        _Patterns | None, Meta(description="The namespaces that it applies to; `*` is a wildcard. Required.")
+        _Patterns | None,
+        Meta(description="Required for a new rule. The namespaces that the rule matches; `*` is a wildcard."),
     ] = None
     service_accounts: Annotated[
         _Patterns | None,
-        Meta(description="The service accounts in them that it applies to; `*` is a wildcard. All by default."),
+        Meta(description="The service accounts that the rule matches, with wildcards; `*` by default."),
     ] = None
     audiences: Annotated[
-        _Patterns | None, Meta(description="The audiences that their tokens may have; `*` is a wildcard. Empty: any.")
+        _Patterns | None, Meta(description="The audiences that tokens may have; `*` is a wildcard. Empty: any.")
     ] = None
     max_ttl: Annotated[
         Duration | None,
-        Meta(description="The longest lifetime of their tokens, at least 10m; 0 for the mount's `max_token_ttl`."),
+        Meta(description="The longest lifetime of tokens, at least 10m; 0 for the mount's `max_token_ttl`."),
     ] = None
-    deny: Annotated[bool | None, Meta(description="Whether these accounts get no tokens at all.")] = None
+    deny: Annotated[bool | None, Meta(description="Deny all tokens to the matching accounts.")] = None
 
 
 class RuleOperations(Engine):

@@ -23,7 +23,7 @@ class Sign(Struct):
     """The token to sign."""
 
     claims: Annotated[
-        str, Meta(description="The second part of the token: its claims as JSON, in URL-safe Base64 without padding.")
+        str, Meta(description="Required. The token's claims as JSON, in URL-safe Base64 without padding.")
     ] = ""
 
 
@@ -32,7 +32,7 @@ class SignOperations(Engine):
 
     @operation("sign", update=Sign, writes=False, audited_in_clear=_AUDITED, body_bytes_max=2 * CLAIMS_CHARACTERS_MAX)
     def sign(self, ctx: Context, body: Sign) -> Response:
-        """Sign claims that the rules allow. The token is the returned `header`, the claims and `signature`, with dots."""
+        """Sign claims that the rules allow. Join the returned `header`, the claims and `signature` with dots."""
         described: dict[str, Any] = {}
         try:
             claims = read_claims(body.claims)

@@ -69,7 +69,7 @@ ONLY_SHOWN: Final[dict[str, Any]] = {
 }
 """Fields that Vault's engine stores without using them, most of them for the auth method, with their defaults."""
 _OF_ROLES: Final = Meta(description="Must be empty: roles and library sets limit the lifetimes of passwords.")
-_OF_LOGINS: Final = Meta(description="A setting of the ldap auth method; the engine only stores it.")
+_OF_LOGINS: Final = Meta(description="Stored, but not used.")
 
 
 class Config(DirectoryConfig, frozen=True, array_like=True):
@@ -146,36 +146,41 @@ class WriteConfig(ScheduleFields):
     """The fields of `config`; those that are not sent stay as they are."""
 
     binddn: Annotated[
-        str | None, Meta(description="The entry that manages the others."), normalized(str.lower, only_denies=True)
+        str | None, Meta(description="The DN with which the engine logs in."), normalized(str.lower, only_denies=True)
     ] = None
     bindpass: shared.BindPassword = None
     url: shared.Urls = None
     userdn: Annotated[str | None, Meta(description="The entry below which users are searched by their names.")] = None
     userattr: Annotated[
-        str | None, Meta(description="The attribute that holds a user's name; by default as the schema has it.")
+        str | None,
+        Meta(
+            description="The attribute with a user's name; "
+            "by default `cn` (openldap), `userPrincipalName` (ad) or `racfid` (racf)."
+        ),
     ] = None
     schema: Annotated[
         str | None,
-        Meta(description="How entries keep their passwords: openldap (the default), ad or racf."),
+        Meta(description="The kind of directory: `ad`, `racf`, or `openldap` by default."),
         one_of("openldap", "ad", "racf"),
     ] = None
     credential_type: Annotated[
-        Literal["password", "phrase"] | None, Meta(description="What RACF users have: a password or a phrase.")
+        Literal["password", "phrase"] | None,
+        Meta(description="What RACF users log in with: `phrase`, or `password` by default."),
     ] = None
     password_policy: Annotated[
         str | None, Meta(description="The password policy for new passwords."), PASSWORD_POLICY_NAME
     ] = None
     length: Annotated[
         Annotated[int, Meta(ge=0, le=PASSWORD_CHARACTERS_MAX)] | None,
-        Meta(description="The length of new passwords without a policy; 64 by default."),
+        Meta(description="The length of new passwords without a policy; `64` by default."),
     ] = None
     ttl: Annotated[Seconds | None, _OF_ROLES, HIDDEN] = None
     max_ttl: Annotated[Seconds | None, _OF_ROLES, HIDDEN] = None
     skip_static_role_import_rotation: Annotated[
-        bool | None, Meta(description="Whether the users of new static roles keep their passwords at first.")
+        bool | None, Meta(description="The default of `skip_import_rotation` for new static roles.")
     ] = None
     upndomain: Annotated[
-        str | None, Meta(description="The domain that is put behind binddn to log in to Active Directory.")
+        str | None, Meta(description="Active Directory: the engine logs in as `binddn@upndomain`.")
     ] = None
     starttls: shared.StartTls = None
     insecure_tls: shared.InsecureTls = None
@@ -188,24 +193,24 @@ class WriteConfig(ScheduleFields):
     connection_timeout: shared.ConnectionTimeout = None
     anonymous_group_search: Annotated[bool | None, _OF_LOGINS] = None
     case_sensitive_names: Annotated[bool | None, _OF_LOGINS] = None
-    deny_null_bind: Annotated[bool | None, _OF_LOGINS] = None
-    dereference_aliases: Annotated[str | None, _OF_LOGINS] = None
+    deny_null_bind: Annotated[bool | None, Meta(description="Stored, but not used; `true` by default.")] = None
+    dereference_aliases: Annotated[str | None, Meta(description="Stored, but not used; `never` by default.")] = None
     discoverdn: Annotated[bool | None, _OF_LOGINS] = None
     enable_samaccountname_login: Annotated[bool | None, _OF_LOGINS] = None
-    groupattr: Annotated[str | None, _OF_LOGINS] = None
+    groupattr: Annotated[str | None, Meta(description="Stored, but not used; `cn` by default.")] = None
     groupdn: Annotated[str | None, _OF_LOGINS] = None
-    groupfilter: Annotated[str | None, _OF_LOGINS] = None
+    groupfilter: Annotated[str | None, Meta(description="Stored, but not used; Vault's filter by default.")] = None
     max_page_size: Annotated[int | None, _OF_LOGINS] = None
     use_pre111_group_cn_behavior: Annotated[bool | None, _OF_LOGINS] = None
     use_token_groups: Annotated[bool | None, _OF_LOGINS] = None
-    userfilter: Annotated[str | None, _OF_LOGINS] = None
+    userfilter: Annotated[str | None, Meta(description="Stored, but not used; Vault's filter by default.")] = None
     username_as_alias: Annotated[bool | None, _OF_LOGINS] = None
 
 
 class ConfigOperations(Engine):
     @operation("config", update=WriteConfig)
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response | Later:
-        """Set how the directory is reached; the connection is not verified."""
+        """Set or change the connection to the directory, without testing it."""
         return ROOT_ROTATION.write(ctx, body, self._store_config)
 
     def check_account(self, ctx: Context, config: Config) -> None:

@@ -89,22 +89,28 @@ class WriteRole(Struct):
     """The fields of a role; those that are not sent stay as they are."""
 
     creation_ldif: Annotated[
-        str | None, Meta(description="LDIF that creates the entries: a template, as it is or in Base64."), MULTILINE
+        str | None,
+        Meta(description="Required for a new role. An LDIF template that creates the entries, plain or in Base64."),
+        MULTILINE,
     ] = None
-    deletion_ldif: Annotated[str | None, Meta(description="LDIF that deletes the entries."), MULTILINE] = None
+    deletion_ldif: Annotated[
+        str | None, Meta(description="Required for a new role. An LDIF template that deletes the entries."), MULTILINE
+    ] = None
     rollback_ldif: Annotated[
-        str | None, Meta(description="LDIF that rolls back if their creation fails."), MULTILINE
+        str | None, Meta(description="An LDIF template that undoes a failed creation."), MULTILINE
     ] = None
-    username_template: Annotated[str | None, Meta(description="A template for the users' names.")] = None
+    username_template: Annotated[
+        str | None, Meta(description="A template for the users' names; built-in by default.")
+    ] = None
     default_ttl: Annotated[Seconds | None, Meta(description="Lifetime of the entries; 0 for the mount's default.")] = (
         None
     )
     max_ttl: Annotated[
-        Seconds | None, Meta(description="How long renewals can keep them; 0 for the mount's maximum.")
+        Seconds | None, Meta(description="Maximum lifetime with renewals; 0 for the mount's maximum.")
     ] = None
     password_policy: Annotated[
         str | None,
-        Meta(description="The password policy for its passwords; by default that of the configuration."),
+        Meta(description="The password policy; that of `config` by default."),
         needs(Feature.VAULT_FIELDS),
         PASSWORD_POLICY_NAME,
     ] = None
@@ -203,7 +209,7 @@ class DynamicRoleOperations(Engine):
 
     @operation("role/{path...}", list=Page)
     def list_roles_below(self, ctx: Context, path: str, body: Page) -> Response | Later:
-        """List the roles in a directory."""
+        """List the roles below a path."""
         return list_names(ctx.storage, f"role/{path.lower()}", body)
 
     @operation("creds/{name...}", read=True, writes=True)

@@ -82,25 +82,31 @@ class WriteLibrary(Struct):
     """The fields of a library; those that are not sent stay as they are."""
 
     service_account_names: Annotated[
-        list[UserName] | None, Meta(description="The users that can be borrowed."), normalized(str.casefold)
+        list[UserName] | None,
+        Meta(description="Required for a new library. The accounts that can be checked out."),
+        normalized(str.casefold),
     ] = None
-    ttl: Annotated[Seconds | None, Meta(description="How long a loan lasts; 24 hours by default.")] = None
-    max_ttl: Annotated[Seconds | None, Meta(description="How long renewals can keep it; 24 hours by default.")] = None
+    ttl: Annotated[
+        Seconds | None, Meta(description="Lifetime of a check-out; `24h` by default. 0: the mount's default.")
+    ] = None
+    max_ttl: Annotated[
+        Seconds | None, Meta(description="Maximum lifetime with renewals; `24h` by default. 0: the mount's maximum.")
+    ] = None
     disable_check_in_enforcement: Annotated[
         bool | None, Meta(description="Whether anybody may check in what others have borrowed.")
     ] = None
 
 
 class CheckOut(Struct):
-    ttl: Annotated[Seconds | None, Meta(description="How long the loan lasts, if shorter than the library says.")] = (
-        None
-    )
+    ttl: Annotated[
+        Seconds | None, Meta(description="Lifetime of the check-out; the library's `ttl` by default, and at most.")
+    ] = None
 
 
 class CheckIn(Struct):
     service_account_names: Annotated[
         list[UserName],
-        Meta(description="The users to check in; not needed for a single one."),
+        Meta(description="The accounts to check in; required if several are checked out."),
         normalized(str.casefold),
     ] = []
 
@@ -176,7 +182,7 @@ class LibraryOperations(Engine):
 
     @operation("library/{name...}", delete=True)
     def delete_library(self, ctx: MountContext, name: str) -> Response:
-        """Delete a library of which nothing is borrowed."""
+        """Delete a library, unless an account is checked out."""
         path = LIBRARIES.path(name)
         library = ctx.storage.get(path, Library)
         if library is not None:
@@ -188,7 +194,7 @@ class LibraryOperations(Engine):
 
     @operation("library/{path...}", list=Page)
     def list_libraries_below(self, ctx: Context, path: str, body: Page) -> Response | Later:
-        """List the libraries in a directory."""
+        """List the libraries below a path."""
         return list_names(ctx.storage, f"library/{path.lower()}", body)
 
 

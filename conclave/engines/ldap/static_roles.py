@@ -69,21 +69,24 @@ class WriteStaticRole(Struct):
     """The fields of a static role; those that are not sent stay as they are."""
 
     username: Annotated[
-        UserName | None, Meta(description="The user's name; it cannot change."), normalized(str.casefold)
+        UserName | None,
+        Meta(description="Required for a new role. The user's name; cannot be changed."),
+        normalized(str.casefold),
     ] = None
     dn: Annotated[
         Annotated[str, Meta(max_length=DN_CHARACTERS_MAX)] | None,
-        Meta(description="The user's entry; without it, the user is searched by name."),
+        Meta(description="The user's entry; cannot be changed. Without it, the user is searched by name."),
     ] = None
-    rotation_period: Annotated[Seconds | None, Meta(description="How long a password is valid; 5 seconds or more.")] = (
-        None
-    )
+    rotation_period: Annotated[
+        Seconds | None, Meta(description="Required for a new role. Time between rotations; at least 5 seconds.")
+    ] = None
     skip_import_rotation: Annotated[
-        bool | None, Meta(description="Whether the user keeps the current password until it is due.")
+        bool | None,
+        Meta(description="Only for a new role: keep the password until the first rotation; as in `config` by default."),
     ] = None
     password_policy: Annotated[
         str | None,
-        Meta(description="The password policy for its passwords; by default that of the configuration."),
+        Meta(description="The password policy; that of `config` by default."),
         needs(Feature.VAULT_FIELDS),
         PASSWORD_POLICY_NAME,
     ] = None
@@ -121,7 +124,7 @@ class StaticRoleOperations(Engine):
 
     @operation("static-role/{path...}", list=Page)
     def list_static_roles_below(self, ctx: Context, path: str, body: Page) -> Response | Later:
-        """List the static roles in a directory."""
+        """List the static roles below a path."""
         return list_names(ctx.storage, f"static-role/{path.lower()}", body)
 
     @operation("static-cred/{name...}", read=True)

@@ -92,16 +92,17 @@ class WriteAccess(Struct):
     ] = None
     max_token_name_length: Annotated[
         int,
-        Meta(description=f"The longest name of a token, at least {UNIQUE_CHARACTERS}; 0 for {NAME_BYTES_MAX}."),
+        Meta(
+            description=f"The longest name of a token, at least {UNIQUE_CHARACTERS}; 0 for {NAME_BYTES_MAX}. "
+            "A write without this field resets it."
+        ),
         NOT_SECRET,
     ] = 0
-    ca_cert: Annotated[str | None, Meta(description="Authorities of the agent's certificate, as PEM."), MULTILINE] = (
-        None
-    )
+    ca_cert: Annotated[str | None, Meta(description="CA certificates for the agent, as PEM."), MULTILINE] = None
     client_cert: Annotated[str | None, Meta(description="A client certificate, as PEM."), MULTILINE] = None
     client_key: Annotated[
         str | None,
-        Meta(description="The key of that certificate, as PEM."),
+        Meta(description="The key of `client_cert`, as PEM."),
         confidential(set_if="client_cert"),
         MULTILINE,
         kept_while(),
@@ -118,9 +119,14 @@ class WriteLease(Struct):
 class WriteRole(Struct):
     """The fields of a role; those that are not sent stay as they are, except for the type."""
 
-    policies: Annotated[list[str] | None, Meta(description="Names of Nomad's policies that the tokens get.")] = None
+    policies: Annotated[
+        list[str] | None,
+        Meta(description="Required for the type `client`. Names of Nomad's policies that the tokens get."),
+    ] = None
     type: Annotated[
-        str, Meta(description="`client`, or `management` for tokens with all rights."), one_of("client", "management")
+        str,
+        Meta(description="`client`, or `management` for tokens with all rights. A write without this field resets it."),
+        one_of("client", "management"),
     ] = "client"
     is_global: Annotated[bool | None, Meta(description="Whether the tokens are valid in all regions.")] = field(
         default=None, name="global"
@@ -144,7 +150,7 @@ class Nomad(Engine):
     @operation("config/access", update=WriteAccess)
     @hints(title="Connection")
     async def configure(self, ctx: MountContext, body: WriteAccess) -> Step:
-        """Set how Nomad is reached."""
+        """Set or change the connection to Nomad."""
         if 0 < body.max_token_name_length < UNIQUE_CHARACTERS:
             raise InvalidRequest(f"max_token_name_length must be 0, or at least {UNIQUE_CHARACTERS} for unique names")
         access = checked_access(changed_config(ctx.storage.get("config/access", Config), body).access)
@@ -174,13 +180,13 @@ class Nomad(Engine):
 
     @operation("config/access", delete=True)
     def delete_access(self, ctx: Context) -> Response:
-        """Forget how Nomad is reached. No token can be revoked until it is set again."""
+        """Delete the connection. No token can be revoked until there is a new one."""
         ctx.storage.delete("config/access")
         return Response()
 
     @operation("config/lease", update=WriteLease)
     def write_lease(self, ctx: Context, body: WriteLease) -> Response:
-        """Set the lifetime of tokens."""
+        """Set or replace both lifetimes of tokens."""
         ctx.storage.put("config/lease", LeaseTimes(body.ttl, body.max_ttl))
         return Response()
 
@@ -192,7 +198,7 @@ class Nomad(Engine):
 
     @operation("config/lease", delete=True)
     def delete_lease(self, ctx: Context) -> Response:
-        """Give tokens the lifetime of the mount."""
+        """Reset both lifetimes to those of the mount."""
         ctx.storage.delete("config/lease")
         return Response()
 

@@ -136,17 +136,19 @@ class WriteConnection(RootRotation):
     """The fields of `config/connection`; each write replaces all of them."""
 
     connection_uri: Annotated[
-        str, Meta(description="Address of the management API, for example http://broker:15672.")
+        str, Meta(description="Required. Address of the management API, for example http://broker:15672.")
     ] = ""
-    username: Annotated[str, Meta(description="An administrator of the broker.")] = ""
-    password: Annotated[str, Meta(description="The administrator's password."), confidential()] = ""
+    username: Annotated[str, Meta(description="Required. An administrator of the broker.")] = ""
+    password: Annotated[str, Meta(description="Required. The administrator's password."), confidential()] = ""
     verify_connection: Annotated[
         bool, Meta(description="Whether to log in to the broker before the write succeeds.")
     ] = True
     password_policy: Annotated[
         str, Meta(description="The password policy for the accounts' passwords."), PASSWORD_POLICY_NAME
     ] = ""
-    username_template: Annotated[str, Meta(description="A template for the accounts' names.")] = ""
+    username_template: Annotated[
+        str, Meta(description="A template for the accounts' names; a display name and a UUID by default.")
+    ] = ""
 
 
 class WriteLease(Struct):
@@ -185,7 +187,7 @@ class RabbitMq(Engine):
 
     @operation("config/connection", update=WriteConnection)
     async def configure(self, ctx: MountContext, body: WriteConnection) -> Response:
-        """Set how the broker is reached."""
+        """Set or replace the connection to the broker."""
         reject_schedule(body)
         for name in ("connection_uri", "username", "password"):
             if not getattr(body, name):
@@ -213,13 +215,13 @@ class RabbitMq(Engine):
 
     @operation("config/lease", update=WriteLease)
     def write_lease(self, ctx: Context, body: WriteLease) -> Response:
-        """Set the lifetime of accounts."""
+        """Set or replace both lifetimes of accounts."""
         ctx.storage.put("config/lease", LeaseTimes(body.ttl, body.max_ttl))
         return Response()
 
     @operation("roles/{name}", update=WriteRole)
     def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
-        """Create or replace a role."""
+        """Create or replace a role. It needs `tags` or `vhosts`."""
         vhosts = _json_field(body.vhosts, "vhosts", dict[str, Rights])
         topics = _json_field(body.vhost_topics, "vhost_topics", dict[str, dict[str, TopicRights]])
         if not body.tags and not vhosts:

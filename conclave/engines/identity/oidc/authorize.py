@@ -27,20 +27,26 @@ Parameter: TypeAlias = Annotated[str, Meta(max_length=PARAMETER_CHARACTERS_MAX)]
 class Application(Struct):
     """The application that requests a sign-in."""
 
-    client_id: Annotated[Parameter, Meta(description="The id of the client.")] = ""
-    redirect_uri: Annotated[Parameter, Meta(description="One of the client's `redirect_uris`.")] = ""
+    client_id: Annotated[
+        Parameter, Meta(description="Required. The client's id; `token` also takes it by HTTP Basic.")
+    ] = ""
+    redirect_uri: Annotated[
+        Parameter, Meta(description="Required for sign-ins. One of the client's `redirect_uris`.")
+    ] = ""
 
 
 class Authorize(Application):
     """An authentication request."""
 
-    response_type: Annotated[Parameter, Meta(description="Must be `code`.")] = ""
-    scope: Annotated[Parameter, Meta(description="Scopes with spaces between them, including `openid`.")] = ""
+    response_type: Annotated[Parameter, Meta(description="Required. Must be `code`.")] = ""
+    scope: Annotated[Parameter, Meta(description="Required. Space-separated scopes, including `openid`.")] = ""
     state: Annotated[Parameter, Meta(description="Returned unchanged.")] = ""
     nonce: Annotated[Parameter, Meta(description="Copied into the ID token.")] = ""
-    max_age: Annotated[int | None, Meta(description="The maximum age of the caller's token, in seconds.")] = None
-    code_challenge: Annotated[Parameter, Meta(description="For PKCE, which public clients must use.")] = ""
-    code_challenge_method: Annotated[Parameter, Meta(description="`plain` (default) or `S256`.")] = ""
+    max_age: Annotated[
+        int | None, Meta(description="The maximum age of the caller's token, in seconds; unlimited by default.")
+    ] = None
+    code_challenge: Annotated[Parameter, Meta(description="Required for public clients. The PKCE challenge.")] = ""
+    code_challenge_method: Annotated[Parameter, Meta(description="`S256`, or `plain` by default.")] = ""
     request: Annotated[str, Meta(description="Rejected: request objects are not supported."), HIDDEN] = ""
     request_uri: Annotated[str, Meta(description="Rejected, like `request`."), HIDDEN] = ""
 

@@ -38,34 +38,40 @@ class WriteClient(Struct):
     """The settings of a client; missing ones stay unchanged."""
 
     client_type: Annotated[
-        Name, Meta(description="`confidential` (default) or `public`; cannot be changed."), one_of(CONFIDENTIAL, PUBLIC)
+        Name,
+        Meta(description="`public`, or `confidential` by default; cannot be changed."),
+        one_of(CONFIDENTIAL, PUBLIC),
     ] = ""
     key: Annotated[
         Name,
-        Meta(description="The signing key, by default `default`; cannot be changed."),
+        Meta(description="The signing key; `default` by default. Cannot be changed."),
         NOT_SECRET,
         refers_to("oidc/key"),
     ] = ""
     redirect_uris: Annotated[Names | None, Meta(description="Addresses to which browsers may return.")] = None
     assignments: Annotated[
-        Names | None, Meta(description="Assignments of its users; `allow_all`: everyone."), refers_to("oidc/assignment")
+        Names | None,
+        Meta(description="The assignments whose users may sign in; `allow_all`: everyone."),
+        refers_to("oidc/assignment"),
     ] = None
     id_token_ttl_seconds: Annotated[
-        Duration, Meta(description="Lifetime of ID tokens; 24h by default."), reset_by("24h")
+        Duration, Meta(description="Lifetime of ID tokens; `24h` by default."), reset_by("24h")
     ] = field(default=0, name="id_token_ttl")
     access_token_ttl_seconds: Annotated[
-        Duration, Meta(description="Lifetime of access tokens; 24h by default."), reset_by("24h")
+        Duration, Meta(description="Lifetime of access tokens; `24h` by default."), reset_by("24h")
     ] = field(default=0, name="access_token_ttl")
-    authorization_code: Annotated[bool | None, Meta(description="Users may sign in to it; true by default.")] = None
-    client_credentials: Annotated[bool | None, Meta(description="It may get signed tokens about itself.")] = None
+    authorization_code: Annotated[bool | None, Meta(description="Whether users may sign in; `true` by default.")] = None
+    client_credentials: Annotated[bool | None, Meta(description="Whether the client may get tokens for itself.")] = None
 
 
 @keeps_omitted
 class WriteAssignment(Struct):
     """The users of applications; missing fields stay unchanged."""
 
-    entity_ids: Annotated[Names | None, Meta(description="Entities."), ENTITY_IDS] = None
-    group_ids: Annotated[Names | None, Meta(description="Groups, including their subgroups."), GROUP_IDS] = None
+    entity_ids: Annotated[Names | None, Meta(description="Entities that may sign in."), ENTITY_IDS] = None
+    group_ids: Annotated[
+        Names | None, Meta(description="Groups that may sign in, including their subgroups."), GROUP_IDS
+    ] = None
 
 
 class ClientOperations(Engine):

@@ -27,7 +27,9 @@ ISSUER_RECORD: Final = "oidc/issuer"
 class WriteIssuer(Struct):
     """The address at which applications reach the cluster."""
 
-    issuer: Annotated[Name | None, Meta(description="Scheme, host and port; empty for the leader's `api_addr`.")] = None
+    issuer: Annotated[
+        Name | None, Meta(description="The issuer's scheme, host and port; the leader's API address by default.")
+    ] = None
 
 
 class DiscoveryOperations(Engine):

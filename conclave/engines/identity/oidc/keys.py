@@ -41,19 +41,19 @@ class WriteKey(Struct):
     """The settings of a key; missing ones stay unchanged."""
 
     algorithm: Annotated[
-        Name, Meta(description=f"One of {', '.join(ALGORITHMS)}; RS256 by default."), one_of(*ALGORITHMS)
+        Name, Meta(description="The signature algorithm; `RS256` by default."), one_of(*ALGORITHMS)
     ] = ""
     rotation_period_seconds: Annotated[
-        Duration, Meta(description="Time between rotations; 24h by default."), reset_by("24h")
+        Duration, Meta(description="Time between rotations; `24h` by default."), reset_by("24h")
     ] = field(default=0, name="rotation_period")
     verification_ttl_seconds: Annotated[
         Duration,
-        Meta(description="How long a public key stays published after a rotation; 24h by default."),
+        Meta(description="How long a public key stays published after a rotation; `24h` by default."),
         reset_by("24h"),
     ] = field(default=0, name="verification_ttl")
     allowed_client_ids: Annotated[
         Names | None,
-        Meta(description="Roles and clients that may use it; `*`: all."),
+        Meta(description="The `client_id` of each role or client that may use the key; `*`: all."),
         refers_to("oidc/client", also=("*",), is_checked=False, id_key="client_id"),
     ] = None
 
@@ -61,7 +61,10 @@ class WriteKey(Struct):
 class Rotate(Struct):
     verification_ttl: Annotated[
         Duration | None,
-        Meta(description="Overrides the key's setting once; 0 invalidates the old key's tokens at once."),
+        Meta(
+            description="How long the old public key stays published; the key's setting by default. "
+            "0 invalidates its tokens at once."
+        ),
     ] = None
 
 

@@ -31,7 +31,7 @@ class WriteProvider(WriteIssuer):
 
     allowed_client_ids: Annotated[
         Names | None,
-        Meta(description="Clients that may use it; `*`: all."),
+        Meta(description="Clients that may use the provider; `*`: all."),
         refers_to("oidc/client", also=("*",), is_checked=False, id_key="client_id"),
     ] = None
     scopes_supported: Annotated[

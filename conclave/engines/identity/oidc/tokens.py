@@ -33,19 +33,21 @@ from conclave.sdk.key_pairs import ALGORITHMS, public_key
 class WriteRole(Struct):
     """The settings of a role; missing ones stay unchanged."""
 
-    key: Annotated[Name, Meta(description="The name of the signing key."), NOT_SECRET, refers_to("oidc/key")] = ""
+    key: Annotated[
+        Name, Meta(description="Required for a new role. The signing key's name."), NOT_SECRET, refers_to("oidc/key")
+    ] = ""
     template: Template = None
-    ttl_seconds: Annotated[Duration, Meta(description="Lifetime of its tokens; 24h by default."), reset_by("24h")] = (
+    ttl_seconds: Annotated[Duration, Meta(description="Lifetime of tokens; `24h` by default."), reset_by("24h")] = (
         field(default=0, name="ttl")
     )
-    client_id: Annotated[Name, Meta(description="The audience of its tokens; random by default.")] = ""
+    client_id: Annotated[Name, Meta(description="The audience of tokens; random by default.")] = ""
 
 
 class Introspect(Struct):
     """A token to check."""
 
-    token: Annotated[str, Meta(description="The identity token.")] = ""
-    client_id: Annotated[str, Meta(description="The audience that it must have; by default, any.")] = ""
+    token: Annotated[str, Meta(description="Required. The identity token.")] = ""
+    client_id: Annotated[str, Meta(description="The audience that the token must have; any by default.")] = ""
 
 
 class TokenOperations(Engine):

@@ -41,36 +41,39 @@ class RoleFields(Struct):
     """The fields of a role; None keeps the current value."""
 
     allowed_policies: Annotated[
-        list[str] | None, Meta(description="Policies that its tokens can have."), POLICY_NAMES
+        list[str] | None, Meta(description="Policies that the role's tokens can have."), POLICY_NAMES
     ] = None
     allowed_policies_glob: Annotated[
-        list[str] | None, Meta(description="The same, with `*` for any string."), normalized(str.lower)
+        list[str] | None, Meta(description="Patterns of allowed policies; `*` is a wildcard."), normalized(str.lower)
     ] = None
     disallowed_policies: Annotated[
-        list[str] | None, Meta(description="Policies that its tokens cannot have."), POLICY_NAMES
+        list[str] | None, Meta(description="Policies that the role's tokens cannot have."), POLICY_NAMES
     ] = None
     disallowed_policies_glob: Annotated[
-        list[str] | None, Meta(description="The same, with `*` for any string."), normalized(str.lower)
+        list[str] | None, Meta(description="Patterns of disallowed policies; `*` is a wildcard."), normalized(str.lower)
     ] = None
     allowed_entity_aliases: Annotated[
         list[str] | None, Meta(description="Names that `entity_alias` can take."), normalized(str.lower)
     ] = None
-    orphan: Annotated[bool | None, Meta(description="Create its tokens without a parent.")] = None
-    renewable: Annotated[bool | None, Meta(description="Whether its tokens can be renewed.")] = None
-    path_suffix: Annotated[str | None, Meta(description="A suffix for the path of its tokens' leases.")] = None
+    orphan: Annotated[bool | None, Meta(description="Create tokens without a parent.")] = None
+    renewable: Annotated[bool | None, Meta(description="Whether tokens can be renewed; `true` by default.")] = None
+    path_suffix: Annotated[str | None, Meta(description="A suffix for the path of the tokens' leases.")] = None
     token_type: Annotated[
         str | None,
-        Meta(description="`service`, `batch`, or one of them by default."),
+        Meta(
+            description="`service` or `batch`; with `default-service` or `default-batch`, a request may choose. "
+            "`default-service` by default."
+        ),
         one_of("default-service", "default-batch", "service", "batch"),
     ] = None
-    token_period: Annotated[Seconds | None, Meta(description="The lifetime after each renewal, without a maximum.")] = (
-        None
-    )
-    token_explicit_max_ttl: Annotated[Seconds | None, Meta(description="The final maximum lifetime.")] = None
-    token_num_uses: Annotated[int | None, Meta(description="Number of uses of its tokens.")] = None
-    token_bound_cidrs: Annotated[list[str] | None, Meta(description="Networks from which its tokens can be used.")] = (
-        None
-    )
+    token_period: Annotated[
+        Seconds | None, Meta(description="The lifetime after each renewal, without a maximum age.")
+    ] = None
+    token_explicit_max_ttl: Annotated[
+        Seconds | None, Meta(description="A maximum lifetime, also for periodic tokens.")
+    ] = None
+    token_num_uses: Annotated[int | None, Meta(description="Number of requests per token; 0: unlimited.")] = None
+    token_bound_cidrs: Annotated[list[str] | None, Meta(description="Networks from which tokens can be used.")] = None
     token_no_default_policy: Annotated[bool | None, Meta(description="Leave out the policy `default`.")] = None
     period: Annotated[Seconds | None, older_name_of("token_period")] = None
     explicit_max_ttl: Annotated[Seconds | None, older_name_of("token_explicit_max_ttl")] = None

@@ -127,48 +127,60 @@ def _role_keys(storage: Storage) -> Iterator[tuple[str, str]]:
 class WriteRole(TokenFields):
     """The fields of a role; missing ones stay unchanged."""
 
-    role_id: Annotated[str, Meta(description="Its role id; random by default."), confidential()] = ""
-    bind_secret_id: Annotated[bool | None, Meta(description="Whether a login needs a secret id.")] = None
+    role_id: Annotated[str, Meta(description="The role id; random by default."), confidential()] = ""
+    bind_secret_id: Annotated[
+        bool | None, Meta(description="Whether a login needs a secret id; `true` by default.")
+    ] = None
     secret_id_bound_cidrs: Annotated[list[str] | None, Meta(description="Networks from which logins are allowed.")] = (
         None
     )
     bound_cidr_list: Annotated[list[str] | None, older_name_of("secret_id_bound_cidrs")] = None
     secret_id_num_uses: Annotated[int | None, Meta(description="Number of logins per secret id; 0: unlimited.")] = None
-    secret_id_ttl: Annotated[Seconds | None, Meta(description="Lifetime of a secret id; 0: unlimited.")] = None
+    secret_id_ttl: Annotated[
+        Seconds | None, Meta(description="Lifetime of a secret id, up to the mount's maximum; 0: no expiry.")
+    ] = None
     local_secret_ids: Annotated[bool | None, ignored("all nodes of the cluster know each secret id")] = None
 
 
 class GenerateSecretId(Struct):
-    metadata: Annotated[str, Meta(description="A JSON object of strings, which becomes the tokens' metadata.")] = ""
-    cidr_list: Annotated[list[str], Meta(description="Networks from which it can be used.")] = []
-    token_bound_cidrs: Annotated[list[str], Meta(description="Networks from which its tokens can be used.")] = []
-    num_uses: Annotated[int | None, Meta(description="Number of logins; by default, the role's setting.")] = None
-    ttl: Annotated[Seconds | None, Meta(description="Lifetime; by default, the role's setting.")] = None
+    metadata: Annotated[
+        str, Meta(description="A JSON object of strings, sent as text; it becomes the tokens' metadata.")
+    ] = ""
+    cidr_list: Annotated[list[str], Meta(description="Networks from which the secret id can be used.")] = []
+    token_bound_cidrs: Annotated[
+        list[str], Meta(description="Networks from which its tokens can be used; the role's by default.")
+    ] = []
+    num_uses: Annotated[
+        int | None, Meta(description="Number of logins, up to the role's limit; that limit by default.")
+    ] = None
+    ttl: Annotated[
+        Seconds | None, Meta(description="The secret id's lifetime, up to the role's limit; that limit by default.")
+    ] = None
 
 
 class CustomSecretId(GenerateSecretId):
     """A secret id chosen by the client."""
 
-    secret_id: Annotated[str, Meta(description="The secret id.")] = ""
+    secret_id: Annotated[str, Meta(description="Required. The secret id.")] = ""
 
 
 class WhichSecretId(Struct):
-    secret_id: Annotated[str, Meta(description="The secret id.")] = ""
+    secret_id: Annotated[str, Meta(description="Required. The secret id.")] = ""
 
 
 class WhichAccessor(Struct):
     """A secret id by its accessor."""
 
-    secret_id_accessor: Annotated[str, Meta(description="The accessor.")] = ""
+    secret_id_accessor: Annotated[str, Meta(description="Required. The accessor.")] = ""
 
 
 class RoleId(Struct):
-    role_id: Annotated[str, Meta(description="The role id.")] = ""
+    role_id: Annotated[str, Meta(description="Required. The role id.")] = ""
 
 
 class Credentials(Struct):
-    role_id: Annotated[str, Meta(description="The role id.")] = ""
-    secret_id: Annotated[str, Meta(description="The secret id.")] = ""
+    role_id: Annotated[str, Meta(description="Required. The role id.")] = ""
+    secret_id: Annotated[str, Meta(description="The secret id; required if the role has `bind_secret_id`.")] = ""
 
 
 # -- the method --
@@ -383,7 +395,7 @@ class AppRole(Engine):
 
     @operation("role/{role_name}/{field}", read=True)
     def read_field(self, ctx: Context, role_name: str, field: str) -> Response:
-        """Show one field of a role."""
+        """Show one field of a role, such as `policies`, `period`, `token-ttl` or `secret-id-ttl`."""
         shown = _describe(_known(ctx, role_name))
         if field == "bound-cidr-list":
             warning = (
@@ -397,7 +409,7 @@ class AppRole(Engine):
 
     @operation("role/{role_name}/{field}", update=WriteRole)
     def write_field(self, ctx: Context, role_name: str, field: str, body: WriteRole) -> Response:
-        """Change one field of a role."""
+        """Change only the field that the path names."""
         names = _names(field)
         accepted = {*names, *(_OLDER_NAMES[name] for name in names if name in _OLDER_NAMES)}
         sent = {name: value for name in accepted if (value := getattr(body, name)) is not None}

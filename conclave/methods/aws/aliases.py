@@ -32,7 +32,6 @@ _METADATA: Final = {
     "iam_metadata": (*_USUAL, "canonical_arn", "client_arn", "client_user_id", *_INFERRED),
     "ec2_metadata": (*_USUAL, "ami_id", "instance_id", "region"),
 }
-_FOR_EC2 = Meta(description="Stored and returned only: it concerns the auth type ec2.")
 
 
 class Identity(Struct, frozen=True, array_like=True):
@@ -64,19 +63,26 @@ class WriteIdentity(Struct):
 
     iam_alias: Annotated[
         str | None,
-        Meta(description="Name of the alias: `role_id`, `unique_id`, `canonical_arn` or `full_arn`."),
+        Meta(description="Name of the alias: `role_id` by default, or `unique_id`, `canonical_arn` or `full_arn`."),
         one_of("role_id", "unique_id", "canonical_arn", "full_arn"),
     ] = None
     iam_metadata: Annotated[
         list[str] | None,
         Meta(
             description="Metadata of aliases and tokens: `account_id`, `auth_type`, `canonical_arn`, `client_arn`, "
-            "`client_user_id`. `default` stands for the first two."
+            "`client_user_id`. The first two by default; `default` also stands for them."
         ),
         normalized(str.lower),
     ] = None
-    ec2_alias: Annotated[str | None, _FOR_EC2, HIDDEN] = None
-    ec2_metadata: Annotated[list[str] | None, _FOR_EC2, HIDDEN, normalized(str.lower)] = None
+    ec2_alias: Annotated[
+        str | None, Meta(description="Only stored, for the auth type ec2; `role_id` by default."), HIDDEN
+    ] = None
+    ec2_metadata: Annotated[
+        list[str] | None,
+        Meta(description="Only stored, for the auth type ec2; by default `account_id` and `auth_type`."),
+        HIDDEN,
+        normalized(str.lower),
+    ] = None
 
 
 class AliasOperations(Engine):
@@ -84,7 +90,7 @@ class AliasOperations(Engine):
 
     @operation(IDENTITY, update=WriteIdentity)
     def write_identity(self, ctx: Context, body: WriteIdentity) -> Response:
-        """Choose the names and the metadata of aliases."""
+        """Change the names and the metadata of aliases."""
         # As in Vault, null empties a list. Terraform sends that for one that is not set.
         given = ctx.request.parameters()
         sent = structs.replace(body, **{name: [] for name in _METADATA if given.get(name, "") is None})

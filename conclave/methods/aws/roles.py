@@ -73,13 +73,15 @@ class WriteRole(TokenFields):
 
     bound_iam_principal_arn: Annotated[
         list[str] | None,
-        Meta(description="ARNs of the accepted IAM users and roles; each may end in the wildcard `*`."),
+        Meta(description="Required for a new role. ARNs of accepted IAM users and roles; each may end in `*`."),
     ] = None
     resolve_aws_unique_ids: Annotated[
         bool | None,
-        Meta(description="Whether to reject a later user or role with the same name; true by default, and then final."),
+        Meta(
+            description="Whether to reject a recreated IAM user or role; `true` by default. Cannot be turned off later."
+        ),
     ] = None
-    auth_type: Annotated[str | None, Meta(description="Must be `iam`."), HIDDEN] = None
+    auth_type: Annotated[str | None, Meta(description="No other type is supported; `iam` by default."), HIDDEN] = None
     allow_instance_migration: Annotated[bool | None, _ONLY_EMPTY, HIDDEN] = None
     bound_account_id: Annotated[list[str] | None, _ONLY_EMPTY, HIDDEN] = None
     bound_ami_id: Annotated[list[str] | None, _ONLY_EMPTY, HIDDEN] = None

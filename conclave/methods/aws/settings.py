@@ -95,7 +95,9 @@ class WriteConfig(ScheduleFields):
     access_key: Annotated[
         str | None, Meta(description="The key for look-ups in IAM; by default, the node's credentials."), NOT_SECRET
     ] = None
-    secret_key: Annotated[str | None, Meta(description="Its secret."), confidential(set_if="access_key")] = None
+    secret_key: Annotated[
+        str | None, Meta(description="The secret of `access_key`."), confidential(set_if="access_key")
+    ] = None
     iam_server_id_header_value: Annotated[
         _Text | None,
         Meta(description="What clients must sign as the header `X-Vault-AWS-IAM-Server-ID`."),
@@ -108,7 +110,7 @@ class WriteConfig(ScheduleFields):
         Meta(description="The address of STS, which gets the logins; by default AWS's global one."),
         normalized(lambda url: url.rstrip("/")),
     ] = None
-    sts_region: Annotated[str | None, Meta(description="The region of that address, for the method's own calls.")] = (
+    sts_region: Annotated[str | None, Meta(description="The region of `sts_endpoint`, for the method's own calls.")] = (
         None
     )
     use_sts_region_from_client: Annotated[
@@ -119,7 +121,9 @@ class WriteConfig(ScheduleFields):
         Meta(description="The names of further headers that a signed request may have."),
         normalized(str.lower),
     ] = None
-    max_retries: Annotated[int | None, Meta(description="Retries of a throttled or failed call; -1: three.")] = None
+    max_retries: Annotated[
+        int | None, Meta(description="Retries of a throttled or failed call; `-1` by default, which means three.")
+    ] = None
     endpoint: Annotated[_Text | None, Meta(description="Stored and returned only: EC2 is never called."), HIDDEN] = None
     identity_token_audience: Annotated[str | None, _ONLY_EMPTY, HIDDEN] = None
     identity_token_ttl: Annotated[Seconds | None, _ONLY_EMPTY, HIDDEN] = None
@@ -130,8 +134,12 @@ class WriteConfig(ScheduleFields):
 class WriteAccountRole(Struct):
     """The fields of an account. Fields that are left out keep their values."""
 
-    sts_role: Annotated[_Text | None, Meta(description="The ARN of the role to assume in this account.")] = None
-    external_id: Annotated[_Text | None, Meta(description="The external id that its trust policy requires.")] = None
+    sts_role: Annotated[_Text | None, Meta(description="Required. The ARN of the role to assume in this account.")] = (
+        None
+    )
+    external_id: Annotated[_Text | None, Meta(description="The external id that the role's trust policy requires.")] = (
+        None
+    )
 
 
 def stored_config(storage: Storage) -> Config:
@@ -156,7 +164,7 @@ class SettingsOperations(Engine):
 
     @operation(CLIENT, update=WriteConfig)
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response | Later:
-        """Configure the access to AWS, and the server's id."""
+        """Change the access to AWS, and the server's id."""
         return ROOT_KEY.write(ctx, body, self._store_config)
 
     def _store_config(self, ctx: MountContext, body: WriteConfig) -> Response:
@@ -207,7 +215,7 @@ class SettingsOperations(Engine):
 
     @operation("config/sts/{account_id}", update=WriteAccountRole)
     def write_account(self, ctx: Context, account_id: str, body: WriteAccountRole) -> Response:
-        """Name the role with which the method looks up the users and roles of another account."""
+        """Create or change the role for look-ups in another account's IAM."""
         if not _ACCOUNT_ID.fullmatch(account_id):
             raise InvalidRequest("the id of an AWS account has 12 digits")
         path = ACCOUNT_ROLES.path(account_id)

@@ -62,10 +62,16 @@ _NEVER_SENT: Final = re.compile(
 
 class IamLogin(Struct):
     role: Annotated[str, Meta(description="The role; by default, the name of the IAM user or role.")] = ""
-    iam_http_request_method: Annotated[str, Meta(description="The method of the signed request: POST or GET.")] = ""
-    iam_request_url: Annotated[str, Meta(description="Its URL, in Base64. It is not the address that is called.")] = ""
-    iam_request_body: Annotated[str, Meta(description="Its body, in Base64; empty for GET.")] = ""
-    iam_request_headers: Annotated[Any, Meta(description="Its headers: a JSON object, perhaps in Base64.")] = None
+    iam_http_request_method: Annotated[
+        str, Meta(description="Required. The method of the signed request: POST or GET.")
+    ] = ""
+    iam_request_url: Annotated[
+        str, Meta(description="Required. The signed URL, in Base64. It does not choose the STS endpoint.")
+    ] = ""
+    iam_request_body: Annotated[str, Meta(description="The signed body, in Base64; empty for GET.")] = ""
+    iam_request_headers: Annotated[
+        Any, Meta(description="Required. The request's headers: a JSON object, perhaps in Base64.")
+    ] = None
     pkcs7: Annotated[str, Meta(description="Must be empty: it belongs to the auth type ec2.")] = ""
     identity: Annotated[str, Meta(description="Must be empty: it belongs to the auth type ec2.")] = ""
     signature: Annotated[str, Meta(description="Must be empty: it belongs to the auth type ec2.")] = ""

@@ -49,13 +49,19 @@ def identity_in(claims: Claims) -> Identity:
 class TokenLogin(Struct):
     """The fields of a login."""
 
-    role: Annotated[str, Meta(description="The role.")] = ""
-    jwt: Annotated[str, Meta(description="An access token for the mount's `resource`.")] = ""
-    subscription_id: Annotated[str, Meta(description="The subscription of the machine.")] = ""
-    resource_group_name: Annotated[str, Meta(description="Its resource group.")] = ""
+    role: Annotated[str, Meta(description="Required. The role.")] = ""
+    jwt: Annotated[str, Meta(description="Required. An access token for the mount's `resource`.")] = ""
+    subscription_id: Annotated[
+        str, Meta(description="The machine's subscription; required if the role restricts machines.")
+    ] = ""
+    resource_group_name: Annotated[
+        str, Meta(description="The machine's resource group; required if the role restricts machines.")
+    ] = ""
     vm_name: Annotated[str, Meta(description="The name of the virtual machine.")] = ""
-    vmss_name: Annotated[str, Meta(description="The name of its scale set; it takes precedence over vm_name.")] = ""
-    resource_id: Annotated[str, Meta(description="The id of any other resource, without vm_name and vmss_name.")] = ""
+    vmss_name: Annotated[str, Meta(description="The machine's scale set; takes precedence over `vm_name`.")] = ""
+    resource_id: Annotated[
+        str, Meta(description="The id of any other resource, without `vm_name` and `vmss_name`.")
+    ] = ""
 
     @property
     def names(self) -> dict[str, str]:

@@ -45,6 +45,7 @@ from conclave.sdk.auth.identity_provider import KEY_SET, Provider, ProviderSetti
 from conclave.sdk.auth.named_roles import ROLES, RoleMethod, role_at_renewal, role_path
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.fields.bodies import decode_fields
+from conclave.sdk.fields.marks import sent_as
 from conclave.sdk.formats import NANOSECONDS, SignedSeconds, clean_value
 from conclave.sdk.jwt import BadToken, Leeways, check_audience, check_times, read_token
 
@@ -76,15 +77,21 @@ class Config(Struct, frozen=True, array_like=True):
 class WriteConfig(AccountFields):
     """The fields of `config`. Fields that are left out keep their values."""
 
-    resource: Annotated[str | None, Meta(description="The required audience of tokens.")] = None
+    resource: Annotated[
+        str | None, Meta(description="The audience of tokens; required without the node's `AZURE_AD_RESOURCE`.")
+    ] = None
     max_retries: Annotated[
-        int | None, Meta(description="How often a failed call to Resource Manager is repeated; 3 by default.")
+        int | None, Meta(description="Retries of a failed call to Resource Manager; `3` by default, -1: none.")
     ] = None
     retry_delay: Annotated[
-        SignedSeconds | None, Meta(description="The first pause, which doubles; 4s by default. Read in nanoseconds.")
+        SignedSeconds | None,
+        Meta(description="The first pause between retries, which doubles; 4s by default. Reads return nanoseconds."),
+        sent_as("duration"),
     ] = None
     max_retry_delay: Annotated[
-        SignedSeconds | None, Meta(description="The longest pause; 60s by default. Read in nanoseconds.")
+        SignedSeconds | None,
+        Meta(description="The longest pause between retries; 60s by default. Reads return nanoseconds."),
+        sent_as("duration"),
     ] = None
 
 
@@ -106,7 +113,7 @@ class Azure(RoleMethod):
 
     @operation("config", update=WriteConfig)
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response | Later:
-        """Configure the tenant, the audience of tokens, and the account that reads machines."""
+        """Change the tenant, the audience of tokens, and the account that reads machines."""
         return ROOT_SECRET.write(ctx, body, self._store_config)
 
     def _store_config(self, ctx: MountContext, body: WriteConfig) -> Response:
@@ -156,7 +163,7 @@ class Azure(RoleMethod):
 
     @operation("role/{name}", update=WriteRole)
     def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
-        """Create or change a role."""
+        """Create or change a role. Logins need specific `bound_service_principal_ids` or `bound_group_ids`."""
         role = changed(ctx.storage.get(role_path(name), Role) or Role(), body)
         if not role.names_principals:
             ctx.advise(f"nobody can log in with this role: {NO_PRINCIPALS}")

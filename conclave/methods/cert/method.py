@@ -78,13 +78,13 @@ class WriteConfig(Struct):
     enable_identity_alias_metadata: Annotated[
         bool | None, Meta(description="Whether the entity's alias gets the metadata of the token.")
     ] = None
-    ocsp_cache_size: Annotated[int | None, Meta(description="Number of cached OCSP responses; 0: 100.")] = None
+    ocsp_cache_size: Annotated[
+        int | None, Meta(description="Number of cached OCSP responses; 100 by default. 0 also means 100.")
+    ] = None
     enable_metadata_on_failures: Annotated[
         bool | None, Meta(description="Whether a rejected login returns the metadata of the client's certificate.")
     ] = None
-    role_cache_size: Annotated[int | None, Meta(description="Only stored: roles share the cache of all settings.")] = (
-        None
-    )
+    role_cache_size: Annotated[int | None, Meta(description="Only stored: roles have no cache of their own.")] = None
 
 
 class CertificateLogin(Struct):

@@ -80,7 +80,7 @@ class RevocationListOperations(Engine):
     @operation("crls/{name}", update=WriteList)
     @hints(edits=False)
     async def write_list(self, ctx: MountContext, name: str, body: WriteList) -> Step:
-        """Set a certificate revocation list."""
+        """Create or replace a certificate revocation list, from either `crl` or `url`."""
         if bool(body.crl) == bool(body.url):
             raise InvalidRequest("one of 'crl' or 'url' must be provided")
         if body.crl:

@@ -53,11 +53,13 @@ class WriteRole(TokenFields):
     """The fields of a role; missing ones stay unchanged."""
 
     certificate: Annotated[
-        str | None, Meta(description="Trusted CAs, or one client's certificate, as PEM."), MULTILINE
+        str | None,
+        Meta(description="Required for a new role. Trusted CAs, or one client's certificate, as PEM."),
+        MULTILINE,
     ] = None
     display_name: Annotated[str | None, Meta(description="Display name of tokens; by default the role's name.")] = None
     allowed_names: Annotated[
-        list[str] | None, Meta(description="Patterns for the common name, a DNS name or an email address.")
+        list[str] | None, Meta(description="Patterns (with `*`) for the common name, a DNS name or an email address.")
     ] = None
     allowed_common_names: Annotated[list[str] | None, Meta(description="Patterns for the common name.")] = None
     allowed_dns_sans: Annotated[list[str] | None, Meta(description="Patterns for a DNS name.")] = None
@@ -87,7 +89,9 @@ class WriteRole(TokenFields):
     ocsp_this_update_max_age: Annotated[
         Seconds | None, Meta(description="Maximum age of an OCSP response; 0: no limit.")
     ] = None
-    ocsp_max_retries: Annotated[int | None, Meta(description="Retries of a failed OCSP request; 4 by default.")] = None
+    ocsp_max_retries: Annotated[int | None, Meta(description="Retries of a failed OCSP request; `4` by default.")] = (
+        None
+    )
     lease: Annotated[Seconds | None, older_name_of("token_ttl")] = None
 
 

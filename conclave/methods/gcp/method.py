@@ -41,8 +41,10 @@ PROVIDER: Final = "Google Cloud"
 
 
 class TokenLogin(Struct):
-    role: Annotated[str, Meta(description="The role.")] = ""
-    jwt: Annotated[str, Meta(description="A token that a service account has signed, or an instance's identity.")] = ""
+    role: Annotated[str, Meta(description="Required. The role.")] = ""
+    jwt: Annotated[
+        str, Meta(description="Required. A token that a service account has signed, or an instance's identity.")
+    ] = ""
 
 
 class Gcp(GoogleMount, RoleMethod):
@@ -59,7 +61,7 @@ class Gcp(GoogleMount, RoleMethod):
 
     @operation("config", update=WriteConfig)
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
-        """Set the credentials for Google's APIs, and what aliases are made of."""
+        """Change the credentials for Google's APIs, and the names and metadata of aliases."""
         store_access = await access_change(ctx, body, settings.SERVICES)
 
         def write(step: MountContext) -> Response:

@@ -62,7 +62,9 @@ class WriteRole(TokenFields):
     """The fields of a role. Fields that are left out keep their values."""
 
     type: Annotated[
-        str | None, Meta(description="`iam` for service accounts, or `gce` for instances."), one_of("iam", "gce")
+        str | None,
+        Meta(description="Required for a new role. `iam` for service accounts, or `gce` for instances."),
+        one_of("iam", "gce"),
     ] = None
     bound_service_accounts: Annotated[
         list[str] | None, Meta(description="Emails or ids of accepted service accounts, or `*`. Required for iam.")
@@ -72,10 +74,13 @@ class WriteRole(TokenFields):
         bool | None, Meta(description="Whether the project, its folders and its organization count as groups.")
     ] = None
     max_jwt_exp: Annotated[
-        Seconds | None, Meta(description="iam: how soon a token must expire; 15 minutes by default, at most an hour.")
+        Seconds | None, Meta(description="iam: how soon a token must expire; `15m` by default, at most an hour.")
     ] = None
     allow_gce_inference: Annotated[
-        bool | None, Meta(description="iam: whether an instance's identity counts as its service account's token.")
+        bool | None,
+        Meta(
+            description="iam: whether an instance's identity counts as its service account's token; `true` by default."
+        ),
     ] = None
     bound_zones: Annotated[list[str] | None, Meta(description="gce: accepted zones.")] = None
     bound_regions: Annotated[list[str] | None, Meta(description="gce: accepted regions, if no zones are set.")] = None
@@ -96,7 +101,7 @@ class WriteRole(TokenFields):
 
 class EditAccounts(Struct):
     add: Annotated[list[str], Meta(description="Emails or ids of service accounts to add.")] = []
-    remove: Annotated[list[str], Meta(description="Those to remove.")] = []
+    remove: Annotated[list[str], Meta(description="Emails or ids to remove.")] = []
 
 
 class EditLabels(Struct):

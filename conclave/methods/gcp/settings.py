@@ -71,12 +71,12 @@ class WriteConfig(AccessFields):
     ] = None
     iam_metadata: Annotated[
         list[str] | None,
-        Meta(description="The metadata of an iam login; `default` for all that is known."),
+        Meta(description="Metadata keys of iam logins, such as `project_id`; all by default. `default` means all."),
         normalized(str.lower),
     ] = None
     gce_metadata: Annotated[
         list[str] | None,
-        Meta(description="The metadata of a gce login; `default` for all that is known."),
+        Meta(description="Metadata keys of gce logins, such as `zone`; all by default. `default` means all."),
         normalized(str.lower),
     ] = None
     google_certs_endpoint: Annotated[str, ignored("`api` in custom_endpoint replaces it"), HIDDEN] = ""

@@ -58,7 +58,7 @@ class MapOperations(Engine):
 
     @operation("map/teams/{key}", update=WriteMapped)
     def write_team(self, ctx: Context, key: str, body: WriteMapped) -> Response:
-        """Set the policies of a team, by its slug."""
+        """Set the policies of a team, by its slug; `default` stands for all members."""
         store(ctx.storage, "teams", key, body.value)
         return Response()
 

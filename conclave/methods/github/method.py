@@ -64,18 +64,24 @@ class Config(Struct, frozen=True, array_like=True):
 class WriteConfig(TokenFields):
     """The fields of `config`; missing ones stay unchanged."""
 
-    organization: Annotated[str | None, Meta(description="The organization whose members may log in.")] = None
-    organization_id: Annotated[int | None, Meta(description="Its id; by default, GitHub is asked for it.")] = None
+    organization: Annotated[
+        str | None, Meta(description="Required in the first write. The organization whose members may log in.")
+    ] = None
+    organization_id: Annotated[
+        int | None, Meta(description="The organization's id; looked up at GitHub by default.")
+    ] = None
     base_url: Annotated[
         str | None,
-        Meta(description="The API of a GitHub Enterprise Server, such as `https://github.example.com/api/v3`."),
+        Meta(description="An Enterprise Server's API, such as `https://github.example.com/api/v3`; empty: github.com."),
     ] = None
 
 
 class Credentials(Struct):
     """The fields of a login."""
 
-    token: Annotated[str, Meta(description="A personal access token with the scope `read:org`."), confidential()] = ""
+    token: Annotated[
+        str, Meta(description="Required. A personal access token with the scope `read:org`."), confidential()
+    ] = ""
 
 
 class GitHub(MapOperations):
@@ -125,7 +131,7 @@ class GitHub(MapOperations):
 
     @operation("config", update=WriteConfig)
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
-        """Configure the organization."""
+        """Create or change the configuration."""
         wanted = changed(ctx.storage.get("config", Config) or Config(), body)
         organization_id = wanted.organization_id or await _look_up_id(ctx, wanted)
 

@@ -52,7 +52,7 @@ _EXPIRED: Final = "Expired or missing OAuth state."
 
 class TokenLogin(Struct):
     role: Annotated[str, Meta(description="The role; `default_role` of the configuration if not set.")] = ""
-    jwt: Annotated[str, Meta(description="The signed token.")] = ""
+    jwt: Annotated[str, Meta(description="Required. The signed token.")] = ""
     distributed_claim_access_token: Annotated[
         str, Meta(description="Entra ID: an access token for Microsoft Graph, if groups are fetched from there.")
     ] = ""
@@ -62,17 +62,19 @@ class BeginLogin(Struct):
     """The fields that begin a login through a browser."""
 
     role: Annotated[str, Meta(description="The role; `default_role` of the configuration if not set.")] = ""
-    redirect_uri: Annotated[str, Meta(description="Address to which the provider redirects the browser.")] = ""
-    client_nonce: Annotated[str, Meta(description="A random string; the callback must then have the same.")] = ""
+    redirect_uri: Annotated[str, Meta(description="Required. Address to which the provider redirects the browser.")] = (
+        ""
+    )
+    client_nonce: Annotated[str, Meta(description="A random string; the callback must then repeat it.")] = ""
 
 
 class EndLogin(Struct):
     """The fields with which the browser returns from the provider."""
 
-    state: Annotated[str, Meta(description="The `state` of the login page's address.")] = ""
+    state: Annotated[str, Meta(description="Required. The `state` of the login page's address.")] = ""
     code: Annotated[str, Meta(description="The authorization code.")] = ""
     id_token: Annotated[str, Meta(description="The ID token of the response type `id_token`; only in a POST.")] = ""
-    client_nonce: Annotated[str, Meta(description="The same string as at the beginning.")] = ""
+    client_nonce: Annotated[str, Meta(description="The `client_nonce` sent to `oidc/auth_url`.")] = ""
     error: Annotated[str, Meta(description="The provider's error if there is no code.")] = ""
     error_description: Annotated[str, Meta(description="Details of the error.")] = ""
 
@@ -99,7 +101,7 @@ class Jwt(RoleMethod):
 
     @operation("config", update=WriteConfig)
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
-        """Configure the identity provider or its keys."""
+        """Create or replace the configuration. It needs exactly one source of keys."""
         if body.oidc_response_mode == FORM_POST:
             ctx.require(Feature.VAULT_FIELDS, "oidc_response_mode=form_post")
         before = ctx.storage.get("config", Config) or Config(state_key=ctx.random(32))
@@ -129,7 +131,7 @@ class Jwt(RoleMethod):
 
     @operation("role/{name}", update=WriteRole)
     def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
-        """Create or change a role."""
+        """Create or change a role. If omitted, `role_type` and `bound_claims_type` return to their defaults."""
         role = changed(ctx.storage.get(role_path(name), Role), body)
         ctx.storage.put(role_path(name), role)
         return Response()

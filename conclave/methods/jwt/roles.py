@@ -15,6 +15,7 @@ from conclave.methods.jwt.claims import bound_values, check_bindable
 from conclave.sdk import InvalidRequest, TokenParameters, common, older_name_of, one_of
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.token_fields import TokenFields
+from conclave.sdk.fields.marks import sent_as
 from conclave.sdk.formats import Seconds, SignedSeconds
 from conclave.sdk.jwt import Leeways
 
@@ -75,10 +76,15 @@ class Role(Struct, frozen=True, array_like=True, dict=True):
 class WriteRole(TokenFields):
     role_type: Annotated[
         str,
-        Meta(description="`jwt` for login with a token, `oidc` for login through a browser."),
+        Meta(
+            description="`jwt` for login with a token, `oidc` for login through a browser. "
+            "`jwt` needs `bound_audiences`, `bound_subject`, `bound_claims` or `token_bound_cidrs`."
+        ),
         one_of("oidc", "jwt"),
     ] = BROWSER
-    user_claim: Annotated[str | None, Meta(description="The claim with the name of the user.")] = None
+    user_claim: Annotated[str | None, Meta(description="Required for a new role. The claim with the user's name.")] = (
+        None
+    )
     user_claim_json_pointer: Annotated[
         bool | None, Meta(description="Whether `user_claim` is a JSON pointer, such as `/org/id`.")
     ] = None
@@ -102,20 +108,26 @@ class WriteRole(TokenFields):
         str | None, Meta(description="The claim with group names, which match aliases of external groups.")
     ] = None
     clock_skew_leeway: Annotated[
-        SignedSeconds | None, Meta(description="Tolerance for clock differences: 0 means 60 seconds, -1 none.")
+        SignedSeconds | None,
+        Meta(description="Tolerance for clock differences: 0 means 60 seconds, -1 none."),
+        sent_as("duration"),
     ] = None
     expiration_leeway: Annotated[
         SignedSeconds | None,
         Meta(description="Lifetime of a token without `exp`: 0 means 150 seconds, -1 none."),
+        sent_as("duration"),
     ] = None
     not_before_leeway: Annotated[
         SignedSeconds | None,
         Meta(description="Time before `exp` in which a token without `nbf` is valid: 0 means 150 seconds."),
+        sent_as("duration"),
     ] = None
-    allowed_redirect_uris: Annotated[list[str] | None, Meta(description="Accepted values of `redirect_uri`.")] = None
+    allowed_redirect_uris: Annotated[
+        list[str] | None, Meta(description="Accepted values of `redirect_uri`. Required for the type `oidc`.")
+    ] = None
     oidc_scopes: Annotated[list[str] | None, Meta(description="Scopes to request in addition to `openid`.")] = None
     max_age: Annotated[
-        Seconds | None, Meta(description="Maximum time since the user authenticated at the provider.")
+        Seconds | None, Meta(description="Maximum time since the user authenticated at the provider; 0: unlimited.")
     ] = None
     num_uses: Annotated[int | None, older_name_of("token_num_uses")] = None
     verbose_oidc_logging: Annotated[

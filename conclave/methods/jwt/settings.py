@@ -96,17 +96,20 @@ class Config(Struct, frozen=True, array_like=True, dict=True):
 @common("oidc_discovery_url", "oidc_client_id", "oidc_client_secret", "jwks_url", "default_role")
 class WriteConfig(Struct):
     jwt_validation_pubkeys: Annotated[
-        list[str], Meta(description="Static public keys or certificates, as PEM."), MULTILINE
+        list[str], Meta(description="A source of keys: static public keys or certificates, as PEM."), MULTILINE
     ] = []
-    jwks_url: Annotated[str, Meta(description="Address of a JSON Web Key Set.")] = ""
+    jwks_url: Annotated[str, Meta(description="A source of keys: the address of a JSON Web Key Set.")] = ""
     jwks_ca_pem: Annotated[str, Meta(description="CA certificates for `jwks_url`, as PEM."), MULTILINE] = ""
     jwks_pairs: Annotated[
         list[dict[str, str]],
-        Meta(description="Several key sets, each an object with `jwks_url` and perhaps `jwks_ca_pem`."),
+        Meta(description="A source of keys: several key sets, each with `jwks_url` and optionally `jwks_ca_pem`."),
         needs(Feature.VAULT_FIELDS),
     ] = []
     oidc_discovery_url: Annotated[
-        str, Meta(description="Address of an OpenID provider, without `/.well-known/openid-configuration`.")
+        str,
+        Meta(
+            description="A source of keys: an OpenID provider's address, without `/.well-known/openid-configuration`."
+        ),
     ] = ""
     oidc_discovery_ca_pem: Annotated[str, Meta(description="CA certificates for the provider, as PEM."), MULTILINE] = ""
     oidc_client_id: Annotated[str, Meta(description="Client id at the provider.")] = ""
@@ -138,14 +141,20 @@ class WriteConfig(Struct):
     ] = False
     provider_config: Annotated[
         dict[str, Any],
-        Meta(description="Settings for one `provider`: `azure`, `gsuite`, `ibmisam` or `secureauth`."),
+        Meta(
+            description="`provider` (`azure`, `gsuite`, `ibmisam` or `secureauth`), and its settings, which "
+            "the manual's reference on auth methods lists."
+        ),
         needs(Feature.VAULT_FIELDS),
         redacted_in_reads(),
         kept_while("oidc_discovery_url"),
     ] = {}
     namespace_in_state: Annotated[
         bool | None,
-        Meta(description="Whether `namespace` moves from the query of `redirect_uri` to the `state`; at first true."),
+        Meta(
+            description="Whether `namespace` moves from the query of `redirect_uri` to the `state`; `true` by default. "
+            "Kept if omitted."
+        ),
     ] = None
     unsupported_critical_cert_extensions: Annotated[
         list[str],

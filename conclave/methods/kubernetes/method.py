@@ -95,7 +95,7 @@ class Config(Struct, frozen=True, array_like=True):
 class WriteConfig(Struct):
     """The fields of `config`. A write replaces the whole configuration."""
 
-    kubernetes_host: Annotated[str, Meta(description="Address of the API server.")] = ""
+    kubernetes_host: Annotated[str, Meta(description="Required. Address of the API server.")] = ""
     kubernetes_ca_cert: Annotated[
         str,
         Meta(description="CA certificates for the API server, as PEM; by default those of the node's pod."),
@@ -127,8 +127,8 @@ class WriteConfig(Struct):
             description="Whether to ignore the token of the node's pod, and use the system's CAs instead of the pod's."
         ),
     ] = False
-    issuer: Annotated[str, Meta(description="The accepted issuer (`iss`).")] = ""
-    disable_iss_validation: Annotated[bool, Meta(description="Whether to accept any issuer.")] = True
+    issuer: Annotated[str, Meta(description="The accepted issuer (`iss`); empty: `kubernetes/serviceaccount`.")] = ""
+    disable_iss_validation: Annotated[bool, Meta(description="Whether to ignore `issuer`, and accept any.")] = True
     use_annotations_as_alias_metadata: Annotated[
         bool,
         Meta(description=f"Whether to copy the account's annotations with the prefix `{ANNOTATION}` into its alias."),
@@ -137,8 +137,8 @@ class WriteConfig(Struct):
 
 
 class TokenLogin(Struct):
-    role: Annotated[str, Meta(description="The role.")] = ""
-    jwt: Annotated[str, Meta(description="The token of the pod's service account.")] = ""
+    role: Annotated[str, Meta(description="Required. The role.")] = ""
+    jwt: Annotated[str, Meta(description="Required. The token of the pod's service account.")] = ""
 
 
 class _Review(Struct, frozen=True, array_like=True):
@@ -194,7 +194,7 @@ class Kubernetes(RoleMethod):
 
     @operation("config", update=WriteConfig)
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
-        """Configure the cluster."""
+        """Create or replace the configuration."""
         before = ctx.storage.get("config", Config) or Config("")
         is_same = (
             body.kubernetes_host == (before.written_host or before.address)

@@ -51,10 +51,10 @@ class WriteRole(TokenFields):
     """The fields of a role. Fields that are left out keep their values."""
 
     bound_service_account_names: Annotated[
-        list[str] | None, Meta(description="Accepted names of service accounts; `*` is a wildcard.")
+        list[str] | None, Meta(description="Required for a new role. Accepted service accounts; `*` is a wildcard.")
     ] = None
     bound_service_account_namespaces: Annotated[
-        list[str] | None, Meta(description="Accepted namespaces; `*` is a wildcard.")
+        list[str] | None, Meta(description="Accepted namespaces; `*` is a wildcard. Required without a selector.")
     ] = None
     bound_service_account_namespace_selector: Annotated[
         str | None, Meta(description="Label selector for additional namespaces, as JSON or YAML."), MULTILINE
@@ -62,7 +62,7 @@ class WriteRole(TokenFields):
     audience: Annotated[str | None, Meta(description="The required audience (`aud`); any if not set.")] = None
     alias_name_source: Annotated[
         str | None,
-        Meta(description="Name of the alias: `serviceaccount_uid`, or `serviceaccount_name` for NAMESPACE/NAME."),
+        Meta(description="Alias name: `serviceaccount_uid` by default, or `serviceaccount_name` for NAMESPACE/NAME."),
         one_of("serviceaccount_uid", "serviceaccount_name"),
     ] = None
     num_uses: Annotated[int | None, older_name_of("token_num_uses")] = None

@@ -71,7 +71,7 @@ class MappingOperations(Mappings):
 
     @operation("users/{name...}", update=WriteUser)
     def write_user(self, ctx: Context, name: str, body: WriteUser) -> Response:
-        """Set the policies and additional groups of a user."""
+        """Replace the policies and additional groups of a user."""
         if len(body.groups) > EXTRA_GROUPS_MAX:
             raise InvalidRequest(f"a user has at most {EXTRA_GROUPS_MAX} additional groups")
         groups = sorted({_checked(ctx, group) for group in body.groups if group.strip()})

@@ -42,7 +42,7 @@ _NO_RESPONSE: Final = "ldap operation failed: the directory gave no valid respon
 class Credentials(Struct):
     """The fields of a login."""
 
-    password: Annotated[str, Meta(description="The user's password in the directory."), confidential()] = ""
+    password: Annotated[str, Meta(description="Required. The user's password in the directory."), confidential()] = ""
 
 
 class Ldap(MappingOperations, RotationOperations):
@@ -112,7 +112,7 @@ class Ldap(MappingOperations, RotationOperations):
 
     @operation("config", update=WriteConfig)
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
-        """Configure the directory. It is not contacted before the first login."""
+        """Create or change the configuration. The directory is not contacted before the first login."""
         if has_paths(body.url or ""):
             ctx.require(Feature.VAULT_FIELDS, "an address with a path")
         before = ctx.storage.get("config", Config)

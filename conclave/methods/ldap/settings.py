@@ -122,18 +122,18 @@ class WriteConfig(TokenFields):
         str | None, Meta(description="The attribute with a user's name; `cn` by default."), normalized(str.lower)
     ] = None
     userfilter: Annotated[
-        str | None, Meta(description="Template of the filter for a user, with `.UserAttr` and `.Username`.")
+        str | None, Meta(description=f"Template of the filter for a user; `{USER_FILTER}` by default.")
     ] = None
     upndomain: Annotated[str | None, Meta(description="Active Directory: users log in as name@domain.")] = None
     enable_samaccountname_login: Annotated[
-        bool | None, Meta(description="With upndomain: whether users are also found by sAMAccountName.")
+        bool | None, Meta(description="With `upndomain`: whether users are also found by sAMAccountName.")
     ] = None
     groupdn: Annotated[str | None, Meta(description="The base of searches for groups.")] = None
     groupattr: Annotated[
         str | None, Meta(description="The attribute with the name or DN of a group; `cn` by default.")
     ] = None
     groupfilter: Annotated[
-        str | None, Meta(description="Template of the filter for groups, with `.UserDN` and `.Username`.")
+        str | None, Meta(description=f"Template of the filter for groups; `{GROUP_FILTER}` by default.")
     ] = None
     use_token_groups: Annotated[
         bool | None, Meta(description="Active Directory: take groups, also nested ones, from tokenGroups.")
@@ -143,13 +143,14 @@ class WriteConfig(TokenFields):
         bool | None, Meta(description="Whether the names below `users/` and `groups/` keep their case.")
     ] = None
     username_as_alias: Annotated[
-        bool | None, Meta(description="Whether the alias is the name of the login, and not the value of userattr.")
+        bool | None, Meta(description="Whether the alias is the name of the login, and not the value of `userattr`.")
     ] = None
     deny_null_bind: Annotated[
-        bool | None, Meta(description="Empty passwords are always rejected, even with `false`.")
+        bool | None, Meta(description="Empty passwords are rejected even with `false`; `true` by default.")
     ] = None
     dereference_aliases: Annotated[
-        Literal["never", "finding", "searching", "always"] | None, Meta(description="When searches follow aliases.")
+        Literal["never", "finding", "searching", "always"] | None,
+        Meta(description="When searches follow aliases; `never` by default."),
     ] = None
     max_page_size: Annotated[int | None, Meta(description="Page size of searches for groups; 0: no paging.")] = None
     connection_timeout: shared.ConnectionTimeout = None
@@ -171,10 +172,12 @@ class WriteConfig(TokenFields):
     ] = None
     schema: Annotated[
         str | None,
-        Meta(description="How `config/rotate-root` sets a password: openldap (the default), ad or racf."),
+        Meta(description="How `config/rotate-root` sets a password: `openldap` by default, or `ad` or `racf`."),
         one_of(*SCHEMAS),
     ] = None
-    rotation_url: Annotated[str | None, Meta(description="Addresses for `config/rotate-root`, instead of url.")] = None
+    rotation_url: Annotated[str | None, Meta(description="Addresses for `config/rotate-root`, instead of `url`.")] = (
+        None
+    )
     rotation_period: root_rotation.Period = None
     rotation_schedule: root_rotation.Cron = None
     rotation_window: root_rotation.Window = None

@@ -35,7 +35,9 @@ class SecondFactor(Struct):
 
     totp: Annotated[str, Meta(description="A one-time code; without one, a push is sent."), confidential()] = ""
     provider: Annotated[str, Meta(description="The app of the code, if the user has both: `OKTA` or `GOOGLE`.")] = ""
-    nonce: Annotated[str, Meta(description="A random string, to read the number of a push at `verify/`.")] = ""
+    nonce: Annotated[
+        str, Meta(description="A random string; `verify/{nonce}` then returns the number to tap in Okta Verify.")
+    ] = ""
 
 
 class Pushes(Struct):

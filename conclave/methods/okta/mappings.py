@@ -70,7 +70,7 @@ class MappingOperations(Mappings):
 
     @operation("users/{name...}", update=WriteUser)
     def write_user(self, ctx: Context, name: str, body: WriteUser) -> Response:
-        """Set the policies and additional groups of a user."""
+        """Replace the policies and additional groups of a user."""
         store_user(ctx.storage, name, body)
         return Response()
 

@@ -43,7 +43,7 @@ _BYPASS_WARNING: Final = (
 class Credentials(SecondFactor):
     """The fields of a login."""
 
-    password: Annotated[str, Meta(description="The user's password at Okta."), confidential()] = ""
+    password: Annotated[str, Meta(description="Required. The user's password at Okta."), confidential()] = ""
 
 
 class Okta(MappingOperations):
@@ -118,7 +118,7 @@ class Okta(MappingOperations):
 
     @operation("config", update=WriteConfig)
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response:
-        """Configure the Okta organization."""
+        """Create or change the configuration."""
         config = changed(ctx.storage.get("config", Config) or Config(), body)
         ctx.storage.put("config", config)
         health_of(ctx, self.type).forget(OktaApi.PROVIDER)

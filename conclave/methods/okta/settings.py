@@ -51,7 +51,9 @@ class Config(Struct, frozen=True, array_like=True):
 class WriteConfig(TokenFields):
     """The fields of `config`; missing ones stay unchanged."""
 
-    org_name: Annotated[str | None, Meta(description="The organization: `acme` for acme.okta.com.")] = None
+    org_name: Annotated[
+        str | None, Meta(description="Required in the first write. The organization: `acme` for acme.okta.com.")
+    ] = None
     api_token: Annotated[
         str | None, Meta(description="An API token of Okta, to read the groups of users."), confidential()
     ] = None
@@ -65,9 +67,9 @@ class WriteConfig(TokenFields):
     ] = None
     organization: Annotated[str | None, older_name_of("org_name")] = None
     token: Annotated[str | None, older_name_of("api_token"), confidential()] = None
-    production: Annotated[bool | None, Meta(description="Without base_url, false means oktapreview.com."), HIDDEN] = (
-        None
-    )
+    production: Annotated[
+        bool | None, Meta(description="Without `base_url`, false selects oktapreview.com; true by default."), HIDDEN
+    ] = None
 
 
 def changed(before: Config, sent: WriteConfig) -> Config:

@@ -69,17 +69,21 @@ class WriteUser(Struct):
 class WriteConfig(TokenFields):
     """The fields of `config`; missing ones stay unchanged."""
 
-    host: Annotated[str | None, Meta(description="Name or address of the RADIUS server.")] = None
-    port: Annotated[int | None, Meta(description="Its UDP port; 1812 by default.")] = None
-    secret: Annotated[str | None, Meta(description="The shared secret."), confidential()] = None
+    host: Annotated[
+        str | None, Meta(description="Required in the first write. Name or address of the RADIUS server.")
+    ] = None
+    port: Annotated[int | None, Meta(description="The server's UDP port; `1812` by default.")] = None
+    secret: Annotated[
+        str | None, Meta(description="Required in the first write. The shared secret."), confidential()
+    ] = None
     unregistered_user_policies: Annotated[
         list[str] | None, Meta(description="Policies of users who have no entry below `users/`."), POLICY_NAMES
     ] = None
-    dial_timeout: Annotated[Seconds | None, Meta(description="Time limit for resolving the host's name.")] = None
-    read_timeout: Annotated[Seconds | None, Meta(description="Time limit for the response; 10 seconds by default.")] = (
-        None
-    )
-    nas_port: Annotated[int | None, Meta(description="The NAS-Port of requests; 10 by default.")] = None
+    dial_timeout: Annotated[
+        Seconds | None, Meta(description="Time limit for resolving the host's name; `10s` by default.")
+    ] = None
+    read_timeout: Annotated[Seconds | None, Meta(description="Time limit for the response; `10s` by default.")] = None
+    nas_port: Annotated[int | None, Meta(description="The NAS-Port of requests; `10` by default.")] = None
     nas_identifier: Annotated[str | None, Meta(description="The NAS-Identifier of requests.")] = None
     require_message_authenticator: Annotated[
         bool | None, Meta(description="Whether to ignore responses without a Message-Authenticator.")
@@ -89,8 +93,8 @@ class WriteConfig(TokenFields):
 class Credentials(Struct):
     """The fields of a login."""
 
-    username: Annotated[str, Meta(description="The user's name, if it is not in the path.")] = ""
-    password: Annotated[str, Meta(description="The password."), confidential()] = ""
+    username: Annotated[str, Meta(description="The user's name; required if it is not in the path.")] = ""
+    password: Annotated[str, Meta(description="Required. The password."), confidential()] = ""
 
 
 class Radius(Engine):
@@ -149,7 +153,7 @@ class Radius(Engine):
 
     @operation("config", update=WriteConfig)
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response:
-        """Configure the RADIUS server."""
+        """Create or change the configuration."""
         ctx.storage.put("config", changed(ctx.storage.get("config", Config) or Config(), body))
         health_of(ctx, self.type).forget(_PROVIDER)
         return Response()

@@ -77,19 +77,23 @@ USERS: Final = Collection("users/{username}", "user", User, str.lower)
 class WriteUser(TokenFields):
     """The fields of a user; missing ones stay unchanged."""
 
-    password: Annotated[str, Meta(description="The password."), confidential()] = ""
+    password: Annotated[
+        str, Meta(description="The password; a new user needs it or `password_hash`."), confidential()
+    ] = ""
     password_hash: Annotated[str, Meta(description="A bcrypt hash instead of the password."), confidential()] = ""
 
 
 @common("password")
 class Password(Struct):
-    password: Annotated[str, Meta(description="The password."), confidential()] = ""
+    password: Annotated[
+        str, Meta(description="The new password; required without `password_hash`."), confidential()
+    ] = ""
     password_hash: Annotated[str, Meta(description="A bcrypt hash instead of the password."), confidential()] = ""
 
 
 class PasswordChange(Struct):
-    current_password: Annotated[str, Meta(description="The password until now."), confidential()] = ""
-    password: Annotated[str, Meta(description="The new password."), confidential()] = ""
+    current_password: Annotated[str, Meta(description="Required. The current password."), confidential()] = ""
+    password: Annotated[str, Meta(description="Required. The new password."), confidential()] = ""
 
 
 class Policies(Struct):
@@ -98,7 +102,7 @@ class Policies(Struct):
 
 
 class Credentials(Struct):
-    password: Annotated[str, Meta(description="The password."), confidential()] = ""
+    password: Annotated[str, Meta(description="Required. The password."), confidential()] = ""
 
 
 class Userpass(Engine):
@@ -194,7 +198,7 @@ class Userpass(Engine):
 
     @operation("change-password", update=PasswordChange, is_granted=True)
     async def change_own_password(self, ctx: MountContext, body: PasswordChange) -> Step:
-        """Change the password of the user whose login has created the token. A wrong one counts as a failed login."""
+        """Change the password of the token's own user. A wrong `current_password` counts as a failed login."""
         name = self.login_alias(ctx, ctx.login_path())
         _check_own_change(ctx, name, body.password)
         if not body.current_password or not body.password:

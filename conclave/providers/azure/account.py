@@ -90,10 +90,14 @@ class Account(Struct, frozen=True, array_like=True):
 class AccountFields(ScheduleFields):
     """The base of the fields of `config`. Fields that are left out keep their values."""
 
-    tenant_id: Annotated[str | None, Meta(description="The tenant of Entra ID.")] = None
+    tenant_id: Annotated[
+        str | None, Meta(description="The tenant of Entra ID; required without the node's `AZURE_TENANT_ID`.")
+    ] = None
     client_id: Annotated[str | None, Meta(description="The application that the mount acts as.")] = None
     client_secret: Annotated[
-        str | None, Meta(description="Its password; without one, the node's managed identity is used."), confidential()
+        str | None,
+        Meta(description="The application's password; without one, the node's managed identity is used."),
+        confidential(),
     ] = None
     environment: Annotated[
         str | None,
@@ -108,7 +112,7 @@ class AccountFields(ScheduleFields):
         str | None, Meta(description="Replaces the environment's address of Resource Manager.")
     ] = None
     root_password_ttl: Annotated[
-        Seconds | None, Meta(description="Lifetime of a password from `rotate-root`; 4380h by default."), NOT_SECRET
+        Seconds | None, Meta(description="Lifetime of a password from `rotate-root`; `4380h` by default."), NOT_SECRET
     ] = None
     identity_token_audience: Annotated[str | None, _ONLY_EMPTY, HIDDEN] = None
     identity_token_ttl: Annotated[Seconds | None, _ONLY_EMPTY, HIDDEN] = None

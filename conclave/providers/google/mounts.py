@@ -45,7 +45,7 @@ class AccessFields(ScheduleFields):
     ] = None
     custom_endpoint: Annotated[
         dict[str, str] | None,
-        Meta(description="Addresses that replace those of Google's services, such as `iam`; an empty one resets it."),
+        Meta(description="Other addresses for Google's services, by name, such as `iam`. An empty address resets one."),
     ] = None
     service_account_email: Annotated[str, _FEDERATION, HIDDEN] = ""
     identity_token_audience: Annotated[str, _FEDERATION, HIDDEN] = ""

@@ -16,9 +16,9 @@ OLD_PASSWORD_SECONDS: Final = 600
 SECRET_FIELDS: Final = ("bindpass", "client_tls_key", "next_password", "last_password", "rotated_ns")
 
 Urls: TypeAlias = Annotated[
-    str | None, Meta(description="Addresses, separated by commas and tried in order; ldap://127.0.0.1 by default.")
+    str | None, Meta(description="Addresses, separated by commas and tried in order; `ldap://127.0.0.1` by default.")
 ]
-BindPassword: TypeAlias = Annotated[str | None, Meta(description="The password of binddn."), confidential()]
+BindPassword: TypeAlias = Annotated[str | None, Meta(description="The password of `binddn`."), confidential()]
 StartTls: TypeAlias = Annotated[bool | None, Meta(description="Whether ldap:// connections use StartTLS.")]
 InsecureTls: TypeAlias = Annotated[bool | None, Meta(description="Whether to accept any certificate.")]
 Authorities: TypeAlias = Annotated[
@@ -27,14 +27,20 @@ Authorities: TypeAlias = Annotated[
 ClientCertificate: TypeAlias = Annotated[
     str | None, Meta(description="A client certificate for the directory, as PEM."), MULTILINE
 ]
-ClientKey: TypeAlias = Annotated[str | None, Meta(description="Its private key, as PEM."), confidential(), MULTILINE]
+ClientKey: TypeAlias = Annotated[
+    str | None, Meta(description="The private key of `client_tls_cert`, as PEM."), confidential(), MULTILINE
+]
 TlsVersion: TypeAlias = Annotated[
     str | None,
-    Meta(description="tls10, tls11, tls12 (the default) or tls13."),
+    Meta(description="A TLS version: `tls12` by default, or `tls10`, `tls11` or `tls13`."),
     one_of("tls10", "tls11", "tls12", "tls13"),
 ]
-ConnectionTimeout: TypeAlias = Annotated[Seconds | None, Meta(description="Time limit for connecting to one address.")]
-RequestTimeout: TypeAlias = Annotated[Seconds | None, Meta(description="Time limit for one response.")]
+ConnectionTimeout: TypeAlias = Annotated[
+    Seconds | None, Meta(description="Time limit for connecting to one address; `30s` by default.")
+]
+RequestTimeout: TypeAlias = Annotated[
+    Seconds | None, Meta(description="Time limit for one response; `90s` by default.")
+]
 
 
 class DirectoryConfig(Struct, frozen=True, array_like=True):

@@ -49,9 +49,9 @@ class SubscribeFields(Struct):
 class ConfigFields(Struct):
     """How much the event log keeps. Omitted fields stay as they are."""
 
-    retention: Annotated[
-        Seconds | UnsetType, Meta(description="How long a cursor stays valid; one hour by default.")
-    ] = UNSET
+    retention: Annotated[Seconds | UnsetType, Meta(description="How long a cursor stays valid; `1h` by default.")] = (
+        UNSET
+    )
     max_bytes: Annotated[
         int | UnsetType, Meta(description="The oldest events are deleted beyond this size; 32 MiB by default.")
     ] = UNSET

@@ -27,13 +27,13 @@ class KeySettings(Struct, frozen=True, omit_defaults=True):
     """Names a key in its holder. Stored."""
 
     name: Annotated[str | None, Meta(description="transit: the name of the key; required.")] = None
-    version: Annotated[int | None, Meta(description="transit: its version; required.")] = None
+    version: Annotated[int | None, Meta(description="transit: the key's version; required.")] = None
     disable_prehashing: Annotated[bool | None, Meta(description="transit: send messages instead of digests.")] = None
     label: Annotated[str | None, Meta(description="pkcs11: the label of the key.")] = None
-    id: Annotated[str | None, Meta(description="pkcs11: the id of the key, in hex.")] = None
+    id: Annotated[str | None, Meta(description="pkcs11: the id of the key, in hex; required without `label`.")] = None
     mechanism: Annotated[str | None, Meta(description="pkcs11: the only mechanism to use, such as CKM_ECDSA.")] = None
     rsa_oaep_hash: Annotated[
-        str | None, Meta(description="pkcs11: sha1, sha224, sha256 (default), sha384 or sha512.")
+        str | None, Meta(description="pkcs11: sha1, sha224, sha256, sha384 or sha512; `sha256` by default.")
     ] = None
 
     @property

@@ -48,7 +48,7 @@ _HOLDER_SELECTORS: Final = ("address", "lib", "slot", "serial", "token_label")
 class WriteConfig(Settings, frozen=True):
     """A configuration of external keys."""
 
-    verify: Annotated[bool, Meta(description="Log in to the holder first.")] = True
+    verify: Annotated[bool, Meta(description="Test the login before storing the configuration.")] = True
     keep_stored: KeepStored = msgspec.field(default_factory=list)
 
 
@@ -56,7 +56,7 @@ class WriteConfig(Settings, frozen=True):
 class WriteKey(KeySettings, frozen=True):
     """An external key."""
 
-    verify: Annotated[bool, Meta(description="Check first that the holder has the key.")] = True
+    verify: Annotated[bool, Meta(description="Check first that the key exists.")] = True
 
 
 @dataclass
@@ -102,7 +102,7 @@ class ExternalKeyOperations:
 
     @operation(_CONFIG, delete=True, works=Works.IN_NAMESPACES)
     async def delete_external_config(self, ctx: RequestContext, config: str) -> Response:
-        """Delete a configuration with its keys, unless a mount uses one. The holder keeps them."""
+        """Delete a configuration and its links to keys, unless a mount uses one. The external keys stay."""
         response = await ctx.conclude(await _deletion(ctx, config, "", lambda table: table.delete_config(config)))
         self.service.close(ctx.mount.uuid, config)
         return response
@@ -116,13 +116,13 @@ class ExternalKeyOperations:
     @hints(title="Show or link a key")
     @operation(_KEY, read=True, works=Works.IN_NAMESPACES)
     def read_external_key(self, ctx: Context, config: str, key: str) -> Response:
-        """Show which key of the holder is linked."""
+        """Show which external key is linked."""
         return Response(shown(_table(ctx).key(config, key).settings))
 
     @hints(title="Link a key")
     @operation(_KEY, update=WriteKey, patch=WriteKey, works=Works.IN_NAMESPACES)
     async def write_external_key(self, ctx: RequestContext, config: str, key: str, body: WriteKey) -> Step:
-        """Link a key that the holder already has. Its grants stay."""
+        """Link an existing external key. A write replaces all fields; a patch keeps the others. Grants stay."""
 
         def new_settings(step: Context) -> KeySettings:
             return _merged(step, KeySettings, body, lambda: _table(step).key(config, key).settings)
@@ -144,7 +144,7 @@ class ExternalKeyOperations:
     @hints(title="Unlink a key")
     @operation(_KEY, delete=True, works=Works.IN_NAMESPACES)
     async def delete_external_key(self, ctx: RequestContext, config: str, key: str) -> Step:
-        """Delete the link to a key, unless a mount uses it. The holder keeps the key."""
+        """Delete the link to a key, unless a mount uses it. The external key stays."""
         return await _deletion(ctx, config, key, lambda table: table.delete_key(config, key))
 
     @hints(title="List the grants of a key")

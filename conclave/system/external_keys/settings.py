@@ -42,8 +42,8 @@ _SLOT: Final = re.compile(r"0|[1-9][0-9]{0,18}|0[xX][0-9a-fA-F]{1,16}")
 class Settings(Struct, frozen=True, omit_defaults=True):
     """How to reach a holder. Stored."""
 
-    plugin: Annotated[str, Meta(description='"pkcs11" or "transit"; required.'), one_of(*_FIELDS)] = ""
-    address: Annotated[str | None, Meta(description="transit: the server; by default https://127.0.0.1:8200.")] = None
+    plugin: Annotated[str, Meta(description="Required. `pkcs11` or `transit`."), one_of(*_FIELDS)] = ""
+    address: Annotated[str | None, Meta(description="transit: the server; `https://127.0.0.1:8200` by default.")] = None
     token: Annotated[
         str | None,
         Meta(description="transit: a token of that server; required."),
@@ -51,14 +51,14 @@ class Settings(Struct, frozen=True, omit_defaults=True):
         kept_while(*_RECEIVERS["token"]),
     ] = None
     namespace: Annotated[str | None, Meta(description="transit: the namespace of the engine.")] = None
-    mount_path: Annotated[str | None, Meta(description='transit: the path of the engine; by default "transit".')] = None
+    mount_path: Annotated[str | None, Meta(description="transit: the path of the engine; `transit` by default.")] = None
     tls_server_name: Annotated[str | None, Meta(description="transit: the name in the server's certificate.")] = None
     tls_skip_verify: Annotated[bool | None, Meta(description="transit: accept any certificate.")] = None
     tls_ca_cert_bytes: Annotated[str | None, Meta(description="transit: the trusted CAs, as PEM."), MULTILINE] = None
     tls_client_cert_bytes: Annotated[str | None, Meta(description="transit: a client certificate."), MULTILINE] = None
     tls_client_key_bytes: Annotated[
         str | None,
-        Meta(description="transit: its key."),
+        Meta(description="transit: the client certificate's key."),
         confidential(set_if="tls_client_key_bytes"),
         kept_while("tls_client_cert_bytes"),
         MULTILINE,
@@ -70,7 +70,10 @@ class Settings(Struct, frozen=True, omit_defaults=True):
         confidential(set_if="pin"),
         kept_while(*_RECEIVERS["pin"]),
     ] = None
-    slot: Annotated[str | None, Meta(description="pkcs11: the number of the token's slot.")] = None
+    slot: Annotated[
+        str | None,
+        Meta(description="pkcs11: the number of the token's slot; required without `serial` or `token_label`."),
+    ] = None
     serial: Annotated[str | None, Meta(description="pkcs11: the token's serial number.")] = None
     token_label: Annotated[str | None, Meta(description="pkcs11: the token's label."), NOT_SECRET] = None
     disable_software_encryption: Annotated[

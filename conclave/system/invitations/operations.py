@@ -40,10 +40,12 @@ REMOVAL: Final = "sys/storage/raft/remove-peer"
 class Invite(Struct):
     address: Annotated[
         str,
-        Meta(description="The new machine, as HOST or HOST:PORT; 8200 by default. Its cluster port is the next."),
+        Meta(description="The new machine, as HOST:PORT, or HOST for port 8200. Its cluster port is one higher."),
         normalized(machine.host_of, only_denies=True),
     ]
-    ttl: Annotated[Seconds | None, Meta(description="The invitation's lifetime; at most, and by default, 1h.")] = None
+    ttl: Annotated[Seconds | None, Meta(description="The invitation's lifetime, at most an hour; `1h` by default.")] = (
+        None
+    )
 
 
 class Acceptance(Struct):

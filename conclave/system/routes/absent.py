@@ -20,7 +20,7 @@ class AbsentOperations:
 
     @operation("activation-flags", read=True)
     def list_activation_flags(self, ctx: Context) -> Response:
-        """List the features that an operator has activated: none needs that."""
+        """List the activated features. Always empty; for compatibility with Vault."""
         del ctx
         return Response({"activated": []})
 
@@ -33,7 +33,7 @@ class AbsentOperations:
     @operation("well-known", list=True)
     @operation("well-known/{label...}", read=True)
     def find_redirect(self, ctx: Context, label: str = "") -> Response:
-        """Reject: there is no such redirect."""
+        """Return 404: there are no redirects."""
         del ctx, label
         raise NotFound
 

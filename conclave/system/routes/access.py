@@ -22,7 +22,7 @@ SURVEYED_PATH_CHARACTERS_MAX: Final = 4096
 class Access(Struct):
     """A request."""
 
-    path: Annotated[str, Meta(description="The path of the request, possibly spelt as for `kv get`.")] = ""
+    path: Annotated[str, Meta(description="Required. The request's API path, or a path as for `kv get`.")] = ""
     operation: Annotated[str, Meta(description="read, create, update, patch, delete, list or scan.")] = "read"
 
 
@@ -35,7 +35,9 @@ class Who(Access):
 class PersonName(Struct):
     """A person or an application."""
 
-    name: Annotated[str, Meta(description="A login or role name, `MOUNT/NAME`, or an entity's name or id.")] = ""
+    name: Annotated[
+        str, Meta(description="Required. A login or role name, `MOUNT/NAME`, or an entity's name or id.")
+    ] = ""
 
 
 class AccessOperations:

@@ -14,7 +14,9 @@ from conclave.sdk.hints import hints
 
 
 class RevokeAccess(Struct):
-    name: Annotated[str, Meta(description="A login or role name, `MOUNT/NAME`, or an entity's name or id.")] = ""
+    name: Annotated[
+        str, Meta(description="Required. A login or role name, `MOUNT/NAME`, or an entity's name or id.")
+    ] = ""
     dry_run: Annotated[bool, Meta(description="Only list the `actions`; change and search nothing.")] = False
     allow_self: Annotated[bool, Meta(description="Go on even if this ends the client's own token.")] = False
 

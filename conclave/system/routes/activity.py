@@ -32,18 +32,20 @@ class Counting(Struct):
 
     enabled: Annotated[
         str | None,
-        Meta(description="`enable`, `disable`, or `default`, which is off."),
+        Meta(description="`enable`, `disable` or `default`; counting is off by default."),
         needs(Feature.VAULT_FIELDS),
         one_of("default", "enable", "disable"),
     ] = None
-    retention_months: Annotated[int | None, Meta(description="Past months to keep; 48 by default.")] = None
+    retention_months: Annotated[int | None, Meta(description="Past months to keep; `48` by default.")] = None
 
 
 class Period(Struct):
     """The months of a report."""
 
-    start_time: Annotated[str, Meta(description="A time in the first month; by default, the oldest one.")] = ""
-    end_time: Annotated[str, Meta(description="A time in the last month; by default, the current one.")] = ""
+    start_time: Annotated[
+        str, Meta(description="A time in the first month, in RFC 3339; the oldest month by default.")
+    ] = ""
+    end_time: Annotated[str, Meta(description="A time in the last month; the current month by default.")] = ""
     limit_namespaces: Annotated[int, Meta(description="The number of the largest namespaces to show; 0: all.")] = 0
 
 
@@ -77,7 +79,7 @@ class ActivityOperations:
 
     @operation("internal/counters/config", update=Counting, works=Works.IN_NAMESPACES)
     def configure_counting(self, ctx: RequestContext, body: Counting) -> Response:
-        """Turn the counting of clients on or off, for the whole cluster."""
+        """Change whether clients are counted, for the whole cluster. Only in the root namespace."""
         if ctx.view.namespace.id:
             raise InvalidRequest(ONLY_IN_ROOT)
         before = activity.read_config(ctx.view)

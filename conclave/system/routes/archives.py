@@ -21,7 +21,7 @@ from conclave.formats.retention import format_days, kept_seconds
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
-from conclave.sdk.fields.marks import NOT_SECRET, common, confidential, keeps_omitted, one_of
+from conclave.sdk.fields.marks import NOT_SECRET, common, confidential, keeps_omitted, one_of, sent_as
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_keys
 from conclave.storage.errors import StorageError
@@ -61,26 +61,29 @@ class ArchiveWrite(Struct):
     """The changed settings. A request with both `storage_type` and `aws_s3_bucket` replaces all `aws_` settings."""
 
     storage_type: Annotated[
-        str | None, Meta(description="`local` or `aws-s3`; required."), one_of("local", "aws-s3")
+        str | None, Meta(description="Required for a new archive. `local` or `aws-s3`."), one_of("local", "aws-s3")
     ] = None
     path_prefix: Annotated[
-        str | None, Meta(description="The prefix in the bucket, or a directory within the server's `allowed_paths`.")
+        str | None,
+        Meta(description="The prefix in the bucket. For `local`, the required directory, within `allowed_paths`."),
     ] = None
-    file_prefix: Annotated[str | None, Meta(description="Starts each name; `vault-snapshot` by default.")] = None
-    interval: Annotated[Seconds | None, Meta(description="The time between two base snapshots; required.")] = None
+    file_prefix: Annotated[
+        str | None, Meta(description="The start of each file's name; `vault-snapshot` by default.")
+    ] = None
+    interval: Annotated[
+        Seconds | None, Meta(description="Required for a new archive. The time between two base snapshots.")
+    ] = None
     retain: Annotated[
-        int | None, Meta(description="How many base snapshots are kept, with their segments; 1 by default.")
+        int | None, Meta(description="How many base snapshots are kept, with their segments; `1` by default.")
     ] = None
-    keep_existing: Annotated[bool, Meta(description="Raise `retain` to the number of base snapshots in the place.")] = (
-        False
-    )
+    keep_existing: Annotated[bool, Meta(description="Raise `retain` to the number of existing base snapshots.")] = False
     sync_interval: Annotated[
-        str | None, Meta(description="The time between two segments; `1s` by default. 0 stores only base snapshots.")
+        str | None,
+        Meta(description="The time between two segments; `1s` by default. 0 stores only base snapshots."),
+        sent_as("duration"),
     ] = None
     take_over: Annotated[bool, Meta(description="Claim an archive of another cluster, which then pauses.")] = False
-    force: Annotated[bool, Meta(description="With `take_over`: also from a working DR primary, which is demoted.")] = (
-        False
-    )
+    force: Annotated[bool, Meta(description="Let `take_over` demote a working DR primary.")] = False
     append_only: Annotated[
         bool | None, Meta(description="Never delete or overwrite an object; the bucket's lifecycle does the retention.")
     ] = None
@@ -88,17 +91,24 @@ class ArchiveWrite(Struct):
         int | None,
         Meta(description="The most bytes in the directory, including one more base snapshot; 0 for no limit."),
     ] = None
-    aws_s3_bucket: Annotated[str | None, Meta(description="The bucket.")] = None
-    aws_s3_region: Annotated[str | None, Meta(description="The bucket's region.")] = None
+    aws_s3_bucket: Annotated[
+        str | None,
+        Meta(description="Required for `aws-s3`. The bucket. With `storage_type`, it resets omitted `aws_` settings."),
+    ] = None
+    aws_s3_region: Annotated[
+        str | None, Meta(description="The bucket's region; the node's `AWS_REGION`, or else `us-east-1`, by default.")
+    ] = None
     aws_access_key_id: Annotated[
-        str | None, Meta(description="Without it, the node's environment or role is used."), NOT_SECRET
+        str | None, Meta(description="The access key's id; the node's environment or role by default."), NOT_SECRET
     ] = None
     aws_secret_access_key: Annotated[
-        str | None, Meta(description="The secret of that key."), confidential(set_if="aws_access_key_id")
+        str | None, Meta(description="The access key's secret."), confidential(set_if="aws_access_key_id")
     ] = None
-    aws_session_token: Annotated[str | None, Meta(description="For a temporary key."), confidential()] = None
+    aws_session_token: Annotated[
+        str | None, Meta(description="The session token of a temporary access key."), confidential()
+    ] = None
     aws_s3_endpoint: Annotated[str | None, Meta(description="The address of a server other than AWS.")] = None
-    aws_s3_disable_tls: Annotated[bool | None, Meta(description="Use HTTP for that server.")] = None
+    aws_s3_disable_tls: Annotated[bool | None, Meta(description="Use HTTP for `aws_s3_endpoint`.")] = None
     aws_s3_force_path_style: Annotated[bool | None, Meta(description="Name the bucket in the path, not the host.")] = (
         None
     )

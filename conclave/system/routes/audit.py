@@ -44,13 +44,15 @@ DECLARED: Final = (
 class EnableAudit(Struct):
     """The new device."""
 
-    type: Annotated[str, Meta(description="`file`, `socket` or `syslog`."), one_of("file", "socket", "syslog")] = ""
+    type: Annotated[
+        str, Meta(description="Required. `file`, `socket` or `syslog`."), one_of("file", "socket", "syslog")
+    ] = ""
     description: Annotated[str, Meta(description="A human-readable description.")] = ""
     options: Annotated[
         dict[str, Any],
         Meta(
-            description="`file_path`, `mode`; `address`, `socket_type`; `facility`, `tag`; "
-            "`chain`, `format`, `log_raw`, `prefix`."
+            description="File: `file_path`, `mode`. Socket: `address`, `socket_type`. Syslog: `facility`, `tag`. "
+            "The manual's page on audit devices lists all options."
         ),
     ] = {}
     local: Annotated[bool, Meta(description="Stored, but without effect: there is no performance replication.")] = False
@@ -61,13 +63,16 @@ class EnableAudit(Struct):
 
 
 class HashInput(Struct):
-    input: Annotated[str, Meta(description="The value.")] = ""
+    input: Annotated[str, Meta(description="Required. The value to hash.")] = ""
 
 
 class VerifyClaims(Struct):
     claims: Annotated[
         str,
-        Meta(description="Base64 of up to 1,000 records' SHA-256 digests, each followed by its 16-byte keyed hash."),
+        Meta(
+            description="Required. Base64 of up to 1,000 records' SHA-256 digests, "
+            "each followed by its 16-byte keyed hash."
+        ),
     ] = ""
 
 
@@ -164,7 +169,7 @@ class AuditOperations:
     @operation("audit-chain/verify", update=VerifyClaims, writes=False, works=Works.WITHOUT_CHECKPOINT)
     @hints(title="Compare keyed hashes of audit records", belongs_to="")
     def verify_claims(self, ctx: RequestContext, body: VerifyClaims) -> Later:
-        """Return the positions of the records whose keyed hash is wrong, from 0, and the others by key epoch."""
+        """Check keyed hashes. Return the positions, from 0, of invalid records, and of valid ones by key epoch."""
         from conclave.core.audit.chain.links import CLAIM_BYTES, CLAIMS_MAX  # noqa: PLC0415  (on demand)
 
         if len(body.claims) * 3 > CLAIMS_MAX * CLAIM_BYTES * 4:

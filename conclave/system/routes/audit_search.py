@@ -18,8 +18,8 @@ class AuditSearch(Struct):
 
     path: Annotated[str, Meta(description="An API path, or one as for `kv get`. A last `*` matches any rest.")] = ""
     who: Annotated[str, Meta(description="A login or role name, `MOUNT/NAME`, or an entity's name or id.")] = ""
-    since: Annotated[str, Meta(description="An age, such as `7d`, or a time in RFC 3339.")] = ""
-    operation: Annotated[str, Meta(description="Such as `read`, `list` or `update`.")] = ""
+    since: Annotated[str, Meta(description="Only requests since then: an age, such as `7d`, or RFC 3339.")] = ""
+    operation: Annotated[str, Meta(description="Only this operation, such as `read`, `list` or `update`.")] = ""
     denied: Annotated[bool, Meta(description="Only denied requests.")] = False
     limit: Annotated[int, Meta(description="How many of the newest requests to return; at most 10,000.")] = ROWS
 

@@ -63,8 +63,10 @@ _LISTINGS: Final = {
 class Months(Struct):
     """The months of a report."""
 
-    start_month: Annotated[str, Meta(description="The first one, as `2026-12`.")] = ""
-    end_month: Annotated[str, Meta(description="The last one.")] = ""
+    start_month: Annotated[str, Meta(description="The first month, as `2026-12`. Only the current month has data.")] = (
+        ""
+    )
+    end_month: Annotated[str, Meta(description="The last month; the current month by default.")] = ""
     refresh_data: Annotated[bool, ignored("each report is counted when it is read")] = False
 
 

@@ -33,8 +33,8 @@ Started: TypeAlias = Response | Coroutine[Any, Any, Response | Step]
 
 
 class GiveShare(Struct):
-    key: Annotated[str, Meta(description="The share, in hex or base64.")] = ""
-    nonce: Annotated[str, Meta(description="Nonce of the ceremony.")] = ""
+    key: Annotated[str, Meta(description="Required. The share, in hex or base64.")] = ""
+    nonce: Annotated[str, Meta(description="Required. The ceremony's nonce.")] = ""
 
 
 class StartGeneration(Struct):

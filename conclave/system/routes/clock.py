@@ -25,8 +25,9 @@ class ResetClock(Struct, frozen=True):
     primary_paused: Annotated[
         bool | None,
         Meta(
-            description="After a promotion: whether the clocks of all former primaries were right. This is final. "
-            "Alone, it declares nothing about this cluster's clocks."
+            description="Set this if a promoted secondary reports that a primary's clock stepped forward: true if the "
+            "clocks of all former primaries were right, otherwise false. The decision is final. Without "
+            "`revoke_expired`, such a request does not reset this cluster's time."
         ),
     ] = None
 

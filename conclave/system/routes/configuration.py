@@ -33,9 +33,13 @@ class CorsFields(Struct):
     """The web pages that may send requests."""
 
     enable: Annotated[bool, Meta(description="Whether to allow cross-origin requests."), HIDDEN] = True
-    allowed_origins: Annotated[list[str], Meta(description='Origins such as "https://a.example", or "*" alone.')] = []
+    allowed_origins: Annotated[
+        list[str], Meta(description="Required. Origins such as `https://a.example`, or `*` alone.")
+    ] = []
     allowed_headers: Annotated[
-        list[str], Meta(description="Request headers to allow in addition to the usual ones."), read_with(CORS_HEADERS)
+        list[str],
+        Meta(description="Further request headers to allow; only the API's own by default."),
+        read_with(CORS_HEADERS),
     ] = []
     allow_credentials: Annotated[bool, Meta(description="Whether browsers may send cookies and certificates.")] = False
 
@@ -43,11 +47,11 @@ class CorsFields(Struct):
 class AuditedHeader(Struct):
     """How a request header is audited."""
 
-    hmac: Annotated[bool, Meta(description="Whether its value is hashed.")] = False
+    hmac: Annotated[bool, Meta(description="Whether the header's value is hashed.")] = False
 
 
 class HeaderValues(Struct):
-    values: Annotated[list[str], Meta(description="The values.")] = []
+    values: Annotated[list[str], Meta(description="Required. The header's values.")] = []
     multivalue: Annotated[bool, Meta(description="No effect: all values are always stored."), HIDDEN] = False
 
 
@@ -72,7 +76,7 @@ class ConfigurationOperations:
     )
     @hints(title="Reload the configuration")
     async def reload(self, ctx: Context, subsystem: str) -> Response:
-        """Reload a part of this node's configuration."""
+        """Reload a part of this node's configuration: `listener`, `audit` or `settings`."""
         del ctx
         await self.provided.reload_configuration(subsystem)
         return Response()
@@ -95,7 +99,7 @@ class ConfigurationOperations:
 
     @operation("config/cors", update=CorsFields, sudo=True)
     def write_cors(self, ctx: RequestContext, body: CorsFields) -> Response:
-        """Allow cross-origin requests."""
+        """Replace the settings for cross-origin requests."""
         if not body.enable:
             _settings(ctx).cors = Cors()
             return Response()

@@ -32,7 +32,7 @@ LISTED_AT_ONCE: Final = 32
 
 
 class WhichRequest(Struct):
-    accessor: Annotated[str, Meta(description="The accessor of the request's wrapping token.")] = ""
+    accessor: Annotated[str, Meta(description="Required. The accessor of the request's wrapping token.")] = ""
 
 
 class Authorization(WhichRequest):

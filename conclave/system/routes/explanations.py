@@ -44,10 +44,16 @@ RULES_AT_ONCE_MAX: Final = 200
 class Explain(Access):
     """A request, and its client: one of `name`, `token`, `accessor`, `entity_id` and `policies`; by default the caller."""
 
-    token: Annotated[str, Meta(description="A token.")] = ""
+    token: Annotated[
+        str,
+        Meta(
+            description="The token to judge; the client's by default. "
+            "Alternatives: `accessor`, `entity_id`, `name`, `policies`."
+        ),
+    ] = ""
     accessor: Annotated[str, Meta(description="The accessor of a token.")] = ""
     entity_id: Annotated[str, Meta(description="An entity, with its logins and tokens.")] = ""
-    name: Annotated[str, Meta(description="The same by a login or role name, `MOUNT/NAME`, or an entity's name.")] = ""
+    name: Annotated[str, Meta(description="A login or role name, `MOUNT/NAME`, or an entity's name.")] = ""
     policies: Annotated[list[str] | None, Meta(description="Names of policies.")] = None
     document: Annotated[str, Meta(description="A policy that is not written yet, and counts besides `policies`.")] = ""
     parameters: Annotated[

@@ -9,9 +9,9 @@ import os
 import platform
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from conclave.cluster.health import Check
 from conclave.formats.durations import NANOSECONDS
@@ -19,6 +19,7 @@ from conclave.formats.timestamps import rfc3339
 from conclave.sdk.auth.provider_health import ProviderHealth
 from conclave.sdk.engine import Context, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.marks import sent_as
 from conclave.sdk.hints import hints
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes.provided import Provided
@@ -55,19 +56,29 @@ _OWN_FAULTS: Final = (Check.LOG, Check.STATE)
 """Only these fail a liveness probe. Others, such as a lost quorum, can hit all nodes at once, and a restart seals a node."""
 
 
+_BOOLEAN: Final = sent_as("boolean")
+_STATUS: Final = sent_as("integer")
+
+
 class HealthParameters(Struct):
     """The status codes for each state."""
 
-    standbyok: str = ""
-    perfstandbyok: str = ""
-    activecode: str = ""
-    standbycode: str = ""
-    drsecondarycode: str = ""
-    performancestandbycode: str = ""
-    sealedcode: str = ""
-    uninitcode: str = ""
-    removedcode: str = ""
-    haunhealthycode: str = ""
+    standbyok: Annotated[str, Meta(description="Return 200 on a standby."), _BOOLEAN] = ""
+    perfstandbyok: Annotated[str, Meta(description="Another name of `standbyok`."), _BOOLEAN] = ""
+    activecode: Annotated[str, Meta(description="Status of the active node; `200` by default."), _STATUS] = ""
+    standbycode: Annotated[str, Meta(description="Status of a standby; `429` by default."), _STATUS] = ""
+    drsecondarycode: Annotated[str, Meta(description="Status on a DR secondary; `472` by default."), _STATUS] = ""
+    performancestandbycode: Annotated[
+        str, Meta(description="Has no effect: there are no performance standbys."), _STATUS
+    ] = ""
+    sealedcode: Annotated[str, Meta(description="Status of a sealed node; `503` by default."), _STATUS] = ""
+    uninitcode: Annotated[str, Meta(description="Status of an uninitialized node; `501` by default."), _STATUS] = ""
+    removedcode: Annotated[str, Meta(description="Status of a removed member; `530` by default."), _STATUS] = ""
+    haunhealthycode: Annotated[
+        str,
+        Meta(description="Status of an unhealthy node; `474` by default, or 503 if its external store is unavailable."),
+        _STATUS,
+    ] = ""
 
 
 @dataclass
@@ -85,7 +96,7 @@ class HealthOperations:
         works=Works.UNDER_OVERLOAD | Works.REJECTING_HEADER,
     )
     def health(self, ctx: Context, body: HealthParameters) -> Response:
-        """Show the health of this node."""
+        """Show the health of this node. The fields choose its HTTP status, from 200 to 599."""
         del body
         lifecycle = self.lifecycle
         info = lifecycle.cluster_info_if_intact()

@@ -70,7 +70,7 @@ class RawRead(Struct):
 
 
 class RawWrite(Struct):
-    value: Annotated[str, Meta(description="Its value.")] = ""
+    value: Annotated[str, Meta(description="The record's content.")] = ""
     encoding: Annotated[str, Meta(description="`base64` if the value is encoded like that.")] = ""
 
 

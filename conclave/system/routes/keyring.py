@@ -37,9 +37,11 @@ class NewKey(Struct):
 class Rotation(Struct):
     """The settings of automatic rotation."""
 
-    enabled: Annotated[bool | None, Meta(description="Whether to rotate automatically.")] = None
-    interval: Annotated[Seconds | None, Meta(description="Maximum age of a key; 0: unlimited.")] = None
-    max_operations: Annotated[int | None, Meta(description="Maximum number of records encrypted with one key.")] = None
+    enabled: Annotated[bool | None, Meta(description="Whether to rotate automatically; `true` by default.")] = None
+    interval: Annotated[Seconds | None, Meta(description="Maximum age of a key, at least `24h`; 0: unlimited.")] = None
+    max_operations: Annotated[
+        int | None, Meta(description="Maximum number of records encrypted with one key; `3865470566` by default.")
+    ] = None
 
 
 @dataclass
@@ -92,7 +94,7 @@ class KeyringOperations:
     @operation("rotate/config", update=Rotation)
     @operation("rotate/keyring/config", update=Rotation)
     def write_rotation_config(self, ctx: RequestContext, body: Rotation) -> Response:
-        """Configure the automatic rotation of the encryption key."""
+        """Change the automatic rotation of the encryption key."""
         given = {
             "enabled": body.enabled,
             "interval_seconds": body.interval,

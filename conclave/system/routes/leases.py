@@ -52,29 +52,38 @@ _WORKS: Final = Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES
 
 
 class WhichLease(Struct):
-    lease_id: Annotated[str, Meta(description="Its id."), in_path("url_lease_id"), normalized(clean_value)] = ""
+    lease_id: Annotated[
+        str,
+        Meta(description="The lease's id; required unless in the path."),
+        in_path("url_lease_id"),
+        normalized(clean_value),
+    ] = ""
 
 
 class RevokeLease(WhichLease):
-    sync: Annotated[bool, Meta(description="Whether to wait until its secret is revoked.")] = True
+    sync: Annotated[bool, Meta(description="Whether to wait until the secret is revoked.")] = True
 
 
 class RenewLease(WhichLease):
     """A lease, and for how long."""
 
-    increment: Annotated[Seconds, Meta(description="The requested TTL, from now.")] = 0
+    increment: Annotated[
+        Seconds, Meta(description="The requested TTL, from now; the role's or mount's by default.")
+    ] = 0
 
 
 class RevokePrefix(Struct):
     """How to revoke leases."""
 
-    sync: Annotated[bool, Meta(description="Whether to wait until their secrets are revoked.")] = True
+    sync: Annotated[
+        bool, Meta(description="Whether to wait until the secrets are revoked; `revoke-force` always waits.")
+    ] = True
 
 
 class Count(Struct):
     """Which leases to count."""
 
-    type: Annotated[str, Meta(description="`irrevocable`: those whose revocation keeps failing.")] = ""
+    type: Annotated[str, Meta(description="Required. Only `irrevocable`: leases whose revocation keeps failing.")] = ""
 
 
 @dataclass
@@ -246,7 +255,7 @@ class LeaseOperations:
 
     @operation("leases/tidy", update=True, writes=False, works=_WORKS)
     def tidy(self, ctx: RequestContext) -> Response:
-        """Do nothing: the server tidies by itself."""
+        """Do nothing: expired leases are removed automatically."""
         del ctx
         return Response(status=202, warnings=["Expired leases are removed continuously; nothing was left."])
 

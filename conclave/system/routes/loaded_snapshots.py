@@ -35,8 +35,10 @@ _Download: TypeAlias = Callable[[], AsyncGenerator[bytes, None]]
 class ArchivedState(Struct):
     """A state in an archive; the newest by default."""
 
-    time: Annotated[str | None, Meta(description="The time of the state, in RFC 3339.")] = None
-    url: Annotated[str | None, Meta(description="A base snapshot of this archive, such as `last_snapshot_url`.")] = None
+    time: Annotated[str | None, Meta(description="The time of the state, in RFC 3339; the newest by default.")] = None
+    url: Annotated[
+        str | None, Meta(description="Instead of `time`: a base snapshot of this archive, such as `last_snapshot_url`.")
+    ] = None
 
 
 @dataclass

@@ -16,9 +16,10 @@ from conclave.sdk.errors import InvalidRequest
 class Validate(Struct):
     """The codes of an unfinished login."""
 
-    mfa_request_id: Annotated[str, Meta(description="From the response to the login.")] = ""
+    mfa_request_id: Annotated[str, Meta(description="Required. The id in the response to the login.")] = ""
     mfa_payload: Annotated[
-        Any, Meta(description="A list with the code, by each method's id or name; or the text `METHOD:CODE`.")
+        Any,
+        Meta(description='Required. `{"METHOD": ["CODE"]}`, with a method\'s id or name; or the text `METHOD:CODE`.'),
     ] = None
 
 

@@ -60,6 +60,7 @@ from conclave.sdk.fields.marks import (
     nested,
     normalized,
     seconds_in,
+    sent_as,
 )
 from conclave.sdk.hints import hints
 from conclave.sdk.names import table_path_of
@@ -75,7 +76,7 @@ _RELEASED_ENGINES: Final = frozenset({"approle", "kv", "kv-v2", "transit", "user
 _KV_VERSIONS: Final = frozenset({"1", "2"})
 _UNTUNABLE_PATHS: Final = frozenset({SYSTEM_PATH, CUBBYHOLE_PATH, IDENTITY_PATH})
 _NEW: Final = ignored_until(Feature.VAULT_FIELDS)
-_VERSION: Final = "Only the running version: each node runs the one that is installed."
+_VERSION: Final = "If set, it must be the installed version."
 _OPTIONS: Final = f"Such as `version` of kv, or `{CASE_OPTION}` of an auth method."
 _LIFETIME: Final = normalized(lambda text: 0 if text == "system" else seconds_in(text))
 
@@ -86,24 +87,43 @@ class Settings(Struct):
     """The settings of a new or tuned mount; None leaves a setting unchanged."""
 
     default_lease_ttl: Annotated[
-        str | None, Meta(description="Lifetime of leases; `system` for the system's."), _LIFETIME
+        str | None,
+        Meta(description="Lifetime of leases; the server's by default, or with `system`."),
+        _LIFETIME,
+        sent_as("duration"),
     ] = None
     max_lease_ttl: Annotated[
-        str | None, Meta(description="The longest lifetime; `system` for the system's."), _LIFETIME
+        str | None,
+        Meta(description="Maximum lifetime of leases; the server's by default, or with `system`."),
+        _LIFETIME,
+        sent_as("duration"),
     ] = None
-    listing_visibility: Annotated[str | None, Meta(description="`unauth` shows the mount without a token.")] = None
-    token_type: Annotated[str | None, Meta(description="Auth methods: the type of the tokens that logins create.")] = (
+    listing_visibility: Annotated[
+        str | None, Meta(description="`unauth` shows the mount without a token; `hidden` does not.")
+    ] = None
+    token_type: Annotated[
+        str | None,
+        Meta(
+            description="Auth methods: `service`, `batch`, `default-service` or `default-batch`. Roles can override "
+            "the last two; `default-service` by default."
+        ),
+    ] = None
+    audit_non_hmac_request_keys: Annotated[list[str] | None, Meta(description="Request fields audited in clear.")] = (
         None
     )
-    audit_non_hmac_request_keys: Annotated[list[str] | None, Meta(description="Fields audited in clear.")] = None
-    audit_non_hmac_response_keys: Annotated[list[str] | None, Meta(description="Likewise, in responses.")] = None
+    audit_non_hmac_response_keys: Annotated[list[str] | None, Meta(description="Response fields audited in clear.")] = (
+        None
+    )
     passthrough_request_headers: Annotated[
         list[str] | None, Meta(description="Headers of requests that reach the engine.")
     ] = None
     allowed_response_headers: Annotated[list[str] | None, Meta(description="Headers that the engine can set.")] = None
     user_lockout_config: Annotated[
         dict[str, Any] | None,
-        Meta(description="Auth methods: when a name that fails to log in is locked."),
+        Meta(
+            description="Auth methods: `lockout_threshold`, `lockout_duration`, `lockout_counter_reset` and "
+            "`lockout_disable`; the server's by default."
+        ),
         nested(LockoutFields),
     ] = None
     trim_request_trailing_slashes: Annotated[
@@ -135,10 +155,18 @@ def _types_meant(given: Mapping[str, Any]) -> list[str]:
 
 class Enable(Struct):
     type: Annotated[
-        str, Meta(description='Which engine: "kv", "kv-v2", "approle" …'), implied_by(_types_meant, only_denies=True)
+        str,
+        Meta(description="Required. The engine or auth method, such as `kv-v2` or `approle`."),
+        implied_by(_types_meant, only_denies=True),
     ] = ""
     description: Annotated[str, Meta(description="A human-readable description.")] = ""
-    config: Annotated[dict[str, Any], Meta(description="Lifetimes and visibility."), nested(NewSettings)] = {}
+    config: Annotated[
+        dict[str, Any],
+        Meta(
+            description="The fields of `tune`, except `description` and `options`; the server's lifetimes by default."
+        ),
+        nested(NewSettings),
+    ] = {}
     options: Annotated[dict[str, str] | None, Meta(description=_OPTIONS)] = None
     local: Annotated[bool, ignored("there is no performance replication")] = False
     seal_wrap: Annotated[bool, ignored("everything is encrypted alike")] = False
@@ -162,8 +190,10 @@ _FOLDER: Final = normalized(lambda path: path.strip("/"))
 class Remount(Struct):
     """The old and the new path of a mount."""
 
-    from_: Annotated[str, Meta(description="The mount's path."), _FOLDER] = msgspec.field(default="", name="from")
-    to: Annotated[str, Meta(description="Its new path."), _FOLDER] = ""
+    from_: Annotated[str, Meta(description="Required. The mount's path."), _FOLDER] = msgspec.field(
+        default="", name="from"
+    )
+    to: Annotated[str, Meta(description="Required. The mount's new path."), _FOLDER] = ""
 
 
 class Migration(Struct, array_like=True, frozen=True):

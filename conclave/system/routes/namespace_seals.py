@@ -39,7 +39,7 @@ _FORM: Final = 'seal must have the form: seal "shamir" { shares = 5 threshold = 
 class NamespaceShare(Struct):
     """One share of a namespace's unseal key."""
 
-    key: Annotated[str, Meta(description="The share, in hex or base64.")] = ""
+    key: Annotated[str, Meta(description="Required without `reset`. One share, in hex or base64.")] = ""
     reset: Annotated[bool, Meta(description="Discard the entered shares.")] = False
 
 

@@ -37,7 +37,7 @@ SEAL_AT_CREATION: Final = "a seal can only be set when a namespace is created"
 class NamespaceWrite(Struct):
     """A namespace to create, or its new metadata."""
 
-    custom_metadata: Annotated[dict[str, Any] | None, Meta(description="Free text by name; replaces all of it.")] = None
+    custom_metadata: Annotated[dict[str, Any] | None, Meta(description="Your own keys, with strings as values.")] = None
     seal: Annotated[
         str, Meta(description='Gives a new namespace its own key: `seal "shamir" { shares = 5 threshold = 3 }`.')
     ] = ""
@@ -47,9 +47,10 @@ class NamespaceWrite(Struct):
 class NamespacePatch(Struct):
     """Changes of a namespace's metadata."""
 
-    custom_metadata: Annotated[dict[str, Any] | None, Meta(description="Entries to set; null removes one, or all.")] = (
-        None
-    )
+    custom_metadata: Annotated[
+        dict[str, Any] | None,
+        Meta(description="Entries to set. A null entry is removed; null instead of the object removes all."),
+    ] = None
     seal: Annotated[str, Meta(description="Must be empty: only a new namespace can get a seal."), HIDDEN] = ""
     pgp_keys: Annotated[list[str] | None, Meta(description="Must be empty, like `seal`."), HIDDEN] = None
 
@@ -57,7 +58,7 @@ class NamespacePatch(Struct):
 class Lock(Struct):
     path: Annotated[
         str,
-        Meta(description="A namespace below that of the request; by default, that one itself."),
+        Meta(description="A namespace below the request's; the request's own by default."),
         in_path("path"),
         normalized(lambda path: path.strip("/")),
     ] = ""
@@ -66,7 +67,9 @@ class Lock(Struct):
 class Unlock(Lock):
     """The namespace to unlock, and its key."""
 
-    unlock_key: Annotated[str, Meta(description="From the lock; a token from above with sudo needs none.")] = ""
+    unlock_key: Annotated[
+        str, Meta(description="The key that `lock` returned; required, except with `sudo` from a namespace above.")
+    ] = ""
 
 
 class NamespaceOperations:

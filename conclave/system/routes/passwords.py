@@ -33,7 +33,7 @@ NAMES_CHARACTERS_MAX: Final = 200
 
 @common("policy")
 class PasswordPolicyWrite(Struct):
-    policy: Annotated[str, Meta(description="The document: HCL or JSON, possibly in base64."), MULTILINE] = ""
+    policy: Annotated[str, Meta(description="Required. The document: HCL or JSON, possibly in base64."), MULTILINE] = ""
     entropy_source: Annotated[str, Meta(description="Only `platform`: the operating system's source.")] = ""
 
 

@@ -40,7 +40,7 @@ _INSTALLED: Final = 'plugins are Python packages, which are installed on each no
 
 
 class WhichVersion(Struct):
-    version: Annotated[str, Meta(description="Only the running version exists.")] = ""
+    version: Annotated[str, Meta(description="The plugin's version; only the installed one exists.")] = ""
 
 
 class WhichRuntimes(Struct):
@@ -56,8 +56,8 @@ class Scope(Struct):
 class Reload(Scope):
     """What to reload: a plugin, or some mounts."""
 
-    plugin: Annotated[str, Meta(description="Its name in the catalog.")] = ""
-    mounts: Annotated[list[str], Meta(description="Their paths; those of auth methods start with `auth/`.")] = []
+    plugin: Annotated[str, Meta(description="The plugin's name in the catalog; required without `mounts`.")] = ""
+    mounts: Annotated[list[str], Meta(description="The mounts' paths; those of auth methods start with `auth/`.")] = []
 
 
 @dataclass
@@ -94,13 +94,13 @@ class PluginOperations:
     @operation("plugins/catalog/{kind}/{name}", update=True, writes=False, sudo=True, works=Works.IN_NAMESPACES)
     @operation("plugins/runtimes/catalog/{kind}/{name}", update=True, writes=False, sudo=True)
     def register(self, ctx: RequestContext, kind: str, name: str) -> Response:
-        """Reject: nothing can be registered."""
+        """Return 400: plugins are installed on each node."""
         del ctx, kind
         raise InvalidRequest(f'cannot register "{name}": {_INSTALLED}')
 
     @operation("plugins/catalog/{kind}/{name}", delete=True, writes=False, sudo=True, works=Works.IN_NAMESPACES)
     def deregister(self, ctx: RequestContext, kind: str, name: str) -> Response:
-        """Reject: only the configuration removes a plugin."""
+        """Return 400 for an installed plugin: only the configuration removes it."""
         if name in _names(ctx.view, kind):
             raise InvalidRequest(f'cannot deregister "{name}": {_INSTALLED}')
         return Response()
@@ -115,7 +115,7 @@ class PluginOperations:
 
     @operation("plugins/runtimes/catalog/{kind}/{name}", read=True, delete=True, writes=False, sudo=True)
     def find_runtime(self, ctx: RequestContext, kind: str, name: str) -> Response:
-        """Reject: there is no such runtime."""
+        """Return 404: there are no runtimes."""
         del ctx, kind, name
         raise NotFound
 
@@ -127,13 +127,13 @@ class PluginOperations:
 
     @operation("plugins/pins/{kind}/{name}", read=True)
     def read_pin(self, ctx: RequestContext, kind: str, name: str) -> Response:
-        """Reject: no version is pinned."""
+        """Return 404: no version is pinned."""
         del ctx, kind, name
         raise NotFound("1 error occurred:\n\t* no pinned version for this plugin\n\n")
 
     @operation("plugins/pins/{kind}/{name}", update=WhichVersion, writes=False)
     def pin(self, ctx: RequestContext, kind: str, name: str, body: WhichVersion) -> Response:
-        """Reject: each node runs the version that is installed."""
+        """Return 400: each node runs the installed version."""
         del ctx
         if not body.version:
             raise InvalidRequest("missing plugin version")
@@ -141,7 +141,7 @@ class PluginOperations:
 
     @operation("plugins/pins/{kind}/{name}", delete=True, writes=False)
     def unpin(self, ctx: RequestContext, kind: str, name: str) -> Response:
-        """Succeed: no version is pinned."""
+        """Do nothing: no version is pinned."""
         del ctx, kind, name
         return Response()
 

@@ -25,19 +25,21 @@ from conclave.system.routes.policy_checks import PolicyCheck, PolicyCheckOperati
 class PolicyName(Struct):
     """A policy."""
 
-    name: Annotated[str, Meta(description="The policy's name."), normalized(lambda name: name.lower().strip("/"))] = ""
+    name: Annotated[
+        str, Meta(description="Required. The policy's name."), normalized(lambda name: name.lower().strip("/"))
+    ] = ""
 
 
 class PolicyHolders(PolicyName):
     """A policy, and how long the client waits."""
 
-    timeout_seconds: Annotated[int, Meta(ge=0, le=3600, description="Give up after this time.")] = 0
+    timeout_seconds: Annotated[int, Meta(ge=0, le=3600, description="Give up after this many seconds; 0: never.")] = 0
 
 
 class DryRun(PolicyName):
     """A policy's new document."""
 
-    policy: Annotated[str, Meta(description="The document: HCL or JSON, possibly in base64."), MULTILINE] = ""
+    policy: Annotated[str, Meta(description="Required. The document: HCL or JSON, possibly in base64."), MULTILINE] = ""
     since: Annotated[str, Meta(description="Also judge the audit log's requests since then: `7d`, or RFC 3339.")] = ""
 
 

@@ -57,40 +57,46 @@ class QuotaConfig(Struct):
         bool, Meta(description="Whether responses show how many requests are left.")
     ] = False
     rate_limit_exempt_paths: Annotated[
-        list[str], Meta(description="Paths without a limit; all below one that ends in `/` or `*`.")
+        list[str],
+        Meta(
+            description="Paths without a limit; a last `/` or `*` makes a prefix. "
+            "A write without it also removes the initial exemptions, such as `sys/health`."
+        ),
     ] = []
     absolute_rate_limit_exempt_paths: Annotated[
         list[str] | None,
-        Meta(description="The same, but from the root namespace instead of within each namespace."),
+        Meta(description="Exempt paths that start at the root namespace, not within each namespace."),
         ignored_until(Feature.VAULT_FIELDS),
     ] = None
 
 
 @common("rate", "interval", "path", "block_interval")
 class RateLimitWrite(Struct):
-    """A limit to create or change."""
+    """A limit to create or replace."""
 
-    rate: Annotated[float, Meta(description="How many requests an address may send within the interval.")] = 0.0
+    rate: Annotated[float, Meta(description="Required. How many requests an address may send within the interval.")] = (
+        0.0
+    )
     path: Annotated[str, _PATH, refers_to("mounts", is_checked=False), _SCOPE] = ""
-    interval: Annotated[str, Meta(description="The interval, a second by default."), DURATION_TEXT] = ""
+    interval: Annotated[str, Meta(description="The period of `rate`; `1s` by default."), DURATION_TEXT] = ""
     block_interval: Annotated[
         str, Meta(description="How long a client is rejected after exceeding the rate."), DURATION_TEXT
     ] = ""
-    type: Annotated[str, Meta(description="Always `rate-limit`.")] = ""
+    type: Annotated[str, Meta(description="Has one valid value; `rate-limit` by default.")] = ""
     role: Annotated[str, _ROLE, normalized(str.lower)] = ""
     inheritable: Annotated[bool | None, _INHERITABLE] = None
-    group_by: Annotated[str, Meta(description="Only `ip`: requests are counted by client address.")] = ""
-    secondary_rate: Annotated[float, Meta(description="Rejected unless 0: it needs counting by entity."), HIDDEN] = 0.0
+    group_by: Annotated[str, Meta(description="Requests are only counted by client address; `ip` by default.")] = ""
+    secondary_rate: Annotated[float, Meta(description="Must be 0: requests are not counted by entity."), HIDDEN] = 0.0
 
 
 @common("max_leases", "path")
 class LeaseQuotaWrite(Struct):
-    """A lease-count quota to create or change."""
+    """A lease-count quota to create or replace."""
 
-    max_leases: Annotated[int, Meta(description="The highest number of live leases.")] = 0
+    max_leases: Annotated[int, Meta(description="Required. The highest number of live leases.")] = 0
     path: Annotated[str, _PATH, refers_to("mounts", is_checked=False), _SCOPE] = ""
     role: Annotated[str, _ROLE, normalized(str.lower)] = ""
-    type: Annotated[str, Meta(description="Always `lease-count`.")] = ""
+    type: Annotated[str, Meta(description="Has one valid value; `lease-count` by default.")] = ""
     inheritable: Annotated[bool | None, _INHERITABLE] = None
 
 
@@ -113,7 +119,7 @@ class QuotaOperations:
 
     @operation("quotas/config", update=QuotaConfig, applies_locally=True)
     def write_quota_config(self, ctx: RequestContext, body: QuotaConfig) -> Response:
-        """Configure all rate limits."""
+        """Replace the configuration of all rate limits."""
         Settings(ctx.view.area(AREA_SETTINGS)).quotas = QuotaSettings(
             body.enable_rate_limit_audit_logging,
             body.enable_rate_limit_response_headers,
@@ -125,12 +131,12 @@ class QuotaOperations:
     @operation("quotas/rate-limit", list=Page)
     @hints(title="Rate limits")
     def list_rate_limits(self, ctx: RequestContext, body: Page) -> Later:
-        """List the names of all limits."""
+        """List the names of all rate limits."""
         return _list(_table(ctx).storage, body)
 
     @operation("quotas/rate-limit/{name}", read=True)
     def read_rate_limit(self, ctx: RequestContext, name: str) -> Response:
-        """Show a limit."""
+        """Show a rate limit."""
         limit = _table(ctx).at(name)
         if limit is None:
             raise NotFound
@@ -144,7 +150,7 @@ class QuotaOperations:
 
     @operation("quotas/rate-limit/{name}", update=RateLimitWrite, applies_locally=True)
     def write_rate_limit(self, ctx: RequestContext, name: str, body: RateLimitWrite) -> Response:
-        """Create or change a limit; its count starts again."""
+        """Create or replace a rate limit; its count starts again."""
         if not 0 < body.rate <= RATE_MAX or not math.isfinite(body.rate):
             raise InvalidRequest("'rate' is invalid")
         if body.type not in ("", "rate-limit"):
@@ -172,7 +178,7 @@ class QuotaOperations:
 
     @operation("quotas/rate-limit/{name}", delete=True, applies_locally=True)
     def delete_rate_limit(self, ctx: RequestContext, name: str) -> Response:
-        """Remove a limit."""
+        """Remove a rate limit."""
         _table(ctx).remove(name)
         return Response()
 

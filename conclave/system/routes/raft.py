@@ -46,11 +46,11 @@ ALONE: Final = "this node runs on its own"
 
 
 class Join(Struct):
-    leader_api_addr: Annotated[str, Meta(description="API address of a node of the cluster.")] = ""
-    leader_ca_cert: Annotated[str, Meta(description="PEM of the CA that signed its API certificate."), MULTILINE] = ""
+    leader_api_addr: Annotated[str, Meta(description="Required. API address of a node of the cluster.")] = ""
+    leader_ca_cert: Annotated[str, Meta(description="PEM of the CA of that node's API certificate."), MULTILINE] = ""
     leader_client_cert: Annotated[str, Meta(description="PEM of a client certificate for that API."), MULTILINE] = ""
     leader_client_key: Annotated[str, Meta(description="PEM of that certificate's key."), MULTILINE] = ""
-    leader_tls_servername: Annotated[str, Meta(description="Name to expect in its certificate.")] = ""
+    leader_tls_servername: Annotated[str, Meta(description="Name to expect in that node's certificate.")] = ""
     retry: Annotated[bool, Meta(description="Keep trying in the background if the cluster does not respond.")] = False
     non_voter: Annotated[bool, Meta(description="Replicate the data, but neither vote nor lead.")] = False
     auto_join: Annotated[str, Meta(description="Not supported: must be empty."), HIDDEN] = ""
@@ -65,13 +65,13 @@ class StepDown(Struct):
 class Challenge(Struct):
     """The joining node."""
 
-    server_id: Annotated[str, Meta(description="Node id of the joining node.")] = ""
+    server_id: Annotated[str, Meta(description="Required. The joining node's id.")] = ""
 
 
 class ChallengeResponse(Struct):
     """The proof, and the data for the node's admission."""
 
-    server_id: Annotated[str, Meta(description="Node id of the joining node.")] = ""
+    server_id: Annotated[str, Meta(description="Required. The joining node's id.")] = ""
     answer: Annotated[
         str, Meta(description="The proof, base64: a hash of the other fields, keyed with the secret of the challenge.")
     ] = ""
@@ -94,7 +94,7 @@ class MemberAddress(Struct):
 
 
 class ServerId(Struct):
-    server_id: Annotated[str, Meta(description="Its node id.")] = ""
+    server_id: Annotated[str, Meta(description="Required. The member's node id.")] = ""
 
 
 @keeps_omitted
@@ -103,17 +103,25 @@ class Autopilot(Struct):
 
     cleanup_dead_servers: Annotated[bool | None, Meta(description="Whether to remove dead members.")] = None
     dead_server_last_contact_threshold: Annotated[
-        Seconds | None, Meta(description="Time without contact after which a member counts as dead; at least 1m.")
+        Seconds | None,
+        Meta(
+            description="Time without contact after which a member counts as dead, at least 1m; `24h0m0s` by default."
+        ),
     ] = None
     last_contact_threshold: Annotated[
-        Seconds | None, Meta(description="Time without contact after which a member counts as unhealthy.")
+        Seconds | None,
+        Meta(description="Time without contact after which a member counts as unhealthy; `10s` by default."),
     ] = None
     max_trailing_logs: Annotated[
-        int | None, Meta(description="Number of entries that a healthy member may lag behind.")
+        int | None, Meta(description="Number of entries that a healthy member may lag behind; `1000` by default.")
     ] = None
-    min_quorum: Annotated[int | None, Meta(description="Minimum number of voters after clean-up; at least 3.")] = None
+    min_quorum: Annotated[
+        int | None,
+        Meta(description="Minimum number of voters after clean-up; `cleanup_dead_servers` requires at least 3."),
+    ] = None
     server_stabilization_time: Annotated[
-        Seconds | None, Meta(description="Time for which a new member must be healthy before it becomes a voter.")
+        Seconds | None,
+        Meta(description="Time for which a new member must be healthy before it becomes a voter; `10s` by default."),
     ] = None
     disable_upgrade_migration: Annotated[
         bool | None, Meta(description="Only stored: there are no automated upgrades.")

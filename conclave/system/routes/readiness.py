@@ -45,7 +45,7 @@ class Requirements(Struct):
     """What a cluster's data needs from the nodes that serve it."""
 
     cluster_version: Annotated[int, Meta(description="The lowest protocol version that reads the data.")] = 0
-    plugins: Annotated[list[str], Meta(description="Those in use, such as `auth/jwt`.")] = []
+    plugins: Annotated[list[str], Meta(description="The plugins in use, such as `auth/jwt`.")] = []
     audit_files: Annotated[list[str], Meta(description="The files of the audit devices from the API.")] = []
     audit_blocks: Annotated[list[str], Meta(description="The paths of the devices from the configuration.")] = []
 

@@ -47,15 +47,17 @@ _EVEN_SEALED: Final = Works.IN_NAMESPACES | Works.IN_SEALED_NAMESPACES
 class StartRekey(Struct):
     """The new shares."""
 
-    secret_shares: Annotated[int, Meta(description="Number of shares of the new key.")] = 0
-    secret_threshold: Annotated[int, Meta(description="Number of shares required to unseal a node.")] = 0
+    secret_shares: Annotated[int, Meta(description="Required for new shares. Number of shares of the new key.")] = 0
+    secret_threshold: Annotated[
+        int, Meta(description="Required for new shares. Number of shares that form a quorum.")
+    ] = 0
     require_verification: Annotated[
         bool, Meta(description="Require the verification of the new shares before they take effect.")
     ] = False
     pgp_keys: Annotated[list[str], Meta(description="A PGP public key for each new share, Base64 or armored.")] = []
     backup: Annotated[bool, Meta(description="Also store the encrypted shares; needs pgp_keys.")] = False
-    capital_backup: Annotated[bool, Meta(description="The same, as Vault's client spells it.")] = field(
-        default=False, name="Backup"
+    capital_backup: Annotated[bool, Meta(description="Another spelling of `backup`, which Vault's client sends.")] = (
+        field(default=False, name="Backup")
     )
     revoke_batch_tokens: RevokesBatchTokens = False
 
@@ -94,7 +96,7 @@ class RekeyOperations(QuorumOperations):
     @operation("rotate/root/init", update=StartRekey, works=Works.IN_NAMESPACES)
     @operation("rotate/recovery/init", update=StartRekey)
     def start_rotation(self, ctx: RequestContext, body: StartRekey) -> Started:
-        """Start a change of the shares. A cluster without recovery keys returns its first ones at once."""
+        """Start a change of the shares. Without recovery keys, `rotate/recovery/init` returns new ones at once."""
         if _is_recovery(ctx) and not self._required:
             return self._first_recovery_keys(ctx, body)
         return self._start_rekey(ctx, body, lambda: Response(self._rotation_status(ctx)))

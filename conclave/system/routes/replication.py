@@ -30,7 +30,10 @@ class Promotion(Struct):
         ),
     ] = False
     ignore_claim: Annotated[
-        bool, Meta(description="Proceed if another cluster was promoted, without its writes. Only if that one is lost.")
+        bool,
+        Meta(
+            description="Proceed without the writes of another promoted cluster. Use it only if that cluster is lost."
+        ),
     ] = False
 
 

@@ -21,8 +21,12 @@ from conclave.system.timekeeper import mark_last_time
 class Initialize(Struct):
     """The configuration of the unseal key."""
 
-    secret_shares: Annotated[int, Meta(description="Number of shares of the unseal key, 1 to 255.")] = 0
-    secret_threshold: Annotated[int, Meta(description="Number of shares required to unseal a node.")] = 0
+    secret_shares: Annotated[
+        int, Meta(description="Required without an automatic seal. Number of shares of the unseal key, 1 to 255.")
+    ] = 0
+    secret_threshold: Annotated[
+        int, Meta(description="Required with `secret_shares`. Number of shares that unseal a node.")
+    ] = 0
     pgp_keys: Annotated[list[str], Meta(description="A PGP public key for each share, Base64 or armored.")] = []
     root_token_pgp_key: Annotated[str, Meta(description="A PGP public key that encrypts the root token.")] = ""
     stored_shares: Annotated[int, ignored("shares are never stored")] = 0
@@ -34,7 +38,7 @@ class Initialize(Struct):
 class Unseal(Struct):
     """One key share, or a reset."""
 
-    key: Annotated[str, Meta(description="One share, in hex or base64.")] = ""
+    key: Annotated[str, Meta(description="Required without `reset`. One share, in hex or base64.")] = ""
     reset: Annotated[bool, Meta(description="Discard the entered shares.")] = False
     migrate: Annotated[bool, Meta(description="The share authorises a migration to the configured seal.")] = False
 

@@ -26,10 +26,10 @@ class SearchFields(Struct):
     """A search, and a page of its results."""
 
     query: Annotated[
-        str, Meta(description="Words that must all occur in a secret's path, key names or custom metadata.")
+        str, Meta(description="Required. Words that must all occur in a secret's path, key names or custom metadata.")
     ] = ""
     path: Annotated[str, Meta(description="Only secrets whose mount and path start with this: `secret/shop/`.")] = ""
-    limit: Annotated[int, Meta(description="Maximum number of results; 100 by default, at most 1000.")] = 0
+    limit: Annotated[int, Meta(description="Maximum number of results, at most 1000; `100` by default.")] = 0
     after: Annotated[str, Meta(description="The `next` of the previous page.")] = ""
 
 

@@ -32,7 +32,9 @@ NOT_LOADED: Final = "cannot load the primary's archive, and nothing has changed 
 
 
 class KeyRequest(Struct):
-    reuse: Annotated[bool, Meta(description="Return the key of the present pairing, so that a token keeps it.")] = False
+    reuse: Annotated[
+        bool, Meta(description="Return the current pairing's key, so that a new token keeps that pairing.")
+    ] = False
 
 
 class Activation(Struct):

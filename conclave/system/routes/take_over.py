@@ -35,8 +35,10 @@ NO_SUCCESSOR: Final = (
 
 
 class TakeOver(Struct):
-    id: Annotated[str, Meta(description="From a read of this path. It names what is given up.")] = ""
-    force: Annotated[bool, Meta(description="Also from a working DR primary, which is demoted.")] = False
+    id: Annotated[
+        str, Meta(description="Required. The `id` from a read of this path; it confirms what is given up.")
+    ] = ""
+    force: Annotated[bool, Meta(description="Also take over from a working DR primary, which is demoted.")] = False
 
 
 class Decision(Struct):

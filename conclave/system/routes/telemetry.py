@@ -16,7 +16,7 @@ from conclave.sdk.engine import Context, Response, Works, operation
 class MetricsParameters(Struct):
     """The format of the metrics; only the API uses it."""
 
-    format: Annotated[str, Meta(description='"prometheus" for its text format, else JSON.')] = ""
+    format: Annotated[str, Meta(description="`prometheus` for its text format; JSON by default.")] = ""
 
 
 class TelemetryOperations:

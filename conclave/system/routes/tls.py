@@ -63,7 +63,7 @@ class TlsOperations:
 
     @operation("tls/config", update=TlsConfig, sudo=True, applies_locally=True, works=Works.ON_SECONDARY)
     def write_tls_config(self, ctx: RequestContext, body: TlsConfig) -> Response:
-        """Set the names that all nodes share. The first write creates the CA."""
+        """Change the names that all nodes share. The first write creates the CA."""
         ctx.require(Feature.LISTENER_CA)
         record = self._read(ctx) or ListenerCa(_new_ca(ctx))
         return self._store(ctx, record if body.names is None else structs.replace(record, names=_names(body.names)))

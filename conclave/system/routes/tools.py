@@ -67,11 +67,11 @@ LOGGER_PREFIX: Final = "conclave."
 class RandomBytes(Struct):
     """The number of random bytes, and their encoding."""
 
-    bytes: Annotated[int, Meta(description="How many.")] = RANDOM_BYTES_DEFAULT
+    bytes: Annotated[int, Meta(description="The number of bytes.")] = RANDOM_BYTES_DEFAULT
     format: Annotated[str, Meta(description="`hex` or `base64`.")] = "base64"
-    source: Annotated[str, Meta(description="`platform`, `seal` or `all`; all mean the operating system's source.")] = (
-        ""
-    )
+    source: Annotated[
+        str, Meta(description="`platform`, `seal` or `all`; each means the operating system's source.")
+    ] = ""
     drbg: Annotated[str, Meta(description="`auto` or `hmacdrbg`: use an HMAC_DRBG that the source seeds.")] = ""
 
 
@@ -86,20 +86,20 @@ class Hash(Struct):
 
 
 class WhichToken(Struct):
-    token: Annotated[str, Meta(description="The token; by default, that of the request.")] = ""
+    token: Annotated[str, Meta(description="The wrapping token; the request's token by default.")] = ""
 
 
 class EncodedToken(Struct):
     """A root token, as returned by `generate-root`."""
 
-    encoded_token: Annotated[str, Meta(description="The token, combined with the one-time password, in base64.")] = ""
-    otp: Annotated[str, Meta(description="The one-time password.")] = ""
+    encoded_token: Annotated[str, Meta(description="Required. The `encoded_token` from `generate-root`.")] = ""
+    otp: Annotated[str, Meta(description="Required. The one-time password.")] = ""
 
 
 class Level(Struct):
     level: Annotated[
         str,
-        Meta(description="`trace`, `debug`, `info`, `warn` or `error`."),
+        Meta(description="Required. `trace`, `debug`, `info`, `warn` or `error`."),
         one_of("trace", "debug", "info", "warn", "error"),
     ] = ""
 
@@ -118,12 +118,12 @@ class ToolOperations:
 
     @operation("tools/random/{source}", update=RandomBytes, writes=False, works=Works.IN_NAMESPACES)
     def random_bytes_of(self, ctx: Context, source: str, body: RandomBytes) -> Response:
-        """Return random bytes from a source, or as many as the path says."""
+        """Return random bytes; `{source}` is a source, or the number of bytes."""
         return _random(ctx, body, source, "") if source in _SOURCES else _random(ctx, body, "", source)
 
     @operation("tools/random/{source}/{urlbytes}", update=RandomBytes, writes=False, works=Works.IN_NAMESPACES)
     def random_bytes_of_size(self, ctx: Context, source: str, urlbytes: str, body: RandomBytes) -> Response:
-        """Return random bytes from a source, as many as the path says."""
+        """Return `{urlbytes}` random bytes from a source."""
         return _random(ctx, body, source, urlbytes)
 
     @operation("tools/hash", update=Hash, writes=False, works=Works.IN_NAMESPACES)
@@ -161,7 +161,7 @@ class ToolOperations:
 
     @operation("wrapping/wrap", update=True, writes=True, works=Works.IN_NAMESPACES)
     def wrap(self, ctx: Context) -> Response:
-        """Return the body's fields, which the pipeline then wraps."""
+        """Wrap the body's fields. The header `X-Vault-Wrap-TTL` is required."""
         if not ctx.request.wrap_ttl_seconds:
             raise InvalidRequest(wrapping.WRAPPING_NEEDED)
         reject_long_value(ctx.request.body)

@@ -28,7 +28,7 @@ class UpgradeOperations:
     @operation("upgrade/hold", update=True, sudo=True, works=Works.ON_SECONDARY)
     @hints(title="Hold the upgrade")
     def hold_upgrade(self, ctx: RequestContext) -> Response:
-        """Keep the way back open until `sys/upgrade/finish`. Without a pending upgrade, this holds the next one."""
+        """Keep a rollback possible until `sys/upgrade/finish`. Without a pending upgrade, this holds the next one."""
         if not has_trial(self.node):
             raise InvalidRequest("an upgrade from before 0.4.0 has no trial period; keep one node on the old version")
         if self.node.membership.cluster_version() >= PROTOCOL:

@@ -96,7 +96,7 @@ class UsageOperations:
 
     @operation("internal/counters/requests", read=True, works=Works.IN_NAMESPACES)
     def count_requests(self, ctx: RequestContext) -> Response:
-        """Reject: requests are not counted here; see sys/metrics."""
+        """Return 404; `sys/metrics` counts requests."""
         del ctx
         raise NotFound("The functionality has been removed on this path")
 

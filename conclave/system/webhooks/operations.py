@@ -49,7 +49,9 @@ class WebhookWrite(Struct):
 
     url: Annotated[
         str | None,
-        Meta(description="Where events are posted. The server's configuration must allow its address."),
+        Meta(
+            description="Required for a new webhook. Where events are posted; the server's configuration must allow it."
+        ),
         redacted_in_reads(HIDDEN),
     ] = None
     event_types: Annotated[
@@ -67,11 +69,11 @@ class WebhookWrite(Struct):
         POLICY_NAMES,
     ] = None
     ca_cert: Annotated[
-        str | None, Meta(description="The authorities of the receiver, in PEM; by default the system's."), MULTILINE
+        str | None, Meta(description="The CAs of the receiver, in PEM; the system's by default."), MULTILINE
     ] = None
     timeout: Annotated[
         Seconds | None,
-        Meta(description="How long an attempt may take; 30 seconds by default."),
+        Meta(description="How long an attempt may take; `30s` by default."),
         ignored_until(Feature.WEBHOOK_CONTROLS),
     ] = None
     replace_writers: Annotated[

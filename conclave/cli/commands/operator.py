@@ -108,7 +108,7 @@ def _show_init(call: Call, response: dict[str, Any], sent: dict[str, Any]) -> in
             f"The unseal key has been split into {count} share(s). Give each share to a different person.\n"
             f"After every start or sealing of a node, {threshold} of them must be entered before it serves requests.\n\n"
             f"The shares are stored nowhere else. With fewer than {threshold} left, the data can never be read again.\n"
-            '"conclave operator rotate-keys" creates new shares with the old ones.'
+            '"conclave operator rekey" creates new shares with the old ones.'
         )
     elif shown["recovery_keys_b64"]:
         call.out(

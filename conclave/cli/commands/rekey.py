@@ -48,13 +48,11 @@ _REKEY: Final = _Words("rekey", "Success! Canceled rekeying (if it was started)"
 
 @command("operator rotate-keys [options] [KEY]", *_FLAGS, arguments=(0, 1))
 def rotate_keys(call: Call) -> int:
-    """Create new key shares with a quorum of the old ones.
+    """Create new key shares, as `operator rekey` does; OpenBao's name of that command.
 
-    Start the ceremony, then let the holders of the old shares enter them; the last one gets the new shares.
-    With -namespace, they are those of a namespace with its own seal.
+    Only this command creates the first recovery keys of a cluster that has none.
 
-        $ conclave operator rotate-keys -init -key-shares=5 -key-threshold=3
-        $ conclave operator rotate-keys -nonce=...
+        $ conclave operator rotate-keys -target=recovery -init
     """
     base, backup = _paths(call)
     return _run(call, _ROTATION, Paths(base.other, base.first), Paths(backup.other, backup.first))
@@ -62,9 +60,11 @@ def rotate_keys(call: Call) -> int:
 
 @command("operator rekey [options] [KEY]", *_FLAGS, arguments=(0, 1))
 def rekey(call: Call) -> int:
-    """Create new key shares with a quorum of the old ones; Vault's name of `operator rotate-keys`.
+    """Create new key shares with a quorum of the old ones.
 
-    With PGP keys, each new share is encrypted for its holder.
+    Start the ceremony, then let the holders of the old shares enter them; the last one gets the new shares.
+    With -namespace, they are those of a namespace with its own seal. With PGP keys, each new share is encrypted for
+    its holder.
 
         $ conclave operator rekey -init -key-shares=2 -key-threshold=2 -pgp-keys=ann.asc,bob.asc -backup
         $ conclave operator rekey -nonce=...

@@ -23,7 +23,7 @@ OUTDATED: Final = (
     "leak, run this command again"
 )
 MANUAL_STEPS: Final = (
-    "The key shares, also those of namespaces: `conclave operator rotate-keys`. Then run this command again.",
+    "The key shares, also those of namespaces: `conclave operator rekey`. Then run this command again.",
     "The credentials of the buckets that hold archives.",
     "The secrets themselves: stored values, passwords, and the keys and credentials of engines and auth methods.",
     "The tokens and secret ids that an old backup has in wrapped responses: revoke them.",

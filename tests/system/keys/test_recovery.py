@@ -213,7 +213,7 @@ async def test_a_failback_drops_a_namespace_key_that_the_new_primary_has_missed(
         await asyncio.sleep(1)
 
         await east.follow(west)
-        assert "rotate-keys -namespace=safe/" in str(await warnings_of(east))
+        assert "operator rekey -namespace=safe/" in str(await warnings_of(east))
         await switch_over(west, east)
         await safe.unseal(safe.shares)
 

@@ -179,7 +179,7 @@ class _Survey:
             view = live.within(namespace)
             then = restored.namespaces.get(namespace.id) if restored and self._is_failback and namespace.seal else None
             if then and then.seal and namespace.seal and succeeds(namespace.seal, then.seal):
-                self._setbacks.add(Kind.KEYS, f"operator rotate-keys -namespace={namespace.path}")
+                self._setbacks.add(Kind.KEYS, f"operator rekey -namespace={namespace.path}")
             if view.is_sealed:
                 self._setbacks.add(Kind.NOT_COMPARED, f"{namespace.path} (sealed)")
                 continue

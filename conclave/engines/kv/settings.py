@@ -36,7 +36,7 @@ class Settings(Struct):
     )
     delete_version_after: Annotated[
         SignedSeconds | None,
-        Meta(description="The maximum lifetime of new versions; 0 or negative: unlimited."),
+        Meta(description="The maximum lifetime of new versions; 0: unlimited; negative: also overrides secrets' own."),
         sent_as("duration"),
     ] = None
     metadata_cas_required: Annotated[

@@ -530,6 +530,16 @@ def test_the_mount_has_settings() -> None:
         }
 
 
+def test_a_negative_lifetime_of_the_mount_turns_off_that_of_a_secret() -> None:
+    with client() as vault:
+        vault.write("secret/config", {"delete_version_after": "-1s"})
+        vault.write("secret/metadata/app", {"delete_version_after": "1h"})
+
+        put(vault, "app", {"a": "1"})
+
+        assert vault.data("secret/data/app")["metadata"]["deletion_time"] == ""
+
+
 # -- listing --
 
 

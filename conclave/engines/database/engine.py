@@ -235,6 +235,8 @@ class Database(Engine):
             before = ROLES.get(step, name)
             role = changed_role(before, body)
             _check_creation(step, role, body)
+            if role.credential_type != "password":
+                step.advise('this role cannot create accounts: only the credential_type "password" is supported')
             step.storage.put(ROLES.path(name), role)
             step.emit("database/role-create" if before is None else "database/role-update", f"roles/{name}", name=name)
             return Response()

@@ -160,7 +160,7 @@ class CryptOperations(Engine):
     def encrypt(self, ctx: MountContext, name: str, body: Encrypt) -> Response | Later:
         """Encrypt a value, or a batch of them. A missing key is created, unless the mount has `disable_upsert`."""
         _reject_nonce(body.nonce)
-        items = batches.parse_items(body.batch_input, Item, [("plaintext", "encrypt")])
+        items = _items_of(ctx, body, "plaintext", "encrypt")
         if items is None and body.plaintext == MISSING:
             raise InvalidRequest("missing plaintext to encrypt")
         found = keyset.find(ctx, name)
@@ -177,7 +177,7 @@ class CryptOperations(Engine):
     @operation("decrypt/{name}", update=Decrypt, writes=False)
     def decrypt(self, ctx: MountContext, name: str, body: Decrypt) -> Response | Later:
         """Decrypt a value, or a batch of them."""
-        items = batches.parse_items(body.batch_input, Item, [("ciphertext", "decrypt")])
+        items = _items_of(ctx, body, "ciphertext", "decrypt")
         if items is None and body.ciphertext == MISSING:
             raise InvalidRequest("missing ciphertext to decrypt")
         key = keyset.usable(ctx, name)
@@ -201,7 +201,7 @@ class CryptOperations(Engine):
     def rewrap(self, ctx: MountContext, name: str, body: Rewrap) -> Response | Later:
         """Encrypt data again with a newer version of its key, without showing the plaintext."""
         _reject_nonce(body.nonce)
-        items = batches.parse_items(body.batch_input, Item, [("ciphertext", "decrypt")])
+        items = _items_of(ctx, body, "ciphertext", "decrypt")
         if items is None and body.ciphertext in (MISSING, ""):
             raise InvalidRequest("missing ciphertext to decrypt")
         key = keyset.usable(ctx, name)
@@ -417,6 +417,15 @@ def _external_cipher(ctx: MountContext, key: Key, number: int, padding: str) -> 
     if padding.lower() not in ("", "oaep"):
         raise InvalidRequest("a key of type external-key supports only the padding scheme oaep")
     return ctx.external_key(version.external_ref)
+
+
+def _items_of(ctx: Context, body: Encrypt | Decrypt | Rewrap, field: str, purpose: str) -> list[Item] | None:
+    """Return the items of a batch. As in Vault, they do not inherit the request's context or version."""
+    items = batches.parse_items(body.batch_input, Item, [(field, purpose)])
+    for name in () if items is None else ("context", "associated_data", "key_version"):
+        if getattr(body, name, None):
+            ctx.advise(f"'{name}' has no effect beside 'batch_input'; set it in each item")
+    return items
 
 
 def _reject_nonce(nonce: str) -> None:

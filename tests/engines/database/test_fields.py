@@ -39,3 +39,12 @@ def test_roles_are_listed_in_pages():
             vault.write(f"database/roles/{name}", {"db_name": "db"})
 
         assert vault.list("database/roles", {"after": "a", "limit": 1}) == ["b"]
+
+
+def test_a_role_that_cannot_create_accounts_gets_a_warning():
+    with Server() as vault:
+        vault.mount("database")
+
+        written = vault.write("database/roles/r", {"db_name": "db", "credential_type": "rsa_private_key"})
+
+        assert "cannot create accounts" in str(written)

@@ -208,6 +208,13 @@ def test_rsa_ciphertext_of_an_old_system_is_rewrapped_to_oaep(vault: Client) -> 
     assert post(vault, "decrypt/k", ciphertext=old, padding_scheme="pkcs1v15") == {"plaintext": HI}
 
 
+@pytest.mark.parametrize("fields", [{}, {"context": HI}, {"associated_data": HI}, {"key_version": 1}])
+def test_a_field_that_the_items_do_not_inherit_gets_a_warning(vault: Client, fields: dict[str, Any]) -> None:
+    response: Any = vault.write("transit/encrypt/k", {"batch_input": [{"plaintext": HI}], **fields})
+
+    assert [text.split("'")[1] for text in response.warnings or ()] == list(fields)
+
+
 def test_a_batch_with_contexts_creates_a_derived_key(vault: Client) -> None:
     post(vault, "encrypt/k", batch_input=[{"plaintext": HI, "context": HI}])
 

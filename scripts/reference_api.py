@@ -251,7 +251,8 @@ def _lines(declared: type[Struct] | None) -> Lines:
     lines = {}
     for field, info in zip(map(as_sent, fields_of(declared)), structs.fields(declared), strict=True):
         default = _default(field, info.default if info.default_factory is NODEFAULT else info.default_factory())
-        older = "".join(f" Older name: `{old}`." for old, name in newer.items() if name == field.name)
+        older_names = _quoted(old for old, name in newer.items() if name == field.name)
+        older = older_names and f" Older name: {older_names}."
         if field.name not in newer:
             lines[field.name] = f"`{field.name}` ({_type(field)}{default}): {field.description}{_values(field)}{older}"
     return lines

@@ -18,6 +18,7 @@ from conclave.system.routes.provided import Diagnostics
 from conclave.system.routes.whole import System
 from tests.clients import client
 from tests.engines.ldap.world import memory_directory
+from tests.round_trip.defaults import unstated_defaults
 from tests.round_trip.records.common import SAMPLES, SECRETS
 from tests.round_trip.records.everything import ACTIONS, RECORDS
 from tests.round_trip.trials import FIXED_MOUNTS, Record, Trial, guesses
@@ -116,6 +117,17 @@ def test_a_read_returns_what_a_patch_has_accepted(name: str, outside: str) -> No
     report = faults(name, PATCHES[name], outside, Trial.fault_of_patch)
 
     assert not report, report
+
+
+@pytest.mark.usefixtures("confined", "own_logger")
+@pytest.mark.parametrize("name", sorted(RECORDS))
+def test_a_field_declares_or_describes_its_default(name: str, outside: str) -> None:
+    with client() as vault:
+        vault.fake.node.provided.diagnostics = Diagnostics(introspection=False, raw_storage=True)
+        vault.fake.node.webhooks.rules = AddressRules(["127.0.0.1"])
+        found = Trial(vault, name.partition(":")[0], RECORDS[name], outside).defaults()
+
+    assert unstated_defaults(WRITES[name], found) == {}
 
 
 def test_every_write_that_can_be_read_is_tried_or_has_a_reason() -> None:

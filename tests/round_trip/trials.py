@@ -167,6 +167,14 @@ class Trial:
                 )
         return "" if name in self._record.rejected else f"no value is accepted: {outcome!r}"
 
+    def defaults(self) -> dict[str, Any]:
+        """Create the record with the least fields, and return what it has in the others."""
+        if self._record.only:
+            return {}
+        created = self._write({})
+        assert isinstance(created, Response), created
+        return {name: value for name, value in self._read().items() if name not in self._record.fields}
+
     def _delete(self) -> None:
         if self._record.is_deletable:
             self._vault.delete(self._read_path())

@@ -13,7 +13,9 @@ S = TypeVar("S", bound=Struct)
 KEEP_STORED: Final = "keep_stored"
 KeepStored: TypeAlias = Annotated[
     list[str],
-    Meta(description="Unreadable fields that keep their stored values. A secret needs the same address and CA."),
+    Meta(
+        description="Names of secret fields to keep from the stored configuration, if the address and CA stay the same."
+    ),
     HIDDEN,
 ]
 

@@ -10,6 +10,7 @@ from conclave.formats.durations import NANOSECONDS, parse_duration_ns
 from conclave.sdk.errors import InvalidRequest
 
 FILE_MODE: Final = 0o600
+_READ_AND_WRITE_BITS: Final = 0o666
 WRITE_SECONDS_MAX: Final = 2.0
 """How long a device may accept nothing, unless `write_timeout` sets another limit."""
 _COMMON: Final = frozenset({"chain", "elide_list_responses", "format", "hmac_accessor", "log_raw", "prefix"})
@@ -65,7 +66,9 @@ def destination(kind: str, options: Mapping[str, str]) -> str:
 
 
 def file_mode(options: Mapping[str, str]) -> int:
-    """Return the permissions of a new file.
+    """Return the permissions of a new file: the bits of `mode` for reading and writing, or the default if it has none.
+
+    Clients choose a part of the content, so the file must not be executable.
 
     Raises:
         InvalidRequest: they are invalid.
@@ -77,9 +80,9 @@ def file_mode(options: Mapping[str, str]) -> int:
         mode = int(text, 8)
     except ValueError:
         raise InvalidRequest(f"mode {text!r} is not an octal number") from None
-    if not 0 < mode <= 0o777:
+    if not 0 < mode <= 0o7777:
         raise InvalidRequest(f"mode {text!r} is not a file mode")
-    return mode
+    return (mode & _READ_AND_WRITE_BITS) or FILE_MODE
 
 
 def write_seconds_max(options: Mapping[str, str]) -> float:

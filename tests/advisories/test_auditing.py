@@ -2,9 +2,14 @@
 
 import base64
 import json
+import os
+import stat
 
 import pytest
 
+from conclave.core.audit.broker import open_device
+from conclave.core.audit.devices import DeviceFailed
+from conclave.core.audit.file_device import FileDevice
 from conclave.sdk.engine import Engine, MountContext, Response, operation
 from conclave.sdk.messages import AuditedHeader
 from conclave.system.lifecycle import UnsafeOptions
@@ -115,6 +120,80 @@ def test_a_ceremony_without_a_token_has_both_records(vault, log, path):
 
     assert [each["type"] for each in records_of(log, path)] == ["request", "response"] * 2
     assert started.get("otp", started["nonce"]) not in log.read_text()
+
+
+def fail_responses(monkeypatch):
+    """Let the disk accept the record of a request, but not that of its response."""
+    write = FileDevice.write
+
+    def write_requests(device, line):
+        if b'"type":"response"' in line:
+            raise DeviceFailed("the disk is full")
+        write(device, line)
+
+    monkeypatch.setattr(FileDevice, "write", write_requests)
+
+
+@pytest.mark.parametrize("step", ["start", "last share"])
+@pytest.mark.parametrize(("ceremony", "start"), [("sys/generate-root", "attempt"), ("sys/rekey", "init")])
+def test_a_ceremony_withholds_a_response_that_no_device_records(vault, log, monkeypatch, ceremony, start, step):
+    vault.fake.lifecycle.unsafe_options = UnsafeOptions(unauthed_rekey=True, unauthed_root_generation=True)
+    path, fields = f"{ceremony}/{start}", {"secret_shares": 1, "secret_threshold": 1}
+    if step == "last share":
+        nonce = data_of(vault.write(path, fields, token=""))["nonce"]
+        path, fields = f"{ceremony}/update", {"key": vault.fake.made.shares_hex[0], "nonce": nonce}
+    fail_responses(monkeypatch)
+
+    outcome = vault.write(path, fields, token="")
+
+    assert "no audit device has recorded this request" in rejection(outcome)
+    assert [each["type"] for each in records_of(log, path)] == ["request"]
+
+
+def test_new_shares_that_were_withheld_are_returned_once_a_device_works(vault, log, monkeypatch):
+    vault.fake.lifecycle.unsafe_options = UnsafeOptions(unauthed_rekey=True)
+    nonce = data_of(vault.write("sys/rekey/init", {"secret_shares": 1, "secret_threshold": 1}, token=""))["nonce"]
+    fields = {"key": vault.fake.made.shares_hex[0], "nonce": nonce}
+    with monkeypatch.context() as disk:
+        fail_responses(disk)
+        assert rejection(vault.write("sys/rekey/update", fields, token=""))
+
+    shares = data_of(vault.write("sys/rekey/update", fields, token=""))["keys"]
+
+    nonce = data_of(vault.write("sys/rekey/init", {"secret_shares": 1, "secret_threshold": 1}, token=""))["nonce"]
+    assert data_of(vault.write("sys/rekey/update", {"key": shares[0], "nonce": nonce}, token=""))["complete"]
+    assert shares[0] not in log.read_text()
+
+
+@pytest.fixture
+def no_umask():
+    before = os.umask(0)
+    yield
+    os.umask(before)
+
+
+@pytest.mark.usefixtures("no_umask")
+@pytest.mark.parametrize(
+    ("mode", "expected"),
+    [("0640", 0o640), ("0777", 0o666), ("04755", 0o644), ("02750", 0o640), ("01600", 0o600), ("0111", 0o600)],
+)
+def test_a_new_audit_file_is_never_executable(vault, tmp_path, mode, expected):
+    sent, stored = tmp_path / "sent", tmp_path / "stored"
+
+    enable(vault, sent, mode=mode)
+    device = open_device("file", {"file_path": str(stored), "mode": mode}, ())
+    device.write(b"{}\n")
+    device.close()
+
+    assert [stat.S_IMODE(file.stat().st_mode) for file in (sent, stored)] == [expected] * 2
+
+
+@pytest.mark.parametrize("options", [{}, {"path": ""}, {"file_path": ""}, {"path": "", "file_path": ""}])
+def test_a_file_device_needs_a_path(vault, options):
+    outcome = vault.write("sys/audit/a", {"type": "file", "options": options})
+
+    assert rejection(outcome) == "InvalidRequest: file_path is required"
+    assert not vault.data("sys/audit")
 
 
 @on_real_loop

@@ -3,7 +3,7 @@
 import gc
 import json
 import sys
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 import pytest
 
@@ -59,6 +59,8 @@ def test_dots_in_a_path_delete_no_secret_outside_a_rule(vault, area, name):
             "github/map/users",
             "ldap/groups",
             "ldap/users",
+            "okta/groups",
+            "radius/users",
             "userpass/users",
         ),
     ],
@@ -133,6 +135,114 @@ def test_a_rejected_root_policy_does_not_stay_in_a_cached_entity(vault, policy):
 
     assert capabilities(client, "sys/mounts") == ["deny"]
     assert not vault.read(f"identity/entity/id/{entity_id}").data["policies"]
+
+
+@pytest.mark.parametrize("holder", ["entity", "group", "token", "login"])
+@pytest.mark.parametrize("name", ["./root", "a/../root", "/root", "root/", "root/.", "%72oot"])
+def test_a_path_to_the_root_policy_grants_nothing(vault, name, holder):
+    vault.enable_auth("approle")
+    client, entity_id = log_in(vault, "approle")
+    assert capabilities(vault, "sys/mounts") == ["root"]  # The policy is now in any cache.
+
+    if holder == "entity":
+        vault.write(f"identity/entity/id/{entity_id}", {"policies": [name]})
+    elif holder == "group":
+        vault.write("identity/group", {"policies": [name], "member_entity_ids": [entity_id]})
+    elif holder == "token":
+        client = vault.with_token(vault.write("auth/token/create", {"policies": [name]}).auth.client_token)
+    else:
+        vault.enable_auth("userpass")
+        vault.write("auth/userpass/users/al", {"password": "pw", "token_policies": [name]})
+        client = vault.login("auth/userpass/login/al", {"password": "pw"})
+
+    held = client.read("auth/token/lookup-self").data
+    assert name in held["policies"] + held.get("identity_policies", [])
+    assert capabilities(client, "sys/mounts") == ["deny"]
+    with pytest.raises(PermissionDenied):
+        client.read("sys/mounts")
+
+
+@pytest.mark.parametrize("exists", [False, True])
+@pytest.mark.parametrize(("kind", "selector"), [("entity", "id"), ("entity", "external_id"), ("group", "id")])
+def test_a_write_by_name_changes_no_other_entity_or_group(vault, kind, selector, exists):
+    vault.write(f"identity/{kind}/name/other", {"external_id": "x"} if selector == "external_id" else {})
+    if exists:
+        vault.write(f"identity/{kind}/name/mine")
+    before = vault.read(f"identity/{kind}/name/other").data
+    client = vault.with_policy(rule(f"identity/{kind}/name/mine", "create", "update"))
+
+    with pytest.raises(InvalidRequest) if selector == "external_id" else nullcontext():
+        client.write(f"identity/{kind}/name/mine", {selector: before[selector], "policies": ["a"]})
+
+    assert vault.read(f"identity/{kind}/name/other").data == before
+
+
+def is_permitted(vault, policy, path, fields):
+    try:
+        vault.with_policy(policy).write(path, fields)
+    except PermissionDenied:
+        return False
+    return True
+
+
+MERGE = rule("identity/entity/merge", "update")
+
+
+@pytest.mark.parametrize(
+    ("policy", "expected"),
+    [
+        (MERGE, True),
+        (rule("identity/entity/*", "update"), True),
+        (rule("identity/entity/merge", "read", "sudo"), False),
+        (
+            "".join(rule(f"identity/entity{each}", "update", "delete", "sudo") for each in ("", "/id/*", "/name/*")),
+            False,
+        ),
+        (rule("identity/*", "update") + rule("identity/entity/merge", "deny"), False),
+        (MERGE + rule("identity/entity/name/boss", "deny"), False),
+    ],
+)
+def test_a_merge_needs_a_grant_of_its_path_but_no_sudo(vault, policy, expected):
+    own, boss = (vault.write(f"identity/entity/name/{name}").data["id"] for name in ("own", "boss"))
+    fields = {"from_entity_ids": [own], "to_entity_id": boss}
+
+    assert is_permitted(vault, policy, "identity/entity/merge", fields) == expected
+    assert ("own" not in vault.list("identity/entity/name")) == expected
+
+
+def can_tune(vault, policy):
+    vault.enable_auth("userpass")
+    return is_permitted(vault, policy, "sys/mounts/auth/userpass/tune", {"description": "a"})
+
+
+@pytest.mark.parametrize(
+    ("path", "granted", "expected"),
+    [
+        ("sys/mounts/auth/userpass/tune", ["update"], True),
+        ("sys/mounts/*", ["update"], True),
+        ("sys/mounts/auth/userpass/tune", ["read", "sudo"], False),
+        ("sys/mounts/auth/other/tune", ["update", "sudo"], False),
+        ("sys/mounts/+/tune", ["update", "sudo"], False),
+        ("sys/auth/*", ["update", "sudo"], False),
+    ],
+)
+def test_tuning_an_auth_method_as_a_mount_needs_a_grant_of_that_path_but_no_sudo(vault, path, granted, expected):
+    assert can_tune(vault, rule(path, *granted)) == expected
+
+
+@pytest.mark.parametrize(
+    ("granted", "denied", "expected"),
+    [
+        ("*", "sys/auth/*", False),
+        ("sys/*", "sys/auth/*", False),
+        ("sys/mounts/*", "sys/auth/userpass/tune", False),
+        ("sys/mounts/*", "sys/mounts/auth/*", False),
+        ("sys/mounts/*", "sys/auth/*", True),
+        ("sys/mounts/auth/*", "sys/auth/*", True),
+    ],
+)
+def test_a_denial_of_sys_auth_blocks_tuning_if_it_is_an_exception_or_names_the_method(vault, granted, denied, expected):
+    assert can_tune(vault, rule(granted, "update") + rule(denied, "deny")) == expected
 
 
 def test_a_namespace_cannot_take_the_place_of_a_nested_mount(vault):

@@ -45,6 +45,19 @@ def test_no_response_to_an_invalid_request_has_the_address_of_the_node():
     assert b"127.0.0.1" not in responses
 
 
+@pytest.mark.parametrize("path", ["a/%2e%2e/b", "a%2F..%2Fb", "a/.%2E/b", "a/%2e/b", "a/%2Fb", "%2Fa", "a%2F%2e%2e"])
+def test_an_encoded_unclean_path_is_rejected_by_the_listener(path):
+    async def scenario(served):
+        async with served.connect() as connection:
+            connection.send(f"GET /v1/{path} HTTP/1.1\r\nHost: a\r\n\r\n".encode())
+            return await connection.receive(), served.vault.requests
+
+    response, requests = serve(scenario)
+
+    assert response.startswith(b"HTTP/1.1 400 ")
+    assert requests == []
+
+
 def test_a_large_body_above_the_rate_limit_is_not_decoded(vault):
     vault.write("sys/auth/approle", {"type": "approle"})
     vault.write("auth/approle/role/a", {"role_id": "a"})

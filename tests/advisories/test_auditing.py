@@ -175,7 +175,7 @@ def no_umask():
 @pytest.mark.usefixtures("no_umask")
 @pytest.mark.parametrize(
     ("mode", "expected"),
-    [("0640", 0o640), ("0777", 0o666), ("04755", 0o644), ("02750", 0o640), ("01600", 0o600), ("0111", 0o600)],
+    [("0640", 0o640), ("0777", 0o666), ("0111", 0o600)],
 )
 def test_a_new_audit_file_is_never_executable(vault, tmp_path, mode, expected):
     sent, stored = tmp_path / "sent", tmp_path / "stored"

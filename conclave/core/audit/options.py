@@ -80,7 +80,7 @@ def file_mode(options: Mapping[str, str]) -> int:
         mode = int(text, 8)
     except ValueError:
         raise InvalidRequest(f"mode {text!r} is not an octal number") from None
-    if not 0 < mode <= 0o7777:
+    if not 0 < mode <= 0o777:
         raise InvalidRequest(f"mode {text!r} is not a file mode")
     return (mode & _READ_AND_WRITE_BITS) or FILE_MODE
 

@@ -18,7 +18,7 @@ from tests.clients import client, rejection
         ("file", {"log_raw": "x"}, "log_raw: 'x' is neither true nor false"),
         ("file", {"hmac_accessor": "no"}, "hmac_accessor: 'no' is neither true nor false"),
         ("file", {"mode": "9"}, "mode '9' is not an octal number"),
-        ("file", {"mode": "010000"}, "mode '010000' is not a file mode"),
+        ("file", {"mode": "04755"}, "mode '04755' is not a file mode"),
         ("socket", {"write_timeout": "x"}, "write_timeout: time: invalid duration"),
         ("socket", {"write_timeout": "0"}, "write_timeout must be above 0"),
     ],

@@ -19,8 +19,10 @@ from conclave.caching import BUDGET
 CHECK_SECONDS: Final = 5
 CHANGED_BLOCKS_MIN: Final = 10_000
 """A check collects if the number of Python's memory blocks has changed by this much: about a megabyte."""
+YOUNG_GENERATIONS: Final = 1
+"""Such a check examines only the objects that are newer than the last collection."""
 CHECKS_PER_ROUND: Final = 12
-"""Each round collects in any case, and drops unused cache entries."""
+"""Each round collects all generations, and drops unused cache entries."""
 PAUSE_SECONDS_MAX: Final = 0.02
 THAW_CHECKS_MIN: Final = 720
 THAW_GROWTH: Final = 1.25
@@ -46,16 +48,24 @@ async def release_memory(forget_unused: Callable[[], None]) -> None:
             gc.unfreeze()
             blocks = _collect()
             thawed_blocks = max(first_blocks, blocks - cached_blocks)
-        elif is_round or abs(sys.getallocatedblocks() - blocks) >= CHANGED_BLOCKS_MIN:
+        elif is_round:
             blocks = _collect()
+        elif abs(sys.getallocatedblocks() - blocks) >= CHANGED_BLOCKS_MIN:
+            gc.collect(YOUNG_GENERATIONS)
+            blocks = _trimmed()
 
 
 def _collect() -> int:
-    """Collect, and return the number of blocks that remain."""
+    """Collect all generations, and return the number of blocks that remain."""
     began = time.thread_time()
     gc.collect()
     if time.thread_time() - began > PAUSE_SECONDS_MAX:
         gc.freeze()
+    return _trimmed()
+
+
+def _trimmed() -> int:
+    """Return free memory to the system, and count the blocks that remain."""
     if _trim is not None:
         _trim(0)
     return sys.getallocatedblocks()

@@ -33,6 +33,19 @@ async def test_a_cycle_is_collected_within_a_round_and_a_long_pause_is_not_repea
 
 
 @on_loop
+async def test_a_busy_process_examines_its_old_objects_once_a_round(monkeypatch):
+    monkeypatch.setattr(memory, "gc", Mock())
+    monkeypatch.setattr("sys.getallocatedblocks", Mock(side_effect=range(0, 10**8, memory.CHANGED_BLOCKS_MIN)))
+    round_ended = asyncio.Event()
+
+    task = asyncio.create_task(memory.release_memory(round_ended.set))
+    await round_ended.wait()
+    task.cancel()
+
+    assert [call.args for call in memory.gc.collect.call_args_list] == [(1,)] * (memory.CHECKS_PER_ROUND - 1) + [()]
+
+
+@on_loop
 async def test_cache_entries_leave_gradually(monkeypatch):
     monkeypatch.setattr(memory, "CHECK_SECONDS", 0)
     cache, round_ended = Cache(), asyncio.Event()

@@ -1,0 +1,248 @@
+"""One week with the tutorial's cluster. Alice, its administrator, follows the manual, and nobody has a root token.
+
+Other tests run each page on a new server. Here, each recipe meets the state that the earlier ones have left.
+"""
+
+import csv
+import re
+import time
+from datetime import UTC, datetime
+
+import pytest
+
+from tests.e2e.setup_command.company import TUTORIAL, Company, Server, quoted, recipe
+from tests.e2e.setup_command.conftest import PASSWORD, contents
+from tests.support.harness import wait_until
+from tests.support.identity_provider import IdentityProvider
+from tests.support.outside import outside_server
+
+pytestmark = [pytest.mark.slow, pytest.mark.programs("logrotate"), pytest.mark.timeout(400)]
+
+APPROLE, CI_JOBS, IDENTITY, LEAVING, POLICIES = (
+    f"guides/auth/{name}.md" for name in ("approle", "ci-jobs", "identity", "leaving", "policies")
+)
+AUDIT, BACKUPS, RECOVERING = (f"guides/operate/{name}.md" for name in ("audit", "backups", "recovering"))
+PUSH_TO_MAIN = {"repository": "example/shop", "ref": "refs/heads/main", "event_name": "push"}
+
+
+@pytest.fixture
+def company(new_box, bucket, tmp_path):
+    issuer = IdentityProvider(int(time.time()))
+    with outside_server(issuer.respond) as web:
+        issuer.address = web.address
+        yield Company(tmp_path, [new_box() for _ in range(3)], bucket, issuer)
+
+
+@pytest.mark.xfail(reason="with `setup -dir`, all nodes write to the leader's audit log", raises=FileNotFoundError)
+def test_a_week_with_the_manual(company):
+    on_monday_three_machines_become_a_cluster(company)
+    on_tuesday_the_teams_get_their_folders(company)
+    on_wednesday_an_application_and_a_ci_job_get_their_secrets(company)
+    on_thursday_the_audit_log_is_rotated(company)
+    on_friday_all_machines_lose_power(company)
+    on_saturday_dave_leaves(company)
+    on_sunday_deleted_secrets_are_recovered(company)
+
+
+def on_monday_three_machines_become_a_cluster(company):
+    first, second, third = company.servers
+    founding = recipe(TUTORIAL, "-admin=alice", {"10.0.0.1 ": f"{first.address} "})
+    shown = first.set_up(founding, {"password": [PASSWORD], "Have you stored": ["y"]})
+    company.shares, company.fingerprint = re.findall(r"Key \d: (\S+)", shown), re.search(r"sha256:\w+", shown)[0]
+    inviting = recipe(TUTORIAL, "operator invite", {"10.0.0.2": second.address, "10.0.0.3": third.address})
+    invitations = re.findall(r"\S{100,}", first.follow(inviting))
+    for server, invitation in zip((second, third), invitations, strict=True):
+        server.set_up(recipe(TUTORIAL, "setup -join"), {"Invitation": [invitation], "Key": company.shares[:3]})
+    first.export(**company.bucket.variables)
+    first.follow(recipe(TUTORIAL, "backup enable", {"example-backups": company.bucket.name}))
+    first.follow(recipe(TUTORIAL, "backup drill"), {"Key": company.shares[1:4]})
+    company.alice = company.laptop_of("alice", PASSWORD)
+
+    wait_until_healthy(company)
+    assert {(*each["policies"], each["creation_ttl"]) for each in company.tokens()} == {("admin", "default", 8 * 3600)}
+
+
+def on_tuesday_the_teams_get_their_folders(company):
+    alice, teams = company.alice, {"carol": "shop", "dave": "shop", "erin": "bank"}
+    for name, team in teams.items():
+        names = {"carol": name, "CAROL": name.upper(), "blue": team, "correct-horse": f"of-{name}"}
+        alice.follow(recipe(IDENTITY, "identity/entity-alias", names))
+    alice.follow(recipe(POLICIES, "policy write personal"))
+    alice.run("conclave token create -output-policy | conclave policy write child-tokens -")
+    names = {"teams/": "", "$CAROL": "$CAROL,$DAVE,$ERIN", "policies=staff": "policies=staff,personal,child-tokens"}
+    alice.follow(recipe(IDENTITY, "policy write staff", names))
+    alice.run("conclave kv put secret/shop/db password=first; conclave kv put secret/bank/db password=of-the-bank")
+    company.carol, company.dave, company.erin = map(company.laptop_of, teams, [f"of-{name}" for name in teams])
+    for person in (company.carol, company.dave, company.erin):
+        person.run(f"conclave kv put secret/users/{person.name}/notes text=private")
+    company.child_token = company.dave.run("conclave token create -field=token")
+
+    assert company.readable_by(company.carol.token) == {"shop/db", "users/carol/notes"}
+    assert company.readable_by(company.erin.token) == {"bank/db", "users/erin/notes"}
+    assert "permission denied" in company.carol.run("conclave kv put secret/shop/db password=mine", exit_code=2)
+
+
+def on_wednesday_an_application_and_a_ci_job_get_their_secrets(company):
+    alice = company.alice
+    alice.follow(recipe(APPROLE, "auth enable approle"))
+    # The recipe's last line fails in Alice's shell: see `test_the_administrator_tries_the_token_of_an_application`.
+    *logging_in, _ = recipe(APPROLE, "ROLE_ID=").commands.splitlines()
+    alice.type("\n".join(logging_in))
+    ids = {each: alice.variable(each) for each in ("ROLE_ID", "SECRET_ID")}
+    company.application = company.host("application", **ids)
+    alice.follow(recipe(CI_JOBS, "auth enable jwt", {"https://ci.example.com": company.issuer.address}))
+
+    assert password_of_the_application(company) == "correct-horse"
+    assert company.readable_by(alice.variable("TOKEN")) == {"shop/db"}
+    check_that_a_ci_job_deploys(company)
+    for claim in PUSH_TO_MAIN:
+        stranger = {"role": "deploy", "jwt": company.issuer.token(aud="conclave", **PUSH_TO_MAIN | {claim: "other"})}
+        assert company.status_of("PUT", "auth/jwt/login", stranger) == 400
+
+
+def on_thursday_the_audit_log_is_rotated(company):
+    company.alice.follow(recipe(AUDIT, "audit list"))
+    assert company.can_read(company.child_token, "shop/db")  # Dave reads it in no other way.
+    company.alice.follow(recipe(AUDIT, "-path=secret/shop/db"))
+    reads = reads_of_the_password(company)
+    assert set(reads.values()) == {"alice", "carol", "dave", "shop", "repo:example/shop"}
+    reads |= carol_reads_at_each_node(company)
+
+    for _ in range(2):  # The second rotation compresses the first file.
+        for server in company.servers:
+            server.rotate_audit_log()
+        reads |= carol_reads_at_each_node(company)
+
+    assert reads_of_the_password(company) == reads
+    for server in company.servers:
+        assert [each.suffix == ".gz" for each in sorted(server.machine.logs.glob("audit.log-*"))] == [True, False]
+
+
+def on_friday_all_machines_lose_power(company):
+    reads = reads_of_the_password(company)
+    company.alice.run("conclave kv put secret/bank/db password=written-last")
+
+    for server in company.servers:
+        server.cut_power()
+    for server in company.servers:
+        assert "is sealed" in server.run(server.setup)
+    assert company.status_of("GET", "secret/data/shop/db", token=company.carol.token) == 503
+    for server in company.servers:
+        for share in company.shares[2:]:
+            server.type(quoted(TUTORIAL, "conclave operator unseal"), {"Key": [share]})
+
+    wait_until_healthy(company)
+    assert reads_of_the_password(company) == reads
+    assert company.erin.run("conclave kv get -field=password secret/bank/db") == "written-last"
+    assert company.readable_by(company.child_token) == {"shop/db", "users/dave/notes"}
+    assert company.can_log_in(company.dave)
+    assert password_of_the_application(company) == "correct-horse"
+    check_that_a_ci_job_deploys(company)
+
+
+def on_saturday_dave_leaves(company):
+    alice, dave = company.alice, company.dave
+
+    alice.follow(recipe(LEAVING, "-dry-run dave"))
+
+    assert company.readable_by(dave.token) == company.readable_by(company.child_token) == set()
+    assert not company.can_log_in(dave)
+    assert alice.variable("DAVE") not in {each["entity_id"] for each in company.tokens()}
+    known = what_dave_knows(company)
+    assert sorted(each["path"] for each in known) == ["secret/data/shop/db", "secret/data/users/dave/notes"]
+
+    alice.export(EDITOR="sed -i -e s/correct-horse/after-dave/ -e s/private/removed/")
+    for each in known:
+        alice.type(each["command"])
+
+    assert what_dave_knows(company) == []
+    assert company.can_log_in(company.carol)
+    assert company.carol.run("conclave kv get -field=password secret/shop/db") == "after-dave"
+    assert password_of_the_application(company) == "after-dave"
+
+
+def on_sunday_deleted_secrets_are_recovered(company):
+    alice, before = company.alice, datetime.now(UTC)
+    alice.run("conclave kv metadata delete secret/shop/db; conclave kv metadata delete secret/shop/deploy")
+    assert company.status_of("GET", "secret/data/shop/db", token=company.carol.token) == 404
+    wait_until(lambda: newest_backup_time(company) > before, "the backup has that time", poll_seconds=0.5)
+    alice.follow(recipe(BACKUPS, "backup status", {"example-backups": company.bucket.name}))
+
+    names = {"team": "shop", "database": "db"}
+    past = {"2027-03-01T14:30:00Z": f"{before:%FT%T.%fZ}", "mail": "deploy"}
+    assert "after-dave" in alice.follow(recipe(RECOVERING, "snapshot load", names | past))
+    alice.follow(recipe(RECOVERING, "old-database", names))
+    alice.follow(recipe(RECOVERING, "-recursive", {"team": "shop"}))
+    alice.follow(recipe(RECOVERING, "snapshot unload"))
+
+    assert password_of_the_application(company) == "after-dave"
+    check_that_a_ci_job_deploys(company)
+    assert not company.can_log_in(company.dave)
+    wait_until_healthy(company)
+
+
+@pytest.mark.xfail(reason="with the tutorial's named server, `VAULT_TOKEN=… conclave` stops", raises=AssertionError)
+def test_the_administrator_tries_the_token_of_an_application(box):
+    box.found()
+    alice = Server(box)
+    alice.follow(recipe(APPROLE, "auth enable approle"))
+
+    alice.follow(recipe(APPROLE, "ROLE_ID="))
+
+
+def wait_until_healthy(company):
+    def tolerates_a_failure():
+        shown = company.alice.run("conclave status -cluster || true")
+        return re.search(r"Cluster: +healthy", shown) and "No failure tolerance" not in shown and shown
+
+    assert "offsite is running" in wait_until(tolerates_a_failure, "the cluster is healthy", poll_seconds=0.5)
+
+
+def password_of_the_application(company):
+    names = {"https://vault.example.com:8200": company.servers[1].url, "app/database": "shop/db"}
+    return company.application.run(recipe(TUTORIAL, "import hvac", names).commands).strip()
+
+
+def check_that_a_ci_job_deploys(company):
+    """Run a job on a new runner. Its token is short-lived, and neither in the job's log nor on the runner."""
+    runner = company.host("runner", VAULT_ADDR=company.servers[2].url, VAULT_CACERT="ca.pem")
+    (runner.home / "token.jwt").write_text(
+        company.issuer.token(aud="conclave", sub="repo:example/shop", **PUSH_TO_MAIN)
+    )
+
+    log = runner.follow(recipe(CI_JOBS, "jwt=@token.jwt"))
+    log += runner.follow(recipe("guides/clients/run.md", "run -mask", {"shop/web": "shop/deploy"}))
+
+    token = runner.variable("VAULT_TOKEN")
+    assert token not in log
+    assert [file for file, content in contents(runner.home).items() if token.encode() in content] == []
+    assert runner.json("conclave token lookup -format=json")["data"]["creation_ttl"] == 600
+    assert runner.json("conclave token renew -increment=24h -format=json")["auth"]["lease_duration"] <= 3600
+    assert company.readable_by(token) == {"shop/db"}
+
+
+def carol_reads_at_each_node(company):
+    """Each node records its read in its present file. Return the reads as `reads_of_the_password` does."""
+    reads = {}
+    for server in company.servers:
+        request_id = server.request("GET", "secret/data/shop/db", token=company.carol.token)[1]["request_id"]
+        assert request_id in server.machine.audit_log.read_text()
+        reads[request_id] = "carol"
+    return reads
+
+
+def reads_of_the_password(company):
+    """Return who has read it, by the id of the request."""
+    found = company.alice.json("conclave audit search -format=json -path=secret/shop/db -operation=read")
+    assert found["incomplete"] == []
+    return {each["request_id"]: each["who"] for each in found["requests"] if each["outcome"] == "ok"}
+
+
+def what_dave_knows(company):
+    assert "Incomplete" not in company.alice.follow(recipe(LEAVING, "remaining.csv"))
+    return list(csv.DictReader((company.alice.home / "remaining.csv").read_text().splitlines()))
+
+
+def newest_backup_time(company):
+    [archive] = company.alice.json("conclave backup status -format=json")
+    return datetime.fromisoformat(archive["newest_time"])

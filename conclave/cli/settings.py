@@ -106,6 +106,13 @@ def chosen_server(
     if others and is_script and address and not variable(environment, SERVER_VARIABLE)[1]:
         warn(f'Warning: using {Settings(address).shown_address} from the environment, not the default server "{name}"')
         return ""
+    if others and not address and all(each.endswith("_TOKEN") for each in others):
+        namespace = f" VAULT_NAMESPACE={named.namespace}" if named.namespace else ""
+        raise UsageError(
+            f"The chosen server is {named.destination}, but {others[0]} may belong to another server.\n"
+            f"To send that token to {name}, also set VAULT_ADDR={named.shown_address}{namespace}. "
+            f"To use your login there, run `unset {' '.join(others)}`, or add -server={name}."
+        )
     if others:
         raise UsageError(
             f"The chosen server is {named.destination}, but the environment has another address, namespace or token.\n"

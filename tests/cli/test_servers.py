@@ -1,6 +1,7 @@
 """Named servers and token helpers: which token goes where."""
 
 import json
+import re
 import subprocess
 from contextlib import closing
 
@@ -116,6 +117,14 @@ def test_a_variable_that_contradicts_the_chosen_server_stops_the_command(named, 
     assert f"unset {name}" in named("read", "a").err
     assert "unset CONCLAVE_SERVER" in named("servers", "use", "test").err
     assert server.seen == other.seen == []
+
+
+def test_the_advice_for_a_token_without_an_address_works(named, server):
+    named.set(CONCLAVE_SERVER="prod", VAULT_TOKEN="hvs.job")
+
+    named.set(**dict(re.findall(r"(VAULT_\w+)=(\S+?)\.? ", named("read", "a").err)))
+
+    assert (named("read", "a").code, sent(server)) == (0, ["hvs.job"])
 
 
 def test_a_changed_address_needs_a_new_login(named, server, other):

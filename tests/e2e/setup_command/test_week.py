@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.e2e.setup_command.company import TUTORIAL, Company, Server, quoted, recipe
+from tests.e2e.setup_command.company import TUTORIAL, Company, quoted, recipe
 from tests.e2e.setup_command.conftest import PASSWORD, contents
 from tests.support.harness import wait_until
 from tests.support.identity_provider import IdentityProvider
@@ -33,7 +33,6 @@ def company(new_box, bucket, tmp_path):
         yield Company(tmp_path, [new_box() for _ in range(3)], bucket, issuer)
 
 
-@pytest.mark.xfail(reason="with `setup -dir`, all nodes write to the leader's audit log", raises=FileNotFoundError)
 def test_a_week_with_the_manual(company):
     on_monday_three_machines_become_a_cluster(company)
     on_tuesday_the_teams_get_their_folders(company)
@@ -85,9 +84,9 @@ def on_tuesday_the_teams_get_their_folders(company):
 def on_wednesday_an_application_and_a_ci_job_get_their_secrets(company):
     alice = company.alice
     alice.follow(recipe(APPROLE, "auth enable approle"))
-    # The recipe's last line fails in Alice's shell: see `test_the_administrator_tries_the_token_of_an_application`.
-    *logging_in, _ = recipe(APPROLE, "ROLE_ID=").commands.splitlines()
-    alice.type("\n".join(logging_in))
+    naming = quoted(TUTORIAL, "export VAULT_ADDR=https://vault.example.com:8200")
+    alice.run(naming.replace("https://vault.example.com:8200", company.servers[0].url))
+    alice.follow(recipe(APPROLE, "ROLE_ID="))
     ids = {each: alice.variable(each) for each in ("ROLE_ID", "SECRET_ID")}
     company.application = company.host("application", **ids)
     alice.follow(recipe(CI_JOBS, "auth enable jwt", {"https://ci.example.com": company.issuer.address}))
@@ -179,15 +178,6 @@ def on_sunday_deleted_secrets_are_recovered(company):
     check_that_a_ci_job_deploys(company)
     assert not company.can_log_in(company.dave)
     wait_until_healthy(company)
-
-
-@pytest.mark.xfail(reason="with the tutorial's named server, `VAULT_TOKEN=… conclave` stops", raises=AssertionError)
-def test_the_administrator_tries_the_token_of_an_application(box):
-    box.found()
-    alice = Server(box)
-    alice.follow(recipe(APPROLE, "auth enable approle"))
-
-    alice.follow(recipe(APPROLE, "ROLE_ID="))
 
 
 def wait_until_healthy(company):

@@ -19,7 +19,7 @@ SNAPSHOT_AGE_SECONDS_MAX: Final = 7 * 86_400
 SNAPSHOT_DELAY_SECONDS_MAX: Final = 3600
 """With a schedule, a snapshot is reported when its successor is this late."""
 LAG_SECONDS_MAX: Final = 120
-"""An idle primary writes a segment each minute."""
+"""Even an idle primary writes several segments in this time."""
 TOLERANT_VOTERS: Final = 3
 
 _EFFECTS: Final = {

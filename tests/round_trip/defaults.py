@@ -8,7 +8,7 @@ from conclave.sdk.fields.descriptions import fields_of
 from conclave.sdk.fields.marks import OLDER_NAME_OF, marked_fields
 from tests.round_trip.trials import is_same
 
-EMPTY = (None, "", 0, "0", "0s", [], {})
+EMPTY: tuple[object, ...] = (None, "", 0, "0", "0s", [], {})
 
 
 def unstated_defaults(declared, record):

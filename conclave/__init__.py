@@ -3,6 +3,7 @@
 The packages, highest first; each imports only those below it (`docs/internals/architecture.md` has the diagram):
 
 * `cli`, `testing`: commands, flags and output; a server in memory, which tests import as `conclave.sdk.testing`
+* `setup`: a new machine's files and service
 * `server`, `kubernetes`, `migration`: a node; the injector and the plugins of kube-apiserver; reading Vault's data
 * `agent`: the agent and the proxy, whose logins and failover those plugins use
 * `workers`: the server's worker processes
@@ -10,6 +11,7 @@ The packages, highest first; each imports only those below it (`docs/internals/a
 * `plugins`: adds the plugins of installed packages to the registries of the next line
 * `system`, `engines`, `methods`: `sys/`, secrets engines and auth methods
 * `core`: the request path and the server's own state: mounts, tokens, policies, leases, audit
+* `providers`, `status`, beside `core`: the APIs of vendors; the faults of a cluster
 * `sdk`, `config`, `client`: all that an engine imports; the configuration; an HTTP client for Vault's API
 * `cluster`, `telemetry`: consensus; logs and metrics
 * `storage`: the log, the state, the barrier and snapshots
@@ -24,9 +26,9 @@ from conclave import _moved
 
 sys.meta_path.insert(0, _moved.Finder())
 
-__version__ = "0.5.0.dev0"
+__version__ = "0.5.0"
 
-BUILD_DATE = "2027-01-02T00:00:00Z"
+BUILD_DATE = "2027-01-04T00:00:00Z"
 """The date of this version, for builds without a known commit (`revision.py`)."""
 
 API_VERSION = "2.7.2"

@@ -8,6 +8,7 @@ then executed alone.
 """
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final, TypeAlias, TypeVar
@@ -25,6 +26,10 @@ WRITES_MIN: Final = 3
 WRITES_MAX: Final = 48
 SECONDS_MAX: Final = 0.01
 """A stage ends at this limit, so that heartbeats stay on time. The other writes begin again in the next slice."""
+CROWDED_SECONDS: Final = 0.1
+"""For so long after a burst, a write that seems to be alone is probably the first of the next burst."""
+LOGIN_DELAY_SECONDS: Final = 0.002
+"""If that write is a login, its slice waits so long for the others. Clients that only write must not be slowed down."""
 
 Write: TypeAlias = tuple[Plan, Request, Done]
 Ready: TypeAlias = tuple[Prepared, Request, Done]
@@ -51,35 +56,41 @@ class Staging:
         self._stages_of, self._execute, self._commit = stages_of, execute, commit
         self._waiting: deque[Write] = deque()
         self._writes_max = WRITES_MAX  # fewer while writes are slow, so that few begin again
-        self._last_count = 0
+        self._crowded_until_seconds = -math.inf
         self._is_scheduled = False
 
     @property
     def is_crowded(self) -> bool:
         """Whether writes have been arriving together, so that even the first of a burst should wait for the others."""
-        return bool(self._waiting) or self._last_count >= WRITES_MIN
+        return bool(self._waiting) or asyncio.get_running_loop().time() < self._crowded_until_seconds
 
     def add(self, plan: Plan, request: Request, done: Done) -> None:
-        """Let a write wait for the end of this iteration."""
-        self._waiting.append((plan, request, done))
+        """Let a write wait for the next slice."""
         if not self._is_scheduled:
-            self._schedule()
+            has_waited = request.follows_handshake  # see `commit_delay.py`
+            self._schedule(is_delayed=self.is_crowded and not (plan.is_authenticated or has_waited))
+        self._waiting.append((plan, request, done))
 
     def start_all(self) -> None:
         """Start all waiting writes at once, so that a node that stops can reject them."""
         while self._waiting:
             self._execute(*self._waiting.popleft())
 
-    def _schedule(self) -> None:
+    def _schedule(self, *, is_delayed: bool = False) -> None:
         self._is_scheduled = True
-        asyncio.get_running_loop().call_soon(self._next_slice)
+        if is_delayed:
+            asyncio.get_running_loop().call_later(LOGIN_DELAY_SECONDS, self._next_slice)
+        else:
+            asyncio.get_running_loop().call_soon(self._next_slice)
 
     def _next_slice(self) -> None:
         self._is_scheduled = False
         if not self._waiting:
             return
         self._schedule()
-        count = self._last_count = min(len(self._waiting), self._writes_max)
+        count = min(len(self._waiting), self._writes_max)
+        if count >= WRITES_MIN:
+            self._crowded_until_seconds = asyncio.get_running_loop().time() + CROWDED_SECONDS
         writes = [self._waiting.popleft() for _ in range(count)]
         alone, late = self._prepare(writes) if count >= WRITES_MIN else (writes, [])
         for write in self._in_time(alone, late):

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from conclave.core.audit import broker
 from conclave.core.audit.devices import DeviceFailed
-from conclave.core.node.staging import SECONDS_MAX, WRITES_MAX, WRITES_MIN
+from conclave.core.node.staging import CROWDED_SECONDS, LOGIN_DELAY_SECONDS, SECONDS_MAX, WRITES_MAX, WRITES_MIN
 from conclave.core.request.pacing import FIRST_WRITES
 from conclave.sdk import Context, Engine, MountContext, Response, operation
 from conclave.sdk.engine import Operation
@@ -123,6 +123,30 @@ async def test_failed_logins_of_a_burst_lock_out_a_later_right_one(wrap_ttl_seco
 
         await asyncio.gather(first, guesses)
         assert isinstance((await right)[0], PermissionDenied)
+
+
+@pytest.mark.parametrize(
+    ("path", "pause_seconds", "is_staged"),
+    [("auth/approle/login", 0, True), ("auth/approle/login", CROWDED_SECONDS, False), ("auth/token/create", 0, False)],
+)
+@on_loop
+async def test_soon_after_a_burst_only_logins_wait_for_each_other(path, pause_seconds, is_staged):
+    async with started_vault() as fake:
+        fields = {"role_id": "r", "secret_id": "right"} if "login" in path else {}
+        await fake.write("sys/auth/approle", {"type": "approle"})
+        await fake.write("auth/approle/role/r", {"role_id": "r"})
+        await fake.write("auth/approle/role/r/custom-secret-id", {"secret_id": "right"})
+        await fake.write(path, fields)
+        await burst(fake, secrets(20), {"data": {}})
+        await asyncio.sleep(pause_seconds + LOGIN_DELAY_SECONDS)
+        before, outcomes = staged(fake), []
+
+        for _ in range(WRITES_MIN):
+            outcomes.append(burst(fake, [path], fields))
+            await asyncio.sleep(LOGIN_DELAY_SECONDS / (WRITES_MIN + 1))
+
+        assert all(each.auth for [each] in await asyncio.gather(*outcomes))
+        assert staged(fake) - before == WRITES_MIN * is_staged
 
 
 class Calling(Engine):

@@ -32,9 +32,9 @@ HTTP_FLAGS: Final = (
     Flag("agent-address", "Address of an agent in front of the server.", variable="AGENT_ADDR"),
     Flag("approval-reason", "If a request needs an approval, why you want it. Approvers see this text."),
     Flag("ca-cert", "File with CA certificates (PEM) for the server's certificate.", variable="CACERT"),
-    Flag("ca-path", "Directory of such files; -ca-cert has precedence.", variable="CAPATH"),
+    Flag("ca-path", "Directory of CA certificate files; -ca-cert has precedence.", variable="CAPATH"),
     Flag("client-cert", "File with the client's certificate (PEM).", variable="CLIENT_CERT"),
-    Flag("client-key", "File with the private key of that certificate (PEM).", variable="CLIENT_KEY"),
+    Flag("client-key", "File with the private key of -client-cert (PEM).", variable="CLIENT_KEY"),
     Flag(
         "disable-redirects",
         "Do not follow redirects; otherwise, one is followed.",
@@ -59,7 +59,7 @@ FORMAT: Final = Flag("format", "table, json or yaml; for `read` also raw.", defa
 FIELD: Final = Flag("field", "Print only this field; without a newline if the output is a pipe.")
 OUTPUT_FLAGS: Final = (FIELD, FORMAT)
 YES: Final = Flag("yes", "Do not ask for a confirmation.", Kind.BOOLEAN)
-DR_TOKEN: Final = Flag("dr-token", "Operation token for a secondary cluster; it replaces the usual token.")
+DR_TOKEN: Final = Flag("dr-token", "A token from `operator generate-root -dr-token`; it replaces the usual token.")
 
 
 class Command(NamedTuple):

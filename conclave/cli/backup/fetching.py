@@ -17,7 +17,7 @@ from conclave.formats.durations import NANOSECONDS
 from conclave.formats.retention import format_days
 from conclave.formats.timestamps import parse_moment, parse_rfc3339, rfc3339
 
-TIME: Final = Flag("time", 'The time of the state: in RFC 3339, or like "10 minutes ago". The newest by default.')
+TIME: Final = Flag("time", 'The point in time to read: in RFC 3339, or like "10 minutes ago". The newest by default.')
 FILE_PREFIX: Final = Flag("file-prefix", "The archive's file_prefix, if the URL has several archives.")
 SOURCE_FLAGS: Final = (TIME, Flag("name", "Without URL: the cluster's archive, if it has several."), FILE_PREFIX)
 ORIGIN: Final = "Key Shares Of"

@@ -50,7 +50,7 @@ def whoami(call: Call) -> int:
 def logout(call: Call) -> int:
     """Revoke your token, and forget it.
 
-    Its child tokens and leases end, too. It asks before it revokes a root token, or forgets a token that may stay valid.
+    Its child tokens and leases end, too. It asks before it revokes a root token, or forgets a token without revoking it.
     """
     settings = bulk_settings(call.client.settings)
     if not settings.token:

@@ -35,7 +35,7 @@ _NO_ROUTE: Final = ("unsupported path", "unsupported operation", "enterprise-onl
     Flag("history", "List the requests that have run, were denied or withdrawn, or have expired.", Kind.BOOLEAN),
 )
 def list_requests(call: Call) -> int:
-    """List the requests that you can approve, and your own."""
+    """List the requests that you can approve, and your own, each with its ACCESSOR."""
     is_history = call.flags.boolean("history")
     with doing("Error listing requests"):
         try:

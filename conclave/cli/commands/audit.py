@@ -19,8 +19,8 @@ _IN_TABLE: Final = ("time", "who", "operation", "path", "outcome", "remote_addre
 @command(
     "audit enable [options] TYPE [K=V...]",
     Flag("description", "A description."),
-    Flag("local", "Do not replicate it.", Kind.BOOLEAN),
-    Flag("path", "Its name; the type if not set."),
+    Flag("local", "Do not replicate the device; Conclave ignores it.", Kind.BOOLEAN),
+    Flag("path", "The device's name; TYPE if not set."),
     arguments=(0, ANY_NUMBER),
 )
 def enable(call: Call) -> int:
@@ -46,7 +46,7 @@ def enable(call: Call) -> int:
 
 @command("audit disable [options] PATH", arguments=(1, 1))
 def disable(call: Call) -> int:
-    """Disable an audit device. Hashes in its log can no longer be compared.
+    """Disable an audit device. sys/audit-hash can then no longer reproduce the hashes in its log.
 
     $ conclave audit disable file/
     """
@@ -89,12 +89,12 @@ def list_devices(call: Call) -> int:
     FORMAT,
     Flag("allow-missing-end", "Accept that the newest records are missing, as in a copy or an old file.", Kind.BOOLEAN),
     Flag("allow-missing-logs", "Accept that whole logs are missing, such as those of other devices.", Kind.BOOLEAN),
-    Flag("allow-missing-start", "Accept that the oldest records are missing, or have no chain.", Kind.BOOLEAN),
+    Flag("allow-missing-start", "Accept that the oldest records are missing, or predate chain=true.", Kind.BOOLEAN),
     Flag("node", "Expect only the records of the node with this id; otherwise all. Can be repeated.", Kind.STRINGS),
     arguments=(1, ANY_NUMBER),
 )
 def verify(call: Call) -> int:
-    """Verify the log of a chained audit device.
+    """Verify the log of an audit device that has the option chain=true.
 
     Names the first record that was changed, removed, inserted, duplicated, reordered or cut off. Give the files of all nodes
     and all rotations, in any order, plain or gzip; "-" reads stdin. The server gets only hashes of the records.
@@ -113,7 +113,7 @@ def verify(call: Call) -> int:
     "audit search [options] [FILE...]",
     LIST_FORMAT,
     Flag("path", 'Only this API path, or a path as for "kv get". A last "*" or "/" matches everything below.'),
-    Flag("who", "Only this login or role name, MOUNT/NAME, or entity. Child tokens count for their person."),
+    Flag("who", "Only this login or role name, MOUNT/NAME, or entity. Includes their child tokens."),
     Flag("since", "Only after this age or time, such as 7d or 2027-03-01T14:30:00Z."),
     Flag("operation", "Only this operation, such as read."),
     Flag("denied", "Only denied requests.", Kind.BOOLEAN),

@@ -23,14 +23,24 @@ _API_DEVICES: Final = (
 
 @command(
     "backup enable [options] URL",
-    Flag("keep", "The least time to keep, such as 30d or 12h; 7d for a new archive."),
+    Flag("keep", "How long to keep backups at least, such as 30d or 12h; 7d for a new archive."),
     Flag("name", f'The archive\'s name. By default that of the archive at URL, or "{NAME}".'),
     Flag("endpoint", "Address of a server other than AWS. For a new bucket, AWS_ENDPOINT_URL by default."),
     Flag("region", "The bucket's region. For a new bucket, AWS_REGION by default."),
-    Flag("credentials", '"env" stores your AWS_ACCESS_KEY_ID and its secret; with "nodes", each node uses its role.'),
-    Flag("append-only", "Never delete or overwrite an object; the bucket's lifecycle must expire them.", Kind.BOOLEAN),
-    Flag("interval", "The time between two base snapshots; 1h, or more for a -keep beyond a month."),
-    Flag("set", "Another setting of snapshot-auto, such as aws_s3_enable_kms=true. Can be repeated.", Kind.PAIRS),
+    Flag(
+        "credentials", '"env" stores your AWS_ACCESS_KEY_ID and its secret; with "nodes", each node uses its AWS role.'
+    ),
+    Flag(
+        "append-only",
+        "Never delete or overwrite an object; a lifecycle rule of the bucket must expire old ones.",
+        Kind.BOOLEAN,
+    ),
+    Flag("interval", "The time between two full snapshots; by default 1h, or more if -keep exceeds a month."),
+    Flag(
+        "set",
+        "Another field of sys/storage/raft/snapshot-auto/config, such as aws_s3_enable_kms=true. Can be repeated.",
+        Kind.PAIRS,
+    ),
     YES,
     arguments=(1, 1),
     has_trailing_flags=True,
@@ -38,8 +48,9 @@ _API_DEVICES: Final = (
 def enable(call: Call) -> int:
     """Back up continuously to a bucket or a directory.
 
-    URL is s3://BUCKET/PREFIX, or a directory that all nodes share. A new bucket gets the key in your AWS_ variables, if there
-    is one. Run the command again to change a setting; it asks before it shortens or moves an archive.
+    URL is s3://BUCKET/PREFIX, or a directory that all nodes share. The backups there are called an archive. For a new
+    bucket, the cluster stores your AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, if they are set. Run the command again to
+    change a setting; it asks before it keeps fewer backups or changes the URL.
 
         $ conclave backup enable s3://example-backups/vault -keep=7d
     """
@@ -63,7 +74,8 @@ def enable(call: Call) -> int:
 def status(call: Call) -> int:
     """Print the state of each archive, and the times that it can restore.
 
-    The exit code is 2 if there is no archive, or if one is failing, paused or still empty. Past gaps are only listed.
+    The exit code is 2 if there is no archive, or if one is failing, paused or still empty. Past periods without backups
+    are listed, but do not change the exit code.
 
         $ conclave backup status
     """
@@ -92,9 +104,10 @@ def status(call: Call) -> int:
 def drill(call: Call) -> int:
     """Restore a backup into a temporary node, and report what it has.
 
-    The node runs inside this command, without jobs, audit devices or listeners, and is deleted afterwards. It needs the key
-    shares or the seal of the backup's time; without a file, it prompts for shares. The archive is read from this machine,
-    with your AWS credentials. With URL, no server is needed. Without URL and -time, a fault of the archive fails the drill.
+    The node runs inside this command, without background work, audit devices or listeners, and is deleted afterwards. It
+    needs the key shares or the seal that the cluster had at the backup's time; unless a flag gives them, it prompts for
+    shares. The archive is read from this machine, with your AWS credentials. With URL, no server is needed. With neither
+    URL nor -time, the drill also fails if the archive is paused or failing, or ends earlier than the cluster reports.
 
         $ conclave backup drill
         $ conclave backup drill -seal-config=/etc/conclave/conclave.hcl s3://example-backups/vault
@@ -152,13 +165,13 @@ def _show_drill(call: Call, report: dict[str, Any]) -> None:
 @command(
     "backup restore [options] [URL]",
     *SOURCE_FLAGS,
-    Flag("dry-run", "Only print what the restore would set back.", Kind.BOOLEAN),
+    Flag("dry-run", "Only print the changes that the restore would undo.", Kind.BOOLEAN),
     YES,
     arguments=(0, 1),
     has_trailing_flags=True,
 )
 def restore(call: Call) -> int:
-    """Set the whole cluster back to a time of its archive.
+    """Restore the whole cluster to a point in time, from its backups.
 
     It prints what would be lost, and asks. To get back one secret, use `conclave recover` instead. The archive is read from
     this machine, with your AWS credentials. With URL, this also restores a lost cluster on a node that is not initialized.

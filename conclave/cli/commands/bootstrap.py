@@ -34,8 +34,8 @@ WAIT_NS: Final = 240 * 10**9
 def bootstrap(call: Call) -> int:
     """Initialize and unseal a new cluster, and store its keys in a Kubernetes Secret.
 
-    It runs in a pod, and takes the addresses of all members, which need retry_join. It changes nothing if one of them
-    is initialized. The Secret gets the keys init.json and root-token.
+    It runs in a pod, and takes the addresses of all members, which need retry_join. It changes nothing if one of them is
+    initialized. The Secret gets two entries: init.json, with the key shares, and root-token.
 
         $ conclave operator bootstrap -secret=vault/vault-keys http://vault-0.vault-internal:8200
     """

@@ -54,7 +54,7 @@ complete -c conclave -f -a '(__conclave_words)'""",
 
 @command(
     "completion bash|zsh|fish",
-    Flag("words", "For the script: print the words that complete the line in CONCLAVE_LINE.", Kind.BOOLEAN),
+    Flag("words", "Used by the printed script: print the words that complete the line in CONCLAVE_LINE.", Kind.BOOLEAN),
     arguments=(1, 1),
     is_http=False,
 )

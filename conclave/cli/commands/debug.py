@@ -44,10 +44,20 @@ _FILES: Final = {"server-status": "server_status"}
 
 @command(
     "debug [options]",
-    Flag("compress", "Write a .tar.gz file instead of a directory.", Kind.BOOLEAN, default=True),
+    Flag("compress", "Write a .tar.gz file; -compress=false writes a directory.", Kind.BOOLEAN, default=True),
     Flag("duration", "Duration of the collection.", Kind.DURATION, default=parse_strict_duration_ns("2m")),
-    Flag("interval", "Interval for the state of the server.", Kind.DURATION, default=parse_strict_duration_ns("30s")),
-    Flag("metrics-interval", "Interval for metrics.", Kind.DURATION, default=parse_strict_duration_ns("10s")),
+    Flag(
+        "interval",
+        "Time between two samples of host, requests and server-status.",
+        Kind.DURATION,
+        default=parse_strict_duration_ns("30s"),
+    ),
+    Flag(
+        "metrics-interval",
+        "Time between two samples of the metrics.",
+        Kind.DURATION,
+        default=parse_strict_duration_ns("10s"),
+    ),
     LOG_FORMAT,
     Flag("output", "Output path; by default, a name with the time."),
     Flag("target", f"What to collect: {', '.join(TARGETS)}. Can be repeated; by default, everything.", Kind.STRINGS),

@@ -15,7 +15,7 @@ EXIT_USAGE: Final = 3
     "operator diagnose [options]",
     FORMAT,
     Flag("config", "File or directory of the configuration. Can be repeated.", Kind.STRINGS, variable="CONFIG_PATH"),
-    Flag("skip", "listener, storage, autounseal, or the name of a check. Can be repeated.", Kind.STRINGS),
+    Flag("skip", "listener, storage, autounseal, or a check's name from the output. Can be repeated.", Kind.STRINGS),
     Flag("debug", "Also print the effective configuration, without secrets, to standard error.", Kind.BOOLEAN),
     is_http=False,
     usage_exit_code=EXIT_USAGE,

@@ -14,7 +14,7 @@ from conclave.formats.text import printable
     "events subscribe [options] TYPE",
     Flag("path", "Only events whose path matches this pattern. Can be repeated.", Kind.STRINGS),
     Flag("namespaces", "Also events of the child namespaces that match this pattern. Can be repeated.", Kind.STRINGS),
-    Flag("filter", "Only events for which this expression holds."),
+    Flag("filter", "Only events that match this expression; see docs/reference/event-delivery.md."),
     Flag("cursor", "Start after the event with this cursor, instead of with the next one."),
     Flag("timeout", "Stop after this time.", Kind.DURATION),
     FORMAT._replace(help="Accepted for compatibility; the output is always JSON."),
@@ -23,9 +23,10 @@ from conclave.formats.text import printable
 def subscribe(call: Call) -> int:
     """Print events until interrupted, each as one line of JSON.
 
-    TYPE is a pattern, in which `*` matches any characters. After a lost connection, the command reconnects
-    with its cursor, so it prints each event once and in order. It fails if the token is revoked, or if the
-    cursor is too old. It warns of an unknown type, and if the token's policies permit no such events.
+    TYPE is a pattern, in which `*` matches any characters. Each event has a cursor, its position in the event log. After
+    a lost connection, the command resumes at the last cursor, so it prints each event once and in order. It fails if the
+    token is revoked, or if the log no longer reaches back to the cursor. It warns of an unknown type, and if the token's
+    policies permit no such events.
 
     $ conclave events subscribe 'kv*'
     $ conclave events subscribe -path='secret/data/shop/*' kv-v2/data-write

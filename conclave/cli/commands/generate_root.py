@@ -25,17 +25,17 @@ _LETTERS: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz012345678
 @command(
     "operator generate-root [options] [KEY]",
     FORMAT,
-    Flag("init", "Start it.", Kind.BOOLEAN),
+    Flag("init", "Start the ceremony.", Kind.BOOLEAN),
     Flag("status", "Print the progress.", Kind.BOOLEAN),
-    Flag("cancel", "Cancel it, and discard the entered shares.", Kind.BOOLEAN),
+    Flag("cancel", "Cancel the ceremony, and discard the entered shares.", Kind.BOOLEAN),
     Flag("decode", "Decrypt this encoded token with -otp; - reads it from stdin."),
     Flag("generate-otp", "Print a one-time password of the right length.", Kind.BOOLEAN),
     Flag("otp", "The one-time password to start with, or to decode with."),
     Flag("pgp-key", "File with a PGP public key that encrypts the token instead."),
-    Flag("nonce", "Nonce of the ceremony."),
+    Flag("nonce", "The nonce that -init printed."),
     Flag(
         "dr-token",
-        "Create a DR operation token on a secondary, or on a cluster that is behind its archive.",
+        "Create a DR operation token on a secondary, or on a cluster whose backups are newer than its data.",
         Kind.BOOLEAN,
     ),
     Flag("recovery-token", "Rejected: there is no recovery mode.", Kind.BOOLEAN),
@@ -44,7 +44,8 @@ _LETTERS: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz012345678
 def generate_root(call: Call) -> int:
     """Create a root token with a quorum of key shares.
 
-    Start the ceremony, let the holders of shares enter them, then decode the token that the last one gets.
+    This is a ceremony: start it with -init, and let each owner of a key share enter that share. The last owner gets the
+    encoded token; decode it with the one-time password of -init.
 
         $ conclave operator generate-root -init
         $ conclave operator generate-root -nonce=...

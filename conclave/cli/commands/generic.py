@@ -13,7 +13,9 @@ from conclave.client.errors import EXIT_OK, CommandError, Intercepted, Rejected,
 from conclave.client.responses import Secret, secret_of
 
 _FORCE: Final = Flag("force", "Write without data.", Kind.BOOLEAN, aliases=("f",))
-_SNAPSHOT: Final = Flag("snapshot-id", "Read from this loaded snapshot instead of the live state.")
+_SNAPSHOT: Final = Flag(
+    "snapshot-id", "Read from this snapshot of `operator raft snapshot load` instead of the live state."
+)
 _PAGE: Final = (
     _SNAPSHOT,
     Flag("after", "Only names after this one."),

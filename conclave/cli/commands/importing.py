@@ -12,9 +12,9 @@ _SERVER_FLAGS: Final = (
     Flag("from-token-file", 'File with a token of that server, or "-"; else CONCLAVE_FROM_TOKEN, else a prompt.'),
     Flag("from-namespace", "The namespace of that server to copy, with those below it."),
     Flag("from-ca-cert", "File with CA certificates (PEM) for that server's certificate."),
-    Flag("from-tls-server-name", "Server name to expect in that certificate."),
+    Flag("from-tls-server-name", "Server name to expect in the certificate of -from."),
     Flag("from-client-cert", "File with a client certificate (PEM) for that server."),
-    Flag("from-client-key", "File with the private key of that certificate (PEM)."),
+    Flag("from-client-key", "File with the private key of -from-client-cert (PEM)."),
 )
 
 
@@ -42,9 +42,9 @@ def import_snapshot(call: Call) -> int:
         $ conclave operator import -unseal-keys-file=shares.txt vault.snap
         $ conclave operator import -seal-config=/etc/vault.d/vault.hcl vault.snap
 
-    With -from, it copies what the server's API returns, and lists the rest: keys, passwords, secret ids, tokens and leases.
-    It only reads the source, and keeps what the target already has. The exit code is 2 if a path could not be read, or is
-    different on the target.
+    With -from, it copies what the server's API returns, and lists what it cannot copy: keys, passwords, secret ids,
+    tokens and leases. It only reads the source, and keeps what the target already has. The exit code is 2 if a path could
+    not be read, or is different on the target.
 
         $ conclave operator import -from=https://vault.example.com:8200 -from-token-file=old-token
     """

@@ -43,12 +43,18 @@ _OPTIONS: Final = (
     _Option("log-format", "standard or json."),
     _Option("telemetry-path", "Serve metrics for Prometheus at this path."),
     _Option("tls-cert-file", "The webhook's certificate; read again when it changes."),
-    _Option("tls-key-file", "Its private key."),
+    _Option("tls-key-file", "The private key of -tls-cert-file."),
     _Option("tls-min-version", "tls12 or tls13."),
     _Option("tls-auto", "Create a certificate, and put it into this MutatingWebhookConfiguration."),
-    _Option("tls-auto-hosts", "Host names of that certificate, separated by commas."),
-    _Option("use-leader-elector", "Share that certificate with other replicas through a Secret.", kind=Kind.BOOLEAN),
-    _Option("tls-secret", "Name of that Secret, in the namespace that the variable NAMESPACE names."),
+    _Option("tls-auto-hosts", "Host names in the certificate of -tls-auto, separated by commas."),
+    _Option(
+        "use-leader-elector",
+        "Share the certificate of -tls-auto with other replicas through a Secret.",
+        kind=Kind.BOOLEAN,
+    ),
+    _Option(
+        "tls-secret", "Name of the Secret of -use-leader-elector, in the namespace that the variable NAMESPACE names."
+    ),
     _Option("vault-cacert-bytes", "The server's CA certificate for agents: PEM, plain or in base64."),
     _Option("vault-address", "The server's addresses for agents, with commas; required.", "service", "VAULT_ADDR"),
     _Option("vault-image", annotation="agent-image"),
@@ -84,7 +90,8 @@ _OPTIONS: Final = (
 def injector(call: Call) -> int:
     """Run the Kubernetes webhook that adds agents to annotated pods.
 
-    The Helm chart installs it. It runs in the foreground until SIGTERM or SIGINT.
+    The Helm chart installs it. It runs in the foreground until SIGTERM or SIGINT. The annotations are listed in
+    docs/reference/injector.md.
 
         $ conclave injector -vault-address=https://vault.vault.svc:8200 -tls-cert-file=tls.crt -tls-key-file=tls.key
     """

@@ -22,7 +22,9 @@ _CONFIG_DIRECTORY: Final = "/etc/conclave-kubernetes"
     "kubernetes setup [options]",
     Flag("signer", "Set up the signer of service account tokens.", Kind.BOOLEAN),
     Flag("kms", "Set up the encryption of Secrets.", Kind.BOOLEAN),
-    Flag("name", "The cluster's name. Policies and roles are NAME-signer and NAME-kms.", default="kubernetes"),
+    Flag(
+        "name", "The Kubernetes cluster's name. Policies and roles are NAME-signer and NAME-kms.", default="kubernetes"
+    ),
     Flag("output-dir", "Also save the files in this directory, with the plugins' credentials."),
     Flag(
         "issuer", "The API server's --service-account-issuer; https://kubernetes.default.svc.cluster.local by default."
@@ -36,24 +38,29 @@ _CONFIG_DIRECTORY: Final = "/etc/conclave-kubernetes"
     Flag("kms-key", "Name of the transit key; NAME by default."),
     Flag("kms-listen", "host:port for the KMS plugin's health and metrics; none by default."),
     Flag("auth", "How the plugins log in: approle or cert.", default="approle"),
-    Flag("auth-mount", "Path of that auth method; its type by default."),
+    Flag("auth-mount", "Path of the auth method of -auth; its type by default."),
     Flag("plugin-ca", "For -auth=cert: file with the CA of the plugins' client certificates."),
     Flag("plugin-address", "A node's URL for the plugins; all members by default. Can be repeated.", Kind.STRINGS),
     Flag("deploy", "How the plugins run: static-pod or systemd.", default="static-pod"),
     Flag("image", "The image of the static pods; conclave with this version's tag by default."),
-    Flag("program", "The program of the systemd units.", default="/opt/conclave/bin/conclave"),
+    Flag("program", "Path of conclave in the systemd units.", default="/opt/conclave/bin/conclave"),
     Flag("config-dir", f"The files' directory on the control plane; -output-dir by default, or {_CONFIG_DIRECTORY}."),
-    Flag("socket-dir", "The directory of the sockets there.", default="/run/conclave-kubernetes"),
-    Flag("state-dir", "The directory of the signer's public keys there.", default="/var/lib/conclave-kubernetes"),
-    Flag("overwrite", "Reset policies, roles and files that differ. Keys and rules always stay.", Kind.BOOLEAN),
+    Flag("socket-dir", "The sockets' directory on the control plane.", default="/run/conclave-kubernetes"),
+    Flag(
+        "state-dir",
+        "The directory of the signer's public keys on the control plane.",
+        default="/var/lib/conclave-kubernetes",
+    ),
+    Flag("overwrite", "Reset policies, roles and files that differ. Keys and signing rules always stay.", Kind.BOOLEAN),
     FORMAT,
 )
 def setup(call: Call) -> int:
-    """Prepare the vault to sign a cluster's tokens and to encrypt its Secrets.
+    """Prepare the vault to sign a Kubernetes cluster's tokens and to encrypt its Secrets.
 
-    It creates mounts, keys, a first rule, policies and roles. It prints the flags of kube-apiserver, the
-    EncryptionConfiguration, the plugins' configuration, and static pods or systemd units. Without -signer and -kms, it
-    sets up both. Only -output-dir creates credentials, as files with mode 0600.
+    The plugins are `kubernetes signer` and `kubernetes kms`. This creates their mounts, keys, policies and roles, and a
+    signing rule that allows all service accounts. It prints the flags of kube-apiserver, the EncryptionConfiguration, the
+    plugins' configuration, and static pods or systemd units. Without -signer and -kms, it sets up both. Only -output-dir
+    creates credentials, as files with mode 0600.
 
     It is safe to repeat: what exists is kept, with a warning if it differs.
 

@@ -49,8 +49,9 @@ def edit(call: Call) -> int:
     """Change or create a secret in your editor.
 
     The editor is $EDITOR, else $VISUAL, else vi, or notepad on Windows. It gets the secret as JSON. An unchanged or empty
-    file writes nothing, and somebody else's change is not overwritten. After an error, edit again, or the file is kept.
-    With -yes, the editor opens again after the first conflict, with your values on top; other errors end the command.
+    file writes nothing, and somebody else's change is not overwritten. After an error, it offers to edit again; if you
+    decline, it keeps the file. If somebody else has changed the secret, -yes merges their changes and reopens the editor
+    once; your values take precedence. With -yes, any other error ends the command.
 
     The file is in a private directory below $TMPDIR, $XDG_RUNTIME_DIR or /dev/shm, and is removed at the end. On macOS
     ($TMPDIR) and Windows (%TEMP%), that directory is on the disk.

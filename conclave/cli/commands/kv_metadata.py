@@ -21,7 +21,9 @@ _SETTINGS: Final = (
     Flag("max-versions", "Number of versions to keep; 0: the engine's setting.", Kind.INTEGER),
     Flag("owner", 'The person or team that looks after the secret, for reports; "" removes it.'),
     Flag(
-        "rotation-period", "Age at which generated fields rotate, or reports call it overdue; 0: never.", Kind.DURATION
+        "rotation-period",
+        "Age at which generated fields rotate, or `report` calls the secret overdue; 0: never.",
+        Kind.DURATION,
     ),
 )
 _REMOVE: Final = Flag("remove-custom-metadata", "A custom metadata entry to remove. Can be repeated.", Kind.STRINGS)
@@ -54,7 +56,7 @@ def get(call: Call) -> int:
 
 @command("kv metadata put [options] KEY", FORMAT, MOUNT, *_SETTINGS, arguments=(1, 1))
 def put(call: Call) -> int:
-    """Set the metadata of a secret, which may not have any versions yet.
+    """Set the metadata of a secret, even before its first version exists.
 
     $ conclave kv metadata put -mount=secret -max-versions=5 -owner=ops -rotation-period=90d app
     """

@@ -29,9 +29,9 @@ _CONFLICT_REMEDY: Final = "-overwrite adds a version to it; -replace removes it 
 def export(call: Call) -> int:
     """Write the secrets at and below a path as JSON, with their versions and metadata.
 
-    The output is not encrypted. FILE gets mode 0600, and its name only when it is complete; without it, the output goes to
-    stdout. The API does not return the data of deleted versions. Secrets that the token may not read are listed, and the exit
-    code is then 2.
+    The output is not encrypted. FILE has mode 0600, and appears only when it is complete; without FILE, the output goes
+    to stdout. The API does not return the data of deleted versions. Secrets that the token may not read are listed, and
+    the exit code is then 2.
 
         $ conclave kv export secret/shop shop.json
         $ conclave kv export -mount=secret | conclave kv import -mount=copy
@@ -90,8 +90,12 @@ def _output(call: Call, name: str) -> Iterator[IO[bytes]]:
     Flag("by-namespace", "Write a Kubernetes Secret to PATH/NAMESPACE/NAME instead of PATH/NAME.", Kind.BOOLEAN),
     Flag("current-only", "Import only the current data of each secret, without versions and metadata.", Kind.BOOLEAN),
     Flag("dry-run", "Change nothing; report what would be written.", Kind.BOOLEAN),
-    Flag("overwrite", "If a different secret exists, write the current data as its next version.", Kind.BOOLEAN),
-    Flag("replace", "If a different secret exists, remove it with all its versions first.", Kind.BOOLEAN),
+    Flag(
+        "overwrite",
+        "If a different secret exists at the path, add the imported current data as its next version.",
+        Kind.BOOLEAN,
+    ),
+    Flag("replace", "If a different secret exists at the path, remove it with all its versions first.", Kind.BOOLEAN),
     Flag("type", "The type of the file: export, env or kubernetes. By default, its content decides."),
     arguments=(0, 2),
 )
@@ -99,7 +103,8 @@ def import_secrets(call: Call) -> int:
     """Write secrets from the output of `kv export`, a .env file or Kubernetes Secret manifests.
 
     Without FILE, it reads stdin. Nothing is written unless the whole input is valid. Version numbers are preserved, but
-    creation times are new. The command can be repeated after an interruption. The exit code is 2 if a secret is left out.
+    creation times are new. The command can be repeated after an interruption. The exit code is 2 if a secret was not
+    imported.
 
         $ conclave kv import secret/shop shop.json
         $ conclave kv import -mount=secret shop/web .env

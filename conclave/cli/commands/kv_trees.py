@@ -33,7 +33,7 @@ TREE_FLAGS: Final = (
 )
 _EARLIER: Final = 'For earlier deletions, use a flag such as -since="2 days ago".'
 _CURRENT_ONLY: Final = Flag(
-    "current-only", "Take only the current data; a move discards older versions and metadata.", Kind.BOOLEAN
+    "current-only", "Transfer only the current data; `kv move` then discards older versions and metadata.", Kind.BOOLEAN
 )
 
 
@@ -41,9 +41,9 @@ _CURRENT_ONLY: Final = Flag(
 def copy(call: Call) -> int:
     """Copy a secret or a tree, with versions and metadata, also to another mount.
 
-    TARGET is the new path; if it ends in a slash, a single secret keeps its name in that folder. After a question, a
-    different secret there gets the current data as a new version, and its metadata is replaced. The exit code is 2 if a
-    secret is left out.
+    TARGET is the new path; if it ends in a slash, a single secret keeps its name in that folder. If another secret exists
+    at the target, the command asks first. It then adds the source's current data as a new version, and replaces the
+    metadata. The exit code is 2 if a secret was not copied.
 
         $ conclave kv copy secret/shop/db secret/shop/db-replica
         $ conclave kv copy -recursive -dry-run staging/shop production/shop
@@ -56,9 +56,9 @@ def copy(call: Call) -> int:
 def move(call: Call) -> int:
     """Move or rename a secret or a tree, with versions and metadata, also to another mount.
 
-    A secret is removed only after its copy is checked, and only if it has not changed. After an interruption, run the same
-    command again. It asks before it moves a tree, or adds versions to a different secret. Deleted versions are undeleted
-    for a moment, to read them. The exit code is 2 if a secret stays behind.
+    A secret is removed only after its copy is checked, and only if it has not changed. After an interruption, run the
+    same command again. It asks before it moves a tree, or adds versions to an existing secret. Deleted versions are
+    undeleted for a moment, to read them. The exit code is 2 if a secret was not moved.
 
         $ conclave kv move secret/shop/db secret/billing/
         $ conclave kv move -recursive secret/shop apps/shop

@@ -20,9 +20,9 @@ _LOADED: Final = "sys/storage/raft/snapshot-load"
 @command(
     "operator raft snapshot load [options] [FILE]",
     *OUTPUT_FLAGS,
-    Flag("archive", "Load from the archive with this name in snapshot-auto, instead of a file."),
+    Flag("archive", "Load from this archive, as named by `backup status`, instead of a file."),
     TIME._replace(help=f"{TIME.help} It needs -archive."),
-    Flag("url", "With -archive: the URL of one of its base snapshots."),
+    Flag("url", "With -archive: load the archive's full snapshot that has this URL."),
     arguments=(0, 1),
 )
 def load(call: Call) -> int:
@@ -73,16 +73,16 @@ def unload(call: Call) -> int:
 @command(
     "recover [options] PATH",
     *OUTPUT_FLAGS,
-    Flag("snapshot-id", "The loaded snapshot; required."),
+    Flag("snapshot-id", "The id from `operator raft snapshot load`; required."),
     Flag("from", "The path in the snapshot, if it is not PATH."),
-    Flag("recursive", "Recover all secrets below a folder. Newer secrets stay.", Kind.BOOLEAN),
+    Flag("recursive", "Recover all secrets below a folder. Secrets created after the snapshot stay.", Kind.BOOLEAN),
     arguments=(1, 1),
 )
 def recover(call: Call) -> int:
     """Recover a secret, a folder, a policy, a role or a disabled mount from a loaded snapshot.
 
-    It needs the capability "recover" on each path that it writes, and "read" on those of -from. Policies, roles and auth
-    methods also need the right to write them.
+    It needs the capability "recover" on each path that it writes, and "read" on the source paths of -from. Policies,
+    roles and auth methods also need the right to write them.
 
         $ conclave recover -snapshot-id="$ID" secret/data/app
         $ conclave recover -snapshot-id="$ID" -recursive secret/data/team/

@@ -47,7 +47,7 @@ def login(call: Call) -> int:
 
     The method "token" (the default) takes an existing token as its argument; "-" reads it from stdin, and without an
     argument, it is prompted for. With lookup=false, it is not checked. Other methods take their credentials as K=V pairs;
-    "-" reads a JSON object of them, or else the password.
+    "-" reads the password from stdin, or a JSON object with the pairs.
 
         $ conclave login hvs.CAES...
         $ conclave login -method=userpass username=alice

@@ -42,8 +42,8 @@ class MigrationError(CommandError):
         Kind.INTEGER,
         10,
     ),
-    Flag("reset", "Rejected: a migration leaves no lock.", Kind.BOOLEAN),
-    Flag("start", "Rejected: a migration copies all records or none."),
+    Flag("reset", "Vault's flag; it is rejected, because a migration leaves no lock.", Kind.BOOLEAN),
+    Flag("start", "Vault's flag; it is rejected, because a migration copies all records or none."),
     is_http=False,
 )
 def migrate(call: Call) -> int:

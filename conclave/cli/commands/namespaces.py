@@ -35,7 +35,7 @@ _THRESHOLD_DEFAULT: Final = 3
 def create(call: Call) -> int:
     """Create a namespace below the one of the request.
 
-    With key shares, it starts sealed, and the shares are printed once.
+    With -key-shares, it has its own seal and starts sealed, and the shares are printed once.
 
         $ conclave namespace create team-a/
     """
@@ -135,7 +135,7 @@ def delete(call: Call) -> int:
     arguments=(1, 1),
 )
 def delete_sealed(call: Call) -> int:
-    """Delete a sealed namespace without its key. Its accounts in external systems are not revoked."""
+    """Delete a sealed namespace without its key. Its dynamic secrets are not revoked."""
     return _delete(call, "/delete-sealed", {"force": "true"} if call.flags.boolean("force") else None)
 
 

@@ -51,7 +51,7 @@ def health_check(call: Call) -> int:
     """Check a pki mount for expiring issuers and risky settings.
 
     The exit code is that of the worst finding: 0 none, 2 informational, 3 warning, 4 critical, 5 the server lacks an
-    endpoint, 6 the token lacks a permission. 1 means that the checks could not run.
+    endpoint that a check needs, 6 the token lacks a permission. 1 means that the checks could not run.
 
         $ conclave pki health-check -return-indicator=warning pki
     """

@@ -69,7 +69,7 @@ def info(call: Call) -> int:
     Flag("plugin", "The name of the plugin whose mounts are reloaded."),
     Flag("mounts", "The paths of mounts to reload instead, separated by commas. Can be repeated.", Kind.STRINGS),
     Flag("type", "With -plugin: auth, database or secret; by default, all with that name."),
-    Flag("scope", "global: on all nodes."),
+    Flag("scope", "global, or empty; with Conclave, both have the same effect."),
 )
 def reload(call: Call) -> int:
     """Reload the mounts of a plugin: their connections to external systems are opened again.

@@ -135,9 +135,7 @@ def fmt(call: Call) -> int:
 
 
 WHO = (
-    Flag(
-        "policy", "A policy, possibly several times. By default, the policies of the token in use count.", Kind.STRINGS
-    ),
+    Flag("policy", "A policy, possibly several times. By default, your token's policies are used.", Kind.STRINGS),
     Flag("name", "Explain the access of this person or application, named as for `access show`."),
     Flag("of-token", "Explain the access of this token."),
     Flag("accessor", "Explain the access of the token with this accessor."),
@@ -167,7 +165,7 @@ def explain(call: Call) -> int:
 def test(call: Call) -> int:
     """Check a policy against a table of expected results, before it is written.
 
-    Each line of the file names a policy, a policy's file, or a result:
+    Each line of the file is `policy NAME` for a stored policy, `file PATH` for a local one, or an expected result:
 
         file app.hcl
         allow read   secret/data/app/db

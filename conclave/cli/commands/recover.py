@@ -14,11 +14,12 @@ from conclave.client.errors import UsageError
 def recover(call: Call) -> int:
     """Recover a cluster that has lost its quorum for good.
 
-    Stop all nodes that are left. Without -apply this changes nothing. It shows what a survivor holds, and what would be
-    kept, committed and lost: run it on every survivor, and choose the one with the highest last term and, among those, the
-    highest last index. With -apply that node becomes the only member. Wipe the data directories of all others before
-    they join again: the cluster rejects them with their old data. Expiry and rotations in external systems then wait for
-    `conclave operator take-over`, or for a restore of the newest backup.
+    Stop all nodes that are left. Without -apply this changes nothing. It shows the node's position in the Raft log, and
+    which writes would be kept or lost. Run it on every surviving node. Choose the node with the highest "Last Term"; in a
+    tie, the highest "Last Index". With -apply that node becomes the only member.
+
+    Wipe the data directories of all others before they join again: the cluster rejects them with their old data. Expiry
+    and rotations in external systems then wait for `conclave operator take-over`, or for a restore of the newest backup.
 
         $ conclave operator raft recover -path=/var/lib/conclave
 

@@ -20,15 +20,19 @@ _FLAGS: Final = (
     THRESHOLD,
     PGP_KEYS,
     batch_keys.REVOKE,
-    Flag("init", "Start it.", Kind.BOOLEAN),
+    Flag("init", "Start the ceremony.", Kind.BOOLEAN),
     Flag("status", "Print the progress.", Kind.BOOLEAN),
-    Flag("cancel", "Cancel it, and discard the entered shares.", Kind.BOOLEAN),
-    Flag("verify", "Verify a new share; with -init: require this verification.", Kind.BOOLEAN),
-    Flag("nonce", "Nonce of the ceremony."),
-    Flag("target", "barrier, or recovery for the recovery keys of an automatic seal.", default="barrier"),
+    Flag("cancel", "Cancel the ceremony, and discard the entered shares.", Kind.BOOLEAN),
+    Flag("verify", "Enter a new share to verify it; with -init: keep the old shares until then.", Kind.BOOLEAN),
+    Flag("nonce", "The nonce that -init printed."),
+    Flag(
+        "target",
+        "barrier for the unseal key's shares, or recovery for the recovery keys of an automatic seal.",
+        default="barrier",
+    ),
     Flag("backup", "Store an encrypted copy of the new shares on the server; needs -pgp-keys.", Kind.BOOLEAN),
-    Flag("backup-retrieve", "Print that copy.", Kind.BOOLEAN),
-    Flag("backup-delete", "Delete that copy.", Kind.BOOLEAN),
+    Flag("backup-retrieve", "Print the copy of -backup.", Kind.BOOLEAN),
+    Flag("backup-delete", "Delete the copy of -backup.", Kind.BOOLEAN),
 )
 _WARNING: Final = """\
 WARNING! The new shares are shown once, unencrypted, after the last old share. Keep them safe: without
@@ -48,7 +52,7 @@ _REKEY: Final = _Words("rekey", "Success! Canceled rekeying (if it was started)"
 
 @command("operator rotate-keys [options] [KEY]", *_FLAGS, arguments=(0, 1))
 def rotate_keys(call: Call) -> int:
-    """Create new key shares, as `operator rekey` does; OpenBao's name of that command.
+    """Create new key shares, as `operator rekey` does; this is OpenBao's name for it.
 
     Only this command creates the first recovery keys of a cluster that has none.
 
@@ -62,9 +66,8 @@ def rotate_keys(call: Call) -> int:
 def rekey(call: Call) -> int:
     """Create new key shares with a quorum of the old ones.
 
-    Start the ceremony, then let the holders of the old shares enter them; the last one gets the new shares.
-    With -namespace, they are those of a namespace with its own seal. With PGP keys, each new share is encrypted for
-    its holder.
+    Start the ceremony, then let each owner of an old share enter it; the last owner gets the new shares. With -namespace,
+    it replaces the shares of a namespace that has its own seal. With PGP keys, each new share is encrypted for its owner.
 
         $ conclave operator rekey -init -key-shares=2 -key-threshold=2 -pgp-keys=ann.asc,bob.asc -backup
         $ conclave operator rekey -nonce=...

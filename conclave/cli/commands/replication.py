@@ -24,15 +24,15 @@ _RUN_FLAGS: Final = (
     "operator replication pair [options] SECONDARY-ADDRESS",
     Flag("archive", "Name of the primary's archive, if it has several."),
     Flag("id", "Name of the secondary on the primary. It replaces a pairing of that name."),
-    Flag("secondary-token", 'Token of the secondary, if it does not know yours; @file reads a file, and "-" stdin.'),
+    Flag("secondary-token", 'Token for the secondary, if yours is not valid there; @file reads a file, and "-" stdin.'),
     *_RUN_FLAGS,
     arguments=(1, 1),
 )
 def pair(call: Call) -> int:
     """Make another cluster a secondary of this one.
 
-    A new secondary is an initialised cluster of one node; its data is replaced. A former primary first saves the writes that
-    it discards. The TLS flags apply to both clusters. If the command is interrupted, run it again.
+    A new secondary is an initialised cluster of one node; its data is replaced. A former primary first saves its
+    unreplicated writes in a snapshot. The TLS flags apply to both clusters. If the command is interrupted, run it again.
 
         $ conclave operator replication pair -secondary-token=@west.token https://west.example.com:8200
     """
@@ -52,8 +52,8 @@ def pair(call: Call) -> int:
 def switchover(call: Call) -> int:
     """Swap the roles of this primary and a secondary, without losing a write.
 
-    It first checks the lag, versions, plugins, audit devices and the token. If it is interrupted, run it again with the same
-    addresses. Neither may be that of a load balancer for both clusters.
+    It first checks the lag, versions, plugins, audit devices and the token. If it is interrupted, run it again with the
+    same addresses. Do not use the address of a load balancer that serves both clusters.
 
         $ conclave operator replication switchover https://west.example.com:8200
     """
@@ -66,7 +66,11 @@ def switchover(call: Call) -> int:
     "operator replication promote [options]",
     DR_TOKEN,
     Flag("force", "Promote even if the archive is unreachable. Stop the former primary first.", Kind.BOOLEAN),
-    Flag("ignore-claim", "Promote even if another cluster was promoted. Only if that one is lost.", Kind.BOOLEAN),
+    Flag(
+        "ignore-claim",
+        "Promote even if another cluster was promoted. Use it only if that cluster is lost.",
+        Kind.BOOLEAN,
+    ),
     *_RUN_FLAGS,
 )
 def promote(call: Call) -> int:

@@ -24,7 +24,9 @@ WATCH_SECONDS_MIN: Final = 0.1
     Flag("mount", "Mount path of the engine; each -path is then below it."),
     Flag("allow", "Let a secret set this dangerous variable, such as PATH. Can be repeated.", Kind.STRINGS),
     Flag("pass-token", "Give the program the token and its server, as VAULT_TOKEN and VAULT_ADDR.", Kind.BOOLEAN),
-    Flag("mask", "Replace the values and their secret parts in the program's output with *****.", Kind.BOOLEAN),
+    Flag(
+        "mask", "Replace secrets in the program's output with *****, also a password from within a URL.", Kind.BOOLEAN
+    ),
     Flag("watch", "Restart the program when a secret changes, or a lease cannot be renewed.", Kind.BOOLEAN),
     Flag("interval", "The time between the reads of -watch; 5s if not set.", Kind.DURATION),
     arguments=(1, ANY_NUMBER),
@@ -33,15 +35,16 @@ WATCH_SECONDS_MIN: Final = 0.1
 def run(call: Call) -> int:
     """Run a program with secrets as environment variables.
 
-    Each key becomes a variable; values other than text become JSON. Leases are renewed, and revoked at the end. Signals,
-    the terminal and the exit code pass through. Nothing starts if a secret is missing, or if a variable changes which code
-    runs, such as LD_PRELOAD.
+    Each key becomes a variable; values other than text become JSON. Leases are renewed, and revoked at the end. The
+    program gets the terminal and the signals, and its exit code is returned. Nothing starts if a secret is missing, or if
+    it sets a variable that changes which code runs, such as LD_PRELOAD.
 
         $ conclave run -path=secret/shop/web -- ./shop serve
         $ conclave run -watch -mask -path=secret/shop/web -path=database/creds/shop -- npm start
 
     A path can have options, joined by "&": prefix, rename, names=upper, version and override=true. `FOLDER/*` reads all
-    secrets below a folder. A template escapes the values in the login and the query of an address.
+    secrets below a folder. In a URL, -template percent-encodes the values in the credentials and the query. See
+    docs/reference/run.md.
 
         $ conclave run -path='secret/shop/web?version=3&prefix=SHOP_' -path='secret/shared/*?names=upper' -- ./shop
         $ conclave run -path='database/creds/shop?rename=username:PGUSER,password:PGPASSWORD' -- psql

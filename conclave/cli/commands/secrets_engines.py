@@ -11,7 +11,7 @@ from conclave.client.errors import EXIT_OK
 @command(
     "secrets enable [options] TYPE",
     *ENABLE_FLAGS,
-    Flag("force-no-cache", "Disable caching for the engine.", Kind.BOOLEAN),
+    Flag("force-no-cache", "Disable caching; Conclave ignores it.", Kind.BOOLEAN),
     arguments=(1, 1),
 )
 def enable(call: Call) -> int:

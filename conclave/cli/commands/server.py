@@ -39,7 +39,7 @@ _NO_RECOVERY_MODE: Final = """\
     Flag("dev-tls", "Like -dev, with HTTPS and generated certificates.", Kind.BOOLEAN),
     Flag("dev-tls-cert-dir", "Directory for the certificates of -dev-tls; temporary by default."),
     Flag("dev-tls-san", "Additional name or address in the certificate of -dev-tls. Can be repeated.", Kind.STRINGS),
-    Flag("dev-cluster-json", "File for the address and root token of -dev."),
+    Flag("dev-cluster-json", "Write the address and root token of -dev to this file."),
     Flag("exit-on-core-shutdown", "Accepted for compatibility: the process always exits with its node.", Kind.BOOLEAN),
     is_http=False,
 )

@@ -22,7 +22,7 @@ from conclave.formats.text import TextError, clean_value
     "servers add [options] NAME ADDRESS",
     *(flag._replace(variable="") for flag in HTTP_FLAGS if flag.name in FLAGS and flag.name != "address"),
     Flag("address", "The address, instead of the second argument."),
-    Flag("ca-fingerprint", "Fetch the cluster's own CA, which must have this SHA-256 fingerprint."),
+    Flag("ca-fingerprint", "Fetch and trust the cluster's CA, if it has this fingerprint from `operator tls status`."),
     Flag("force", "Replace a server of this name. It keeps its token only if the address is the same.", Kind.BOOLEAN),
     arguments=(1, 2),
     is_http=False,
@@ -116,7 +116,7 @@ def use(call: Call) -> int:
     """Make a named server the default.
 
     It applies in all shells, unless -server, -address or CONCLAVE_SERVER chooses another one. If VAULT_ADDR names another
-    server, commands stop at a terminal; without one, they use VAULT_ADDR, and warn.
+    server, a command at a terminal fails; in a script, it uses VAULT_ADDR and warns.
 
         $ conclave servers use staging
     """

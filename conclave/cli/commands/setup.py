@@ -34,8 +34,8 @@ def setup(call: Call) -> int:
     """Set up this machine as a node of a new or an existing cluster.
 
     Writes a configuration with TLS, an audit log and the web interface, and starts the service. A new cluster gets its
-    keys, the engine secret/ and an administrator; its root token is revoked. The command asks for what it lacks.
-    A repeat continues, or changes nothing. It never overwrites data, keys or an edited file.
+    keys, the engine secret/ and an administrator; its root token is revoked. The command asks for what it lacks. If it is
+    interrupted, run it again. It never overwrites data, keys or an edited file.
 
         $ conclave setup -address=10.0.0.1 -name=vault.example.com -admin=alice
         $ conclave operator invite 10.0.0.2 10.0.0.3

@@ -40,7 +40,7 @@ MANIFEST_BYTES_MAX: Final = 1 << 20
 def save(call: Call) -> int:
     """Save a snapshot of the cluster's encrypted state.
 
-    The file gets its name after a complete download. A pipe, or standard output for "-", is written after that, too.
+    FILE is written only after the download is complete and checked. It can be a pipe, or "-" for standard output.
 
         $ conclave operator raft snapshot save backup.snap
         $ conclave operator raft snapshot save - | gpg -c > backup.gpg
@@ -67,13 +67,13 @@ def _download(call: Call, file: IO[bytes], query: dict[str, str]) -> None:
     is_http=False,
 )
 def fetch(call: Call) -> int:
-    """Fetch the state of any time from an archive, without a server or keys.
+    """Make a snapshot file for a point in time from a backup archive, without a server or keys.
 
     URL is s3://BUCKET/PREFIX or a directory. S3 uses AWS's usual credentials (variables, a profile or a role),
-    AWS_REGION, AWS_ENDPOINT_URL and AWS_CA_BUNDLE. Every command that takes a snapshot takes FILE. "-" is standard output.
+    AWS_REGION, AWS_ENDPOINT_URL and AWS_CA_BUNDLE. The result is saved as the snapshot FILE; "-" is standard output.
 
-    Without FILE, it lists the times that can be fetched. Check the newest: an archive that has lost its last segments only
-    ends earlier.
+    Without FILE, it lists the times that can be fetched. Check that the newest time is recent: if the archive has lost
+    its newest objects, there is no error.
 
         $ conclave operator raft snapshot fetch s3://backups/vault
         $ conclave operator raft snapshot fetch -time=2027-03-01T14:30:00Z s3://backups/vault backup.snap
@@ -100,12 +100,13 @@ def fetch(call: Call) -> int:
     FORMAT,
     Flag(
         "dry-run",
-        "Check the snapshot and print what a restore would set back, without changing anything.",
+        "Check the snapshot and print the changes that a restore would undo, without changing anything.",
         Kind.BOOLEAN,
     ),
     Flag(
         "force",
-        "Allow a snapshot of another cluster, whose seal is needed afterwards. Several nodes must have that automatic seal.",
+        "Allow a snapshot of another cluster, whose key shares or automatic seal are needed afterwards. "
+        "With several nodes, each must already have that cluster's automatic seal.",
         Kind.BOOLEAN,
     ),
     arguments=(1, 1),
@@ -113,7 +114,7 @@ def fetch(call: Call) -> int:
 def restore(call: Call) -> int:
     """Restore the cluster's state from a snapshot.
 
-    Warnings name what the restore sets back, such as revoked tokens and rotated credentials.
+    Warnings name the changes that the restore undoes, such as revocations of tokens and rotations of credentials.
 
     A node that is not initialized takes a snapshot of any cluster and storage, without a token or -force. The key shares or
     the automatic seal of the snapshot's cluster then unseal it. FILE can be a pipe, or "-" for standard input.
@@ -137,15 +138,16 @@ def restore(call: Call) -> int:
     "operator raft snapshot inspect [options] FILE",
     FORMAT,
     Flag("details", "Also print the number and size of the records in each directory.", Kind.BOOLEAN),
-    Flag("depth", "1 counts by directory; 0, or 2 and more, by record. Implies -details.", Kind.COUNT, 1),
-    Flag("filter", "Count only the keys that start with this prefix. Implies -details."),
+    Flag("depth", "1 prints a row per directory; any other number, a row per record. Implies -details.", Kind.COUNT, 1),
+    Flag("filter", "Only records whose hashed name starts with this text, such as a DIRECTORY. Implies -details."),
     arguments=(1, 1),
     is_http=False,
 )
 def inspect(call: Call) -> int:
     """Check a snapshot's checksums and print its manifest, without a server.
 
-    Names are secret, so the keys in -details are hashes: DIRECTORY/RECORD, in hex. FILE can be a pipe, or "-".
+    A snapshot holds encrypted records, grouped in directories like files. Their paths are secret, so -details shows only
+    hashes, as DIRECTORY/RECORD in hex. You cannot filter by a path such as secret/. FILE can be a pipe, or "-".
 
         $ conclave operator raft snapshot inspect backup.snap
     """
@@ -185,8 +187,8 @@ def _details(file: Path, depth: int, prefix: str) -> dict[str, Any]:
 def verify(call: Call) -> int:
     """Check every byte of a snapshot as a restore does, without a server.
 
-    Only a server can check that a snapshot has its keys; it does so when it restores the snapshot.
-    FILE can be a pipe, or "-".
+    It does not check that your cluster's keys can decrypt the snapshot; `snapshot restore -dry-run` does. FILE can be a
+    pipe, or "-".
 
         $ conclave operator raft snapshot verify backup.snap
     """

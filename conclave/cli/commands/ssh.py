@@ -28,7 +28,7 @@ _EXIT_SIGNAL: Final = 128
     "ssh [options] [USER@]HOST [ssh options] [COMMAND]",
     *OUTPUT_FLAGS,
     Flag("mode", "ca or otp. If not set: the role's type if you may read the role, else otp."),
-    Flag("role", "The role; if not set, the only one with passwords for the host."),
+    Flag("role", "The role; if not set, the one OTP role that covers the host."),
     Flag("mount-point", "Path of the ssh engine.", default="ssh/"),
     Flag("no-exec", "Print the certificate or password instead of connecting.", Kind.BOOLEAN),
     Flag("strict-host-key-checking", "Value of ssh's StrictHostKeyChecking.", variable="SSH_STRICT_HOST_KEY_CHECKING"),

@@ -14,12 +14,15 @@ from conclave.formats.documents import Fields, cell, scalar
 def status(call: Call) -> int:
     """Print the seal and leadership state of a node, and its conditions.
 
-    The exit code is 0 if the node is unsealed, 1 if it cannot be reached, and 2 if it is sealed.
+    The exit code is 0 if the node is unsealed, 1 if it cannot be reached, and 2 if it is sealed. Conditions are the
+    node's health problems; see docs/reference/health.md.
 
         $ conclave status
 
-    With -cluster, print the members, backups and replication, and each fault with the next command and its page of the
-    manual. The exit code is 2 if there is a fault. Without a valid token, only this node is checked.
+    With -cluster, print the members, backups and replication, and each fault with a command to run next and the manual
+    page that explains the repair. The exit code is 2 if a fault is found, such as an unreachable node or an invalid
+    token. Without a token that may read sys/cluster-status, the check is incomplete: the exit code can be 0 although the
+    cluster is faulty. Scripts should check that -field=state prints "healthy".
 
         $ conclave status -cluster
     """
@@ -157,7 +160,7 @@ def version_history(call: Call) -> int:
 
 @command("print token [options]")
 def print_token(call: Call) -> int:
-    """Print the token of the next request."""
+    """Print the token that commands would send."""
     token = call.client.settings.token
     if not token:
         raise UsageError("Error: no token is set; log in, or set BAO_TOKEN")

@@ -14,18 +14,20 @@ _NOTHING: Final = "There is nothing to decide."
 @command(
     "operator take-over [options]",
     Flag(
-        "config", "A node's configuration, if its external store has gone back in time. Can be repeated.", Kind.STRINGS
+        "config",
+        "A node's configuration file; use it if PostgreSQL or etcd has lost writes. Can be repeated.",
+        Kind.STRINGS,
     ),
     DR_TOKEN,
     Flag("force", "Also take over from a working DR primary, which is demoted.", Kind.BOOLEAN),
     YES,
 )
 def take_over(call: Call) -> int:
-    """Go on with this cluster's state, and give up any newer one.
+    """Continue with this cluster's data, and give up newer writes that it lacks.
 
     It shows what is given up, and asks. Then the cluster serves, writes its backups and changes external systems again.
-    Use it after a restore on new nodes, after `operator raft recover`, or when `conclave status` names it. To keep newer
-    writes, run `conclave backup restore` instead.
+    Use it after a restore on new nodes, after `operator raft recover`, or when `conclave status` advises it. To keep
+    newer writes, run `conclave backup restore` instead.
 
         $ conclave operator take-over
     """

@@ -16,7 +16,7 @@ def enable(call: Call) -> int:
 
 @command("operator tls status [options]", DR_TOKEN, FIELD, FORMAT)
 def status(call: Call) -> int:
-    """Show the CA's fingerprint, and the names that all nodes share.
+    """Show the fingerprint of the listeners' CA, and the host names in every node's certificate.
 
     Save the CA for a client:
 
@@ -37,7 +37,10 @@ def add_name(call: Call) -> int:
 
 @command("operator tls remove-name [options] NAME...", DR_TOKEN, FORMAT, arguments=(1, ANY_NUMBER))
 def remove_name(call: Call) -> int:
-    """Remove shared names from the certificates of all nodes. Clients that use them cannot connect afterwards."""
+    """Remove host names or IP addresses from the certificates of all nodes.
+
+    Clients that use them cannot connect afterwards.
+    """
     names, removed = _send(call, "GET", "config")["names"], {name.lower() for name in call.arguments}
     if unknown := removed - set(names):
         raise CommandError(f"{min(unknown)} is not among the shared names: {', '.join(names) or 'there are none'}")
@@ -52,7 +55,7 @@ def remove_name(call: Call) -> int:
     YES,
 )
 def rotate(call: Call) -> int:
-    """Replace the CA in two steps: create the next one, and -finish once the clients trust it."""
+    """Replace the CA in two steps: create the next CA, then repeat with -finish once clients trust it."""
     if call.flags.boolean("finish"):
         call.confirm(["Clients that do not trust the next CA cannot connect afterwards."])
         return _show(call, _send(call, "POST", "rotate/finish"))

@@ -28,7 +28,7 @@ _CAPPED: Final = "Token renewal completed with capped duration, failing the comm
     Flag("orphan", "Create it without a parent.", Kind.BOOLEAN),
     Flag("period", "Make it periodic: every renewal restores this lifetime.", Kind.DURATION),
     Flag("policy", "A policy of the token. Can be repeated.", Kind.STRINGS),
-    Flag("renewable", "Whether it can be renewed.", Kind.BOOLEAN, default=True),
+    Flag("renewable", "Whether it can be renewed; -renewable=false forbids it.", Kind.BOOLEAN, default=True),
     Flag("role", "Create it with this role."),
     Flag("ttl", "Its lifetime.", Kind.DURATION),
     Flag("type", "service or batch.", default="service"),

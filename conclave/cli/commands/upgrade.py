@@ -17,7 +17,7 @@ _OLDER: Final = (
 
 @command("operator upgrade status [options]", DR_TOKEN, FORMAT)
 def status(call: Call) -> int:
-    """Show whether the old release can still come back, and until when."""
+    """Show whether an upgrade can still be rolled back, and until when."""
     with doing("Error reading the state of the upgrade"):
         found = _send(call, "GET", "sys/upgrade")
     if show_document(call, found):
@@ -34,7 +34,7 @@ def status(call: Call) -> int:
 
 @command("operator upgrade hold [options]", DR_TOKEN)
 def hold(call: Call) -> int:
-    """Keep the way back to the old release open, until `operator upgrade finish`."""
+    """Keep a rollback to the old release possible, until `operator upgrade finish`."""
     with doing("Error holding the upgrade"):
         _send(call, "POST", "sys/upgrade/hold")
     call.out("Success! The upgrade is held until `conclave operator upgrade finish`.")
@@ -43,7 +43,7 @@ def hold(call: Call) -> int:
 
 @command("operator upgrade finish [options]", DR_TOKEN, YES)
 def finish(call: Call) -> int:
-    """End the trial period: new features become available, and the old release cannot come back."""
+    """Make an upgrade final: all new features become available, and it cannot be rolled back."""
     with doing("Error finishing the upgrade"):
         if not call.flags.boolean("yes") and (found := _send(call, "GET", "sys/upgrade"))["state"] != "finished":
             if found["waiting_for"]:

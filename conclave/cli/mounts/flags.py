@@ -14,23 +14,26 @@ TUNE_FLAGS: Final = (
     Flag("delegated-auth-accessors", "The accessor of an auth method; only stored. Can be repeated.", Kind.STRINGS),
     Flag("description", "A description."),
     Flag("identity-token-key", "The name of a key of identity/oidc; only stored."),
-    Flag("listing-visibility", 'Visibility for clients without a token: "unauth" or "hidden".'),
+    Flag("listing-visibility", '"unauth" lists the mount for clients without a token; "hidden" does not.'),
     Flag("max-lease-ttl", "Maximum lifetime of leases and tokens.", Kind.DURATION),
     Flag("options", "An option of the engine, as name=value. Can be repeated.", Kind.PAIRS),
     Flag("passthrough-request-headers", "A request header to pass to the engine. Can be repeated.", Kind.STRINGS),
-    Flag("plugin-version", "Version of the plugin."),
-    Flag("trim-request-trailing-slashes", 'Let a write to "a/" go to "a".', Kind.BOOLEAN),
+    Flag("plugin-version", "Version of the plugin; it must be the installed one."),
+    Flag("trim-request-trailing-slashes", "Ignore a slash at the end of a write's path.", Kind.BOOLEAN),
     Flag("version", "Version of the engine, such as 2 for a versioned key/value engine.", Kind.INTEGER),
 )
 ENABLE_FLAGS: Final = (
     *TUNE_FLAGS,
-    Flag("external-entropy-access", "Let the engine use an external source of randomness.", Kind.BOOLEAN),
-    Flag("local", "Do not replicate it.", Kind.BOOLEAN),
+    Flag("external-entropy-access", "Use an external source of randomness; Conclave ignores it.", Kind.BOOLEAN),
+    Flag("local", "Do not replicate the mount; Conclave ignores it.", Kind.BOOLEAN),
     Flag("path", "Mount path; by default, the type."),
-    Flag("plugin-name", "Name of the plugin."),
-    Flag("seal-wrap", "Wrap its data with the seal as well.", Kind.BOOLEAN),
+    Flag("plugin-name", "The plugin to mount, if TYPE is `plugin`."),
+    Flag("seal-wrap", "Also encrypt the data with the seal; Conclave ignores it.", Kind.BOOLEAN),
 )
-TOKEN_TYPE: Final = Flag("token-type", "The type of tokens issued at login: service or batch.")
+TOKEN_TYPE: Final = Flag(
+    "token-type",
+    "The type of tokens issued at login: service or batch; or default-service or default-batch, which a role can override.",
+)
 
 _CONFIG_LISTS: Final = (
     "allowed-managed-keys",

@@ -57,7 +57,13 @@ class RoleFields(Struct):
     ] = None
     orphan: Annotated[bool | None, Meta(description="Create tokens without a parent.")] = None
     renewable: Annotated[bool | None, Meta(description="Whether tokens can be renewed; `true` by default.")] = None
-    path_suffix: Annotated[str | None, Meta(description="A suffix for the path of the tokens' leases.")] = None
+    path_suffix: Annotated[
+        str | None,
+        Meta(
+            description="Makes the tokens' leases start with `auth/token/create/ROLE/SUFFIX`, for "
+            "`sys/leases/revoke-prefix`."
+        ),
+    ] = None
     token_type: Annotated[
         str | None,
         Meta(

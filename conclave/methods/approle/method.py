@@ -395,7 +395,7 @@ class AppRole(Engine):
 
     @operation("role/{role_name}/{field}", read=True)
     def read_field(self, ctx: Context, role_name: str, field: str) -> Response:
-        """Show one field of a role, such as `policies`, `period`, `token-ttl` or `secret-id-ttl`."""
+        """Show one field of a role. `{field}` is `policies`, `period`, `token-ttl`, `token-max-ttl`, `token-num-uses`, `token-bound-cidrs`, `bind-secret-id`, `secret-id-ttl`, `secret-id-num-uses`, `secret-id-bound-cidrs`, `bound-cidr-list` or `local-secret-ids`."""  # noqa: E501  (the summary is one line)
         shown = _describe(_known(ctx, role_name))
         if field == "bound-cidr-list":
             warning = (
@@ -409,7 +409,7 @@ class AppRole(Engine):
 
     @operation("role/{role_name}/{field}", update=WriteRole)
     def write_field(self, ctx: Context, role_name: str, field: str, body: WriteRole) -> Response:
-        """Change only the field that the path names."""
+        """Change only the field that the path names: at `token-ttl`, for example, send `token_ttl`."""
         names = _names(field)
         accepted = {*names, *(_OLDER_NAMES[name] for name in names if name in _OLDER_NAMES)}
         sent = {name: value for name in accepted if (value := getattr(body, name)) is not None}

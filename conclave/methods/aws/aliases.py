@@ -63,7 +63,10 @@ class WriteIdentity(Struct):
 
     iam_alias: Annotated[
         str | None,
-        Meta(description="Name of the alias: `role_id` by default, or `unique_id`, `canonical_arn` or `full_arn`."),
+        Meta(
+            description="Name of the alias: `role_id` by default, so all logins of a role share one entity; or the "
+            "caller's `unique_id`, `canonical_arn` or `full_arn`."
+        ),
         one_of("role_id", "unique_id", "canonical_arn", "full_arn"),
     ] = None
     iam_metadata: Annotated[

@@ -62,7 +62,7 @@ class Aws(SettingsOperations, AliasOperations, RoleMethod):
 
     @operation("role/{name}", update=WriteRole)
     async def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Step:
-        """Create or change a role. The unique ids of written ARNs are looked up in IAM."""
+        """Create or change a role. With `resolve_aws_unique_ids`, this looks up the ARNs in IAM."""
         new_id = new_uuid(ctx.random)
         arns = changed(ctx.storage.get(role_path(name), Role), body, new_id).unresolved_arns
         ids = await unique_ids(ctx, arns)

@@ -110,9 +110,9 @@ class WriteConfig(ScheduleFields):
         Meta(description="The address of STS, which gets the logins; by default AWS's global one."),
         normalized(lambda url: url.rstrip("/")),
     ] = None
-    sts_region: Annotated[str | None, Meta(description="The region of `sts_endpoint`, for the method's own calls.")] = (
-        None
-    )
+    sts_region: Annotated[
+        str | None, Meta(description="The region of `sts_endpoint`, for the calls that Conclave signs itself.")
+    ] = None
     use_sts_region_from_client: Annotated[
         bool | None, Meta(description="Without `sts_endpoint`: send each login to AWS's STS in its signature's region.")
     ] = None
@@ -164,7 +164,7 @@ class SettingsOperations(Engine):
 
     @operation(CLIENT, update=WriteConfig)
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response | Later:
-        """Change the access to AWS, and the server's id."""
+        """Change the credentials and addresses for AWS, and the headers that logins must or may have."""
         return ROOT_KEY.write(ctx, body, self._store_config)
 
     def _store_config(self, ctx: MountContext, body: WriteConfig) -> Response:
@@ -232,10 +232,10 @@ class SettingsOperations(Engine):
         return Response({name: value for name, value in structs.asdict(role).items() if value})
 
     delete_account = ACCOUNT_ROLES.deleter(
-        "Delete the role for another account. Wildcards no longer match in that account."
+        "Delete the role for another account. ARNs with `*` then match nobody in that account."
     )
     list_accounts = ACCOUNT_ROLES.lister(
-        "List the other accounts.", at=("config/sts", "config/sts/"), title="Other accounts"
+        "List the AWS accounts that have a role for look-ups.", at=("config/sts", "config/sts/"), title="Other accounts"
     )
 
 

@@ -52,15 +52,20 @@ class TokenLogin(Struct):
     role: Annotated[str, Meta(description="Required. The role.")] = ""
     jwt: Annotated[str, Meta(description="Required. An access token for the mount's `resource`.")] = ""
     subscription_id: Annotated[
-        str, Meta(description="The machine's subscription; required if the role restricts machines.")
+        str,
+        Meta(
+            description="The machine's subscription; required if the role binds subscriptions, resource groups, "
+            "locations or scale sets."
+        ),
     ] = ""
     resource_group_name: Annotated[
-        str, Meta(description="The machine's resource group; required if the role restricts machines.")
+        str, Meta(description="The machine's resource group; required whenever `subscription_id` is.")
     ] = ""
     vm_name: Annotated[str, Meta(description="The name of the virtual machine.")] = ""
     vmss_name: Annotated[str, Meta(description="The machine's scale set; takes precedence over `vm_name`.")] = ""
     resource_id: Annotated[
-        str, Meta(description="The id of any other resource, without `vm_name` and `vmss_name`.")
+        str,
+        Meta(description="Instead of `vm_name` or `vmss_name`: the id of another kind of Azure resource that logs in."),
     ] = ""
 
     @property

@@ -113,7 +113,7 @@ class Azure(RoleMethod):
 
     @operation("config", update=WriteConfig)
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response | Later:
-        """Change the tenant, the audience of tokens, and the account that reads machines."""
+        """Change the tenant, the audience of tokens, and the account that looks up machines in Azure."""
         return ROOT_SECRET.write(ctx, body, self._store_config)
 
     def _store_config(self, ctx: MountContext, body: WriteConfig) -> Response:
@@ -163,7 +163,7 @@ class Azure(RoleMethod):
 
     @operation("role/{name}", update=WriteRole)
     def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
-        """Create or change a role. Logins need specific `bound_service_principal_ids` or `bound_group_ids`."""
+        """Create or change a role. Logins need `bound_service_principal_ids` or `bound_group_ids`; not `*` in both."""
         role = changed(ctx.storage.get(role_path(name), Role) or Role(), body)
         if not role.names_principals:
             ctx.advise(f"nobody can log in with this role: {NO_PRINCIPALS}")

@@ -43,7 +43,7 @@ PROVIDER: Final = "Google Cloud"
 class TokenLogin(Struct):
     role: Annotated[str, Meta(description="Required. The role.")] = ""
     jwt: Annotated[
-        str, Meta(description="Required. A token that a service account has signed, or an instance's identity.")
+        str, Meta(description="Required. A token that a service account has signed, or an instance's identity token.")
     ] = ""
 
 

@@ -71,7 +71,8 @@ class WriteRole(TokenFields):
     ] = None
     bound_projects: Annotated[list[str] | None, Meta(description="Accepted projects; any if not set.")] = None
     add_group_aliases: Annotated[
-        bool | None, Meta(description="Whether the project, its folders and its organization count as groups.")
+        bool | None,
+        Meta(description="Whether the project, its folders and its organization become group aliases of a login."),
     ] = None
     max_jwt_exp: Annotated[
         Seconds | None, Meta(description="iam: how soon a token must expire; `15m` by default, at most an hour.")
@@ -79,7 +80,8 @@ class WriteRole(TokenFields):
     allow_gce_inference: Annotated[
         bool | None,
         Meta(
-            description="iam: whether an instance's identity counts as its service account's token; `true` by default."
+            description="iam: whether an instance may log in as its service account, with its identity token; `true` "
+            "by default."
         ),
     ] = None
     bound_zones: Annotated[list[str] | None, Meta(description="gce: accepted zones.")] = None

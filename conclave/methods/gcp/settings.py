@@ -59,27 +59,46 @@ class Config(Struct, frozen=True, array_like=True):
 class WriteConfig(AccessFields):
     """The fields of `config`. Fields that are left out keep their values."""
 
+    custom_endpoint: Annotated[  # The secrets engine, which shares this field, has other names.
+        dict[str, str] | None,
+        Meta(
+            description="Other addresses for Google's services, by the keys `api` (public keys), `iam`, `crm` "
+            "(Resource Manager), `compute` and `oauth2`. An empty address restores Google's."
+        ),
+    ] = None
     iam_alias: Annotated[
         str | None,
-        Meta(description="Name of an iam login's alias: `role_id` (default), or the account's `unique_id`."),
+        Meta(
+            description="The alias for roles of the type iam: `role_id` (default) gives all logins of a role one "
+            "entity, `unique_id` gives each service account its own."
+        ),
         one_of("role_id", "unique_id"),
     ] = None
     gce_alias: Annotated[
         str | None,
-        Meta(description="Name of a gce login's alias: `role_id` (default), or `instance_id`."),
+        Meta(
+            description="The alias for roles of the type gce: `role_id` (default) gives all logins of a role one "
+            "entity, `instance_id` gives each instance its own."
+        ),
         one_of("role_id", "instance_id"),
     ] = None
     iam_metadata: Annotated[
         list[str] | None,
-        Meta(description="Metadata keys of iam logins, such as `project_id`; all by default. `default` means all."),
+        Meta(
+            description="Metadata of iam logins: `project_id`, `role`, `service_account_id`, `service_account_email`; "
+            "all by default. `default` means all."
+        ),
         normalized(str.lower),
     ] = None
     gce_metadata: Annotated[
         list[str] | None,
-        Meta(description="Metadata keys of gce logins, such as `zone`; all by default. `default` means all."),
+        Meta(
+            description="Metadata of gce logins: the keys of `iam_metadata`, `zone`, `project_number`, `instance_id`, "
+            "`instance_name`, `instance_creation_timestamp`; all by default. `default` means all."
+        ),
         normalized(str.lower),
     ] = None
-    google_certs_endpoint: Annotated[str, ignored("`api` in custom_endpoint replaces it"), HIDDEN] = ""
+    google_certs_endpoint: Annotated[str, ignored("set the key `api` of `custom_endpoint` instead"), HIDDEN] = ""
 
 
 def changed(before: Config, sent: WriteConfig) -> Config:

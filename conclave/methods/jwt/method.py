@@ -71,7 +71,7 @@ class BeginLogin(Struct):
 class EndLogin(Struct):
     """The fields with which the browser returns from the provider."""
 
-    state: Annotated[str, Meta(description="Required. The `state` of the login page's address.")] = ""
+    state: Annotated[str, Meta(description="Required. The `state` in the address that `oidc/auth_url` returned.")] = ""
     code: Annotated[str, Meta(description="The authorization code.")] = ""
     id_token: Annotated[str, Meta(description="The ID token of the response type `id_token`; only in a POST.")] = ""
     client_nonce: Annotated[str, Meta(description="The `client_nonce` sent to `oidc/auth_url`.")] = ""

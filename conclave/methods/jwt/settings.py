@@ -129,7 +129,7 @@ class WriteConfig(Struct):
     ] = []
     jwt_supported_algs: Annotated[
         list[str],
-        Meta(description="Accepted signature algorithms; by default all, for logins through a browser RS256."),
+        Meta(description="Accepted signature algorithms; by default all, but only RS256 for logins through a browser."),
         one_of(*ALGORITHMS),
     ] = []
     bound_issuer: Annotated[str, Meta(description="The only accepted issuer (`iss`).")] = ""
@@ -142,8 +142,8 @@ class WriteConfig(Struct):
     provider_config: Annotated[
         dict[str, Any],
         Meta(
-            description="`provider` (`azure`, `gsuite`, `ibmisam` or `secureauth`), and its settings, which "
-            "the manual's reference on auth methods lists."
+            description="`provider` (`azure`, `gsuite`, `ibmisam` or `secureauth`), and its settings; see "
+            "docs/reference/auth.md."
         ),
         needs(Feature.VAULT_FIELDS),
         redacted_in_reads(),
@@ -152,8 +152,8 @@ class WriteConfig(Struct):
     namespace_in_state: Annotated[
         bool | None,
         Meta(
-            description="Whether `namespace` moves from the query of `redirect_uri` to the `state`; `true` by default. "
-            "Kept if omitted."
+            description="Whether a `?namespace=` in `redirect_uri` is removed, and sent to the provider in OAuth's "
+            "`state` instead; `true` by default. Kept if omitted."
         ),
     ] = None
     unsupported_critical_cert_extensions: Annotated[

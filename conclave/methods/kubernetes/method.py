@@ -115,7 +115,8 @@ class WriteConfig(Struct):
     signer_mount: Annotated[
         str,
         Meta(
-            description="A kubernetes-signer mount of this namespace. Its current public keys count like `pem_keys`.",
+            description="A kubernetes-signer mount of this namespace. Its current public keys are used in addition to "
+            "`pem_keys`.",
             max_length=1024,
         ),
         needs(Feature.KUBERNETES_SIGNER),

@@ -54,7 +54,11 @@ class WriteRole(TokenFields):
         list[str] | None, Meta(description="Required for a new role. Accepted service accounts; `*` is a wildcard.")
     ] = None
     bound_service_account_namespaces: Annotated[
-        list[str] | None, Meta(description="Accepted namespaces; `*` is a wildcard. Required without a selector.")
+        list[str] | None,
+        Meta(
+            description="Accepted namespaces; `*` is a wildcard. Required without "
+            "`bound_service_account_namespace_selector`."
+        ),
     ] = None
     bound_service_account_namespace_selector: Annotated[
         str | None, Meta(description="Label selector for additional namespaces, as JSON or YAML."), MULTILINE

@@ -164,7 +164,10 @@ class WriteConfig(TokenFields):
     client_tls_key: shared.ClientKey = None
     use_pre111_group_cn_behavior: Annotated[
         bool | None,
-        Meta(description="Whether only `CN=` in capitals shortens the DN of a group to its name."),
+        Meta(
+            description="Whether a group's name is taken from its DN only after `CN=` in capitals; with `cn=`, the "
+            "whole DN is then the name."
+        ),
         needs(Feature.VAULT_FIELDS),
     ] = None
     password_policy: Annotated[

@@ -34,7 +34,13 @@ class SecondFactor(Struct):
     """The fields of a login that concern its second factor."""
 
     totp: Annotated[str, Meta(description="A one-time code; without one, a push is sent."), confidential()] = ""
-    provider: Annotated[str, Meta(description="The app of the code, if the user has both: `OKTA` or `GOOGLE`.")] = ""
+    provider: Annotated[
+        str,
+        Meta(
+            description="The app that made `totp`, if the user has two: `OKTA` (Okta Verify) or `GOOGLE` (Google "
+            "Authenticator)."
+        ),
+    ] = ""
     nonce: Annotated[
         str, Meta(description="A random string; `verify/{nonce}` then returns the number to tap in Okta Verify.")
     ] = ""

@@ -41,7 +41,13 @@ class SubscribeFields(Struct):
     namespaces: Annotated[
         list[str], Meta(description="Patterns of child namespaces whose events are included. Can be repeated.")
     ] = []
-    filter: Annotated[str, Meta(description="Only events for which this expression holds.")] = ""
+    filter: Annotated[
+        str,
+        Meta(
+            description='Only events that satisfy this expression, such as `operation == "data-write"`; see '
+            "docs/reference/event-delivery.md."
+        ),
+    ] = ""
     cursor: Annotated[str, Meta(description="Start after this event. The header `Last-Event-ID` has precedence.")] = ""
     json: Annotated[bool, Meta(description="Send JSON instead of protobuf over a WebSocket.")] = False
 

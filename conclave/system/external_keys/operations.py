@@ -156,7 +156,7 @@ class ExternalKeyOperations:
     @hints(title="Grant a key to a mount")
     @operation(_GRANT, update=True, works=Works.IN_NAMESPACES)
     def write_external_grant(self, ctx: RequestContext, config: str, key: str, mount: str) -> Response:
-        """Let a mount of this namespace use a key. The grant follows the mount, and ends with it."""
+        """Let a mount of this namespace use a key. The grant survives a remount, and ends when the mount is disabled."""
         table, path = _table(ctx), normalize(mount, is_auth=False)
         table.put_grants(config, key, table.grants(config, key) | {path})
         if ctx.view.router.in_the_way(path) != path:

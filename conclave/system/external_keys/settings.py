@@ -78,7 +78,7 @@ class Settings(Struct, frozen=True, omit_defaults=True):
     token_label: Annotated[str | None, Meta(description="pkcs11: the token's label."), NOT_SECRET] = None
     disable_software_encryption: Annotated[
         bool | None,
-        Meta(description="pkcs11: encrypt with an RSA key in the token, not with a copy of its public key."),
+        Meta(description="pkcs11: let the HSM do RSA encryption, instead of Conclave with a copy of the public key."),
     ] = None
 
     def __repr__(self) -> str:

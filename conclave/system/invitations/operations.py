@@ -64,7 +64,7 @@ class InvitationOperations:
         "invitations", update=Invite, sudo=True, audited_in_clear=("address", "expires_at"), works=Works.ON_SECONDARY
     )
     def create_invitation(self, ctx: RequestContext, body: Invite) -> Response:
-        """Invite one machine. This replaces an earlier invitation for its address."""
+        """Invite one machine to join the cluster. This replaces an earlier invitation for its address."""
         if ctx.token_record is not OPERATION_TOKEN:
             require_no_stop(ctx.view)
         host, port = machine.parse_address(body.address)

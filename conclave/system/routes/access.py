@@ -22,21 +22,25 @@ SURVEYED_PATH_CHARACTERS_MAX: Final = 4096
 class Access(Struct):
     """A request."""
 
-    path: Annotated[str, Meta(description="Required. The request's API path, or a path as for `kv get`.")] = ""
+    path: Annotated[
+        str, Meta(description="Required. The request's API path, or a kv secret's path without `data/`.")
+    ] = ""
     operation: Annotated[str, Meta(description="read, create, update, patch, delete, list or scan.")] = "read"
 
 
 class Who(Access):
     """A request, and the size of the answer."""
 
-    limit: Annotated[int, Meta(ge=0, description="Maximum number of holders; unlimited by default.")] = 0
+    limit: Annotated[
+        int, Meta(ge=0, description="Maximum number of users, roles, groups and tokens to list; unlimited by default.")
+    ] = 0
 
 
 class PersonName(Struct):
     """A person or an application."""
 
     name: Annotated[
-        str, Meta(description="Required. A login or role name, `MOUNT/NAME`, or an entity's name or id.")
+        str, Meta(description="Required. A user or role, as `kate` or `userpass/kate`; or an entity's name or id.")
     ] = ""
 
 
@@ -45,7 +49,7 @@ class AccessOperations:
 
     @operation("access/who", read=Who, update=Who, writes=False, works=Works.IN_NAMESPACES)
     def list_holders(self, ctx: RequestContext, body: Who) -> Later:
-        """List everybody who can make a request, among those that the client may list and read."""
+        """List the users, roles, groups and tokens that may make a request. Only those that you may read are shown."""
         request = _request(ctx, body)
         check_open(request.view)
         return _who(ctx, request, body.limit)
@@ -57,7 +61,7 @@ class AccessOperations:
 
     @operation("policies/access", update=Access, writes=False, works=Works.IN_NAMESPACES)
     def survey_access(self, ctx: RequestContext, body: Access) -> Later:
-        """Show which policies decide a request and who holds them, among those that the client may list and read."""
+        """Show which policies decide a request, and who has them. Only records that you may list and read are shown."""
         request = _request(ctx, body)
         if request.problem:
             ctx.warn(request.problem)

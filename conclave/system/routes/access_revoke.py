@@ -15,9 +15,11 @@ from conclave.sdk.hints import hints
 
 class RevokeAccess(Struct):
     name: Annotated[
-        str, Meta(description="Required. A login or role name, `MOUNT/NAME`, or an entity's name or id.")
+        str, Meta(description="Required. A user or role, as `kate` or `userpass/kate`; or an entity's name or id.")
     ] = ""
-    dry_run: Annotated[bool, Meta(description="Only list the `actions`; change and search nothing.")] = False
+    dry_run: Annotated[
+        bool, Meta(description="Only list the planned `actions`; change nothing, and do not search for credentials.")
+    ] = False
     allow_self: Annotated[bool, Meta(description="Go on even if this ends the client's own token.")] = False
 
 
@@ -31,7 +33,7 @@ class AccessRevocationOperations:
     @operation("access/revoke", update=RevokeAccess, calls_outside=True, works=Works.IN_NAMESPACES)
     @hints(title="Revoke access", destroys="The person's logins are blocked, and their tokens and leases end.")
     async def revoke_access(self, ctx: RequestContext, body: RevokeAccess) -> Step:
-        """Block a person, end their tokens, leases and requests for approval, and list what they may still hold."""
+        """Block a person, end their tokens, leases and requests for approval, and list credentials they may still have."""
         from conclave.system.access.leaving import revoke  # noqa: PLC0415  (on demand)
 
         if unknown := sorted(ctx.request.parameters().keys() - set(body.__struct_fields__)):

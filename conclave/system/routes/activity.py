@@ -46,7 +46,9 @@ class Period(Struct):
         str, Meta(description="A time in the first month, in RFC 3339; the oldest month by default.")
     ] = ""
     end_time: Annotated[str, Meta(description="A time in the last month; the current month by default.")] = ""
-    limit_namespaces: Annotated[int, Meta(description="The number of the largest namespaces to show; 0: all.")] = 0
+    limit_namespaces: Annotated[
+        int, Meta(description="Show only this many namespaces, those with the most clients; 0: all.")
+    ] = 0
 
 
 class _Place(NamedTuple):

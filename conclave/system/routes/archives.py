@@ -71,29 +71,42 @@ class ArchiveWrite(Struct):
         str | None, Meta(description="The start of each file's name; `vault-snapshot` by default.")
     ] = None
     interval: Annotated[
-        Seconds | None, Meta(description="Required for a new archive. The time between two base snapshots.")
+        Seconds | None,
+        Meta(
+            description="Required for a new archive. The time between two base snapshots, which are full copies of the "
+            "state."
+        ),
     ] = None
     retain: Annotated[
-        int | None, Meta(description="How many base snapshots are kept, with their segments; `1` by default.")
+        int | None,
+        Meta(description="How many base snapshots are kept, with the writes that followed them; `1` by default."),
     ] = None
     keep_existing: Annotated[bool, Meta(description="Raise `retain` to the number of existing base snapshots.")] = False
     sync_interval: Annotated[
         str | None,
-        Meta(description="The time between two segments; `1s` by default. 0 stores only base snapshots."),
+        Meta(description="How often new writes are archived; `1s` by default. 0 stores only base snapshots."),
         sent_as("duration"),
     ] = None
-    take_over: Annotated[bool, Meta(description="Claim an archive of another cluster, which then pauses.")] = False
+    take_over: Annotated[
+        bool, Meta(description="Write to an archive that belongs to another cluster; that cluster stops writing to it.")
+    ] = False
     force: Annotated[bool, Meta(description="Let `take_over` demote a working DR primary.")] = False
     append_only: Annotated[
         bool | None, Meta(description="Never delete or overwrite an object; the bucket's lifecycle does the retention.")
     ] = None
     local_max_space: Annotated[
         int | None,
-        Meta(description="The most bytes in the directory, including one more base snapshot; 0 for no limit."),
+        Meta(
+            description="The directory's maximum size in bytes; leave room for one base snapshot more than `retain`. "
+            "0: no limit."
+        ),
     ] = None
     aws_s3_bucket: Annotated[
         str | None,
-        Meta(description="Required for `aws-s3`. The bucket. With `storage_type`, it resets omitted `aws_` settings."),
+        Meta(
+            description="Required for `aws-s3`. The bucket. A write with both this field and `storage_type` resets "
+            "omitted `aws_` settings."
+        ),
     ] = None
     aws_s3_region: Annotated[
         str | None, Meta(description="The bucket's region; the node's `AWS_REGION`, or else `us-east-1`, by default.")
@@ -164,7 +177,7 @@ class ArchiveOperations:
         works=Works.ON_SECONDARY | Works.REJECTING_HEADER,
     )
     async def write_archive(self, ctx: RequestContext, name: str, body: ArchiveWrite) -> Response:
-        """Create or change an archive. Each member first tries its directory or bucket."""
+        """Create or change an archive: a continuous backup. Each member first tests its access to the directory or bucket."""
         vault, store = self.vault, await self.prepare(ctx, name, body)
         response = await ctx.conclude(lambda step: store(core_context(step)))
         if body.take_over and name == vault.role.archive and vault.role_gate.doubt == EMPTIED:

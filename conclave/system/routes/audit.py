@@ -51,8 +51,8 @@ class EnableAudit(Struct):
     options: Annotated[
         dict[str, Any],
         Meta(
-            description="File: `file_path`, `mode`. Socket: `address`, `socket_type`. Syslog: `facility`, `tag`. "
-            "The manual's page on audit devices lists all options."
+            description="File: `file_path`, `mode`. Socket: `address`, `socket_type`. Syslog: `facility`, `tag`. See "
+            "docs/reference/audit.md for all options."
         ),
     ] = {}
     local: Annotated[bool, Meta(description="Stored, but without effect: there is no performance replication.")] = False
@@ -159,7 +159,7 @@ class AuditOperations:
     @operation("audit-chain", read=True, works=Works.WITHOUT_CHECKPOINT)
     @hints(title="Checkpoints of chained audit logs")
     def read_checkpoints(self, ctx: RequestContext) -> Response:
-        """Return the last confirmed record of each run of the chained audit devices, for `conclave audit verify`."""
+        """Return how far the logs of devices with `chain` must reach, so that `conclave audit verify` detects truncation."""
         known = [*_checkpoints(ctx).all(), *self.lifecycle.vault.audit_chains.of_files()]
         latest = {each.run: each for each in sorted(known, key=lambda each: (each.run, each.progress))}
         shown = [structs.asdict(each) | {"time": rfc3339(each.time_ns)} for each in latest.values()]
@@ -169,7 +169,7 @@ class AuditOperations:
     @operation("audit-chain/verify", update=VerifyClaims, writes=False, works=Works.WITHOUT_CHECKPOINT)
     @hints(title="Compare keyed hashes of audit records", belongs_to="")
     def verify_claims(self, ctx: RequestContext, body: VerifyClaims) -> Later:
-        """Check keyed hashes. Return the positions, from 0, of invalid records, and of valid ones by key epoch."""
+        """Check audit records for `conclave audit verify`. `invalid` lists the failing records' positions, from 0."""
         from conclave.core.audit.chain.links import CLAIM_BYTES, CLAIMS_MAX  # noqa: PLC0415  (on demand)
 
         if len(body.claims) * 3 > CLAIMS_MAX * CLAIM_BYTES * 4:

@@ -16,8 +16,12 @@ from conclave.sdk.hints import hints
 class AuditSearch(Struct):
     """A request must fit every field that is set."""
 
-    path: Annotated[str, Meta(description="An API path, or one as for `kv get`. A last `*` matches any rest.")] = ""
-    who: Annotated[str, Meta(description="A login or role name, `MOUNT/NAME`, or an entity's name or id.")] = ""
+    path: Annotated[
+        str, Meta(description="An API path, or a kv secret's path without `data/`. A final `*` makes it a prefix.")
+    ] = ""
+    who: Annotated[
+        str, Meta(description="A user or role, as `kate` or `userpass/kate`; or an entity's name or id.")
+    ] = ""
     since: Annotated[str, Meta(description="Only requests since then: an age, such as `7d`, or RFC 3339.")] = ""
     operation: Annotated[str, Meta(description="Only this operation, such as `read`, `list` or `update`.")] = ""
     denied: Annotated[bool, Meta(description="Only denied requests.")] = False
@@ -33,7 +37,7 @@ class AuditSearchOperations:
     @operation("audit-search", read=AuditSearch, sudo=True)
     @hints(title="Search the audit log")
     def search_audit(self, ctx: RequestContext, body: AuditSearch) -> Later:
-        """Search the file devices of every member. `incomplete` says what could not be searched."""
+        """Search the audit log files of every member. The response's `incomplete` says what could not be searched."""
         from conclave.system.access.past_requests import past_requests  # noqa: PLC0415  (on demand)
 
         try:

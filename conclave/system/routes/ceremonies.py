@@ -34,7 +34,7 @@ Started: TypeAlias = Response | Coroutine[Any, Any, Response | Step]
 
 class GiveShare(Struct):
     key: Annotated[str, Meta(description="Required. The share, in hex or base64.")] = ""
-    nonce: Annotated[str, Meta(description="Required. The ceremony's nonce.")] = ""
+    nonce: Annotated[str, Meta(description="Required. The nonce that the start of this operation returned.")] = ""
 
 
 class StartGeneration(Struct):
@@ -193,7 +193,7 @@ class CeremonyOperations(QuorumOperations):
 
     @operation("replication/dr/secondary/operation-token/delete", update=True, works=Works.ON_SECONDARY)
     def revoke_operation_token(self, ctx: RequestContext) -> Response:
-        """Delete the DR operation token in `dr_operation_token`, or else that of the header."""
+        """Delete the DR operation token in the field `dr_operation_token`, or else the one in `X-Vault-Token`."""
         self._require_operation_tokens(ctx)
         if ctx.token_record is not OPERATION_TOKEN:
             raise InvalidRequest("this is not a DR operation token; revoke other tokens on the primary")

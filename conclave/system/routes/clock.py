@@ -20,12 +20,12 @@ class ResetClock(Struct, frozen=True):
     """The body of a reset."""
 
     revoke_expired: Annotated[
-        bool, Meta(description="Accept the steps forward: revoke tokens and leases when they end by the wall clock.")
+        bool, Meta(description="After the clocks have jumped forward, revoke tokens and leases by the new time.")
     ] = False
     primary_paused: Annotated[
         bool | None,
         Meta(
-            description="Set this if a promoted secondary reports that a primary's clock stepped forward: true if the "
+            description="Set this if a promoted secondary reports that a primary's clock jumped forward: true if the "
             "clocks of all former primaries were right, otherwise false. The decision is final. Without "
             "`revoke_expired`, such a request does not reset this cluster's time."
         ),
@@ -41,7 +41,7 @@ class ClockOperations:
     @operation("clock", read=True, works=Works.ON_SECONDARY)
     @hints(title="Clocks", is_viewable=True)
     def read_clock(self, ctx: RequestContext) -> Response:
-        """Show the time, and how far the cluster's time and each member's clock are ahead on this node."""
+        """Show the time, each member's clock offset, and that of the cluster's time (see docs/reference/clocks.md)."""
         peers = self.node.membership.peers()
         return Response(
             {
@@ -54,7 +54,7 @@ class ClockOperations:
     @operation("clock/reset", update=ResetClock, sudo=True, works=Works.ON_SECONDARY)
     @hints(title="Reset the cluster's time")
     def reset_clock(self, ctx: RequestContext, body: ResetClock) -> Response:
-        """Declare the members' clocks right, so that the cluster's time follows them again."""
+        """Confirm that the members' clocks are right, so that the cluster's time, which expires leases, follows them."""
         ctx.require(Feature.TIME_RESET)
         if not self.node.replica.clocks.compare().has_majority:
             raise InvalidRequest("the members' clocks differ; correct them first")

@@ -58,7 +58,7 @@ class ClusterStatusOperations:
         | Works.REJECTING_HEADER,
     )
     async def cluster_status(self, ctx: Context) -> Response:
-        """Show the members, backups and replication, and each fault with its cause, next command and page."""
+        """Show the members, backups and replication, and each fault with its cause, a command and a manual page."""
         node, info = self.lifecycle.vault, self.lifecycle.node
         facts: dict[str, Any] = {}
         if not node.leads:

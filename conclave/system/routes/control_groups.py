@@ -82,7 +82,7 @@ class ControlGroupOperations:
 
     @operation("control-group/history", list=Page, is_granted=True, works=Works.IN_NAMESPACES)
     def list_ended_requests(self, ctx: RequestContext, body: Page) -> Later:
-        """List the ended requests of the client, and those that it could approve, the oldest first."""
+        """List the ended requests that the client made or was allowed to approve, the oldest first."""
         return _list(ctx, body, history.accessors(ctx.view), history.find_ended)
 
     @operation("control-group/history", update=WhichRequest, writes=False, is_granted=True, works=Works.IN_NAMESPACES)
@@ -95,7 +95,7 @@ class ControlGroupOperations:
 
     @operation("control-group/request", update=WhichRequest, writes=False, is_granted=True, works=Works.IN_NAMESPACES)
     def read_held_request(self, ctx: RequestContext, body: WhichRequest) -> Response:
-        """Show a request, the keys that it changes, and its approvals."""
+        """Show a request that waits for approval, its approvals, and which keys of a secret it would change."""
         review = Review(ctx, body.accessor)
         if not (review.is_listed or review.has("update", "request")):
             raise permission_denied()
@@ -104,7 +104,7 @@ class ControlGroupOperations:
 
     @operation("control-group/authorize", update=Authorization, works=Works.IN_NAMESPACES)
     def approve_request(self, ctx: RequestContext, body: Authorization) -> Response:
-        """Approve a request, as a member of one of its groups."""
+        """Approve a request. The client must be in a group that the policy's `control_group` names."""
         review = Review(ctx, body.accessor)
         if (obstacle := review.obstacle()) is not None:
             raise obstacle

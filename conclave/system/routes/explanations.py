@@ -47,15 +47,17 @@ class Explain(Access):
     token: Annotated[
         str,
         Meta(
-            description="The token to judge; the client's by default. "
-            "Alternatives: `accessor`, `entity_id`, `name`, `policies`."
+            description="The token that makes the request; the client's by default. Send at most one of `token`, "
+            "`accessor`, `entity_id`, `name` and `policies`."
         ),
     ] = ""
     accessor: Annotated[str, Meta(description="The accessor of a token.")] = ""
-    entity_id: Annotated[str, Meta(description="An entity, with its logins and tokens.")] = ""
-    name: Annotated[str, Meta(description="A login or role name, `MOUNT/NAME`, or an entity's name.")] = ""
+    entity_id: Annotated[str, Meta(description="The id of an entity whose logins and tokens are checked.")] = ""
+    name: Annotated[str, Meta(description="A user or role, as `kate` or `userpass/kate`; or an entity's name.")] = ""
     policies: Annotated[list[str] | None, Meta(description="Names of policies.")] = None
-    document: Annotated[str, Meta(description="A policy that is not written yet, and counts besides `policies`.")] = ""
+    document: Annotated[
+        str, Meta(description="The text of an unsaved policy, which is used in addition to `policies`.")
+    ] = ""
     parameters: Annotated[
         dict[str, Any] | None, Meta(description="The fields of the request, where rules restrict them.")
     ] = None

@@ -25,7 +25,7 @@ class FullRotationOperations:
     @operation("rotate/all", read=True, writes=True, sudo=True, works=Works.ON_SECONDARY)
     @hints(title="Rotation of all keys", is_viewable=True)
     async def read_full_rotation(self, ctx: RequestContext) -> Response:
-        """Show what is left of the last rotation of all keys, and the effects of a new one."""
+        """Show the unfinished work of the last rotation of all keys, and the effects of a new one."""
         vault, has_votes = self.lifecycle.vault, self.lifecycle.node.takes_joins
         data = to_builtins(await read_progress(vault, self.archives, has_votes=has_votes))
         data[EXPIRY_FIELD] = old_keys_expiry(vault, vault.reading())

@@ -43,7 +43,7 @@ class ImportOperations:
 
     @operation("import", update=True, is_local=True, sudo=True, works=Works.BY_REDIRECT)
     async def import_snapshot(self, ctx: Context) -> Response:
-        """Import the decrypted records of a snapshot of Vault or OpenBao; with `?dry_run=true`, only report on them."""
+        """Import a Vault or OpenBao snapshot that the command line has decrypted; `?dry_run=true` only reports on it."""
         _require_root(ctx)
         ctx.require(Feature.IMPORT)
         if ctx.request.wrap_ttl_seconds:  # wrapping could fail after the import has succeeded

@@ -83,7 +83,7 @@ class InspectionOperations:
 
     @operation("internal/inspect/router/{tag}", read=True, sudo=True)
     def inspect_router(self, ctx: RequestContext, tag: str) -> Later:
-        """List where requests are routed: all mounts, by `root`, `accessor`, `uuid` or `storage`."""
+        """List all mounts as the router sees them. `{tag}` is `root`, `accessor`, `uuid` or `storage`."""
         if not self.provided.diagnostics.introspection or tag not in _TAGS:
             raise unsupported_path()
         mounts = ctx.view.router.mounts
@@ -157,7 +157,7 @@ class InspectionOperations:
 
     @operation("raw", list=Page, sudo=True, works=Works.REJECTING_HEADER)
     def list_areas(self, ctx: RequestContext, body: Page) -> Response:
-        """List the areas of records."""
+        """List the top-level folders of the storage. All of `sys/raw` needs the setting `raw_storage_endpoint`."""
         del ctx
         if not self.provided.diagnostics.raw_storage:
             raise unsupported_path()
@@ -165,7 +165,7 @@ class InspectionOperations:
 
     @operation("raw/{path...}", list=Page, sudo=True, works=Works.REJECTING_HEADER)
     def list_raw(self, ctx: RequestContext, path: str, body: Page) -> Response | Later:
-        """List the names of records in a directory."""
+        """List the names of records in a folder of the storage."""
         if not self.provided.diagnostics.raw_storage:
             raise unsupported_path()
         if path.strip("/") == AREA_LOGICAL:

@@ -23,7 +23,9 @@ from conclave.system.keys.batch import EXPIRY_FIELD, old_keys_expiry
 from conclave.system.keys.inventory import NAMESPACES_MAX, install_times, namespace_install_times
 
 RevokesBatchTokens = Annotated[
-    bool, Meta(description="Revoke all batch tokens, which the old keys could forge."), needs(Feature.KEY_EPOCHS)
+    bool,
+    Meta(description="Revoke all batch tokens, because anybody with the old keys could forge them."),
+    needs(Feature.KEY_EPOCHS),
 ]
 
 
@@ -53,7 +55,7 @@ class KeyringOperations:
     @operation("key-status", read=True, writes=True, works=Works.ON_SECONDARY)
     @hints(title="Encryption key status", is_viewable=True)
     async def key_status(self, ctx: RequestContext) -> Response:
-        """Show the newest and the oldest key term, the number of encryptions, and when each key was installed."""
+        """Show the newest and oldest encryption key's number (term), the encryption count, and each key's install time."""
         keys = self.node.serving_keys()
         barrier, view = keys.barrier, self.node.reading()
         active = barrier.keyring.active

@@ -54,7 +54,7 @@ _WORKS: Final = Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES
 class WhichLease(Struct):
     lease_id: Annotated[
         str,
-        Meta(description="The lease's id; required unless in the path."),
+        Meta(description="The lease's id; required, except on routes with `{url_lease_id}`."),
         in_path("url_lease_id"),
         normalized(clean_value),
     ] = ""

@@ -59,7 +59,7 @@ class LoadedSnapshotOperations:
         works=Works.BY_REDIRECT | Works.REJECTING_HEADER,
     )
     async def load_snapshot(self, ctx: Context) -> Response:
-        """Load a snapshot file of this cluster beside the live state."""
+        """Load a snapshot file of this cluster, to read or recover data from it. The live data stays."""
         ctx.require(Feature.LOADED_SNAPSHOTS)
         vault, loaded = self.vault, self.recovery.loaded
 
@@ -80,7 +80,7 @@ class LoadedSnapshotOperations:
         works=Works.REJECTING_HEADER,
     )
     async def load_archived_snapshot(self, ctx: RequestContext, name: str, body: ArchivedState) -> Response:
-        """Load a state from an archive beside the live state."""
+        """Load an earlier state from an archive, to read or recover data from it. The live data stays."""
         ctx.require(Feature.LOADED_SNAPSHOTS)
         with self.recovery.loaded.adding() as snapshot, _archive_errors():
             download = await self._find(await self.archives.open(ctx.view, name), body)

@@ -40,9 +40,10 @@ _path_of: Final = attrgetter("path")
 class VisibleMounts(Page):
     """A part of the visible mounts; `after` and `limit` apply to each table."""
 
-    table: Annotated[Literal["", "auth", "secret"], Meta(description="Only auth methods, or only secrets engines.")] = (
-        ""
-    )
+    table: Annotated[
+        Literal["", "auth", "secret"],
+        Meta(description="`auth` lists only auth methods, `secret` only secrets engines."),
+    ] = ""
     path: Annotated[str, Meta(description="Only the mount that this path belongs to.")] = ""
     approvals: Annotated[
         bool, Meta(description="Also count the requests that wait for the client's approval, up to 10.")

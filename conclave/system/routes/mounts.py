@@ -88,13 +88,13 @@ class Settings(Struct):
 
     default_lease_ttl: Annotated[
         str | None,
-        Meta(description="Lifetime of leases; the server's by default, or with `system`."),
+        Meta(description="Lifetime of leases; the server's by default. `system` restores that default."),
         _LIFETIME,
         sent_as("duration"),
     ] = None
     max_lease_ttl: Annotated[
         str | None,
-        Meta(description="Maximum lifetime of leases; the server's by default, or with `system`."),
+        Meta(description="Maximum lifetime of leases; the server's by default. `system` restores that default."),
         _LIFETIME,
         sent_as("duration"),
     ] = None
@@ -163,7 +163,8 @@ class Enable(Struct):
     config: Annotated[
         dict[str, Any],
         Meta(
-            description="The fields of `tune`, except `description` and `options`; the server's lifetimes by default."
+            description="The fields of the mount's `tune` path, except `description` and `options`. Leases have the "
+            "server's lifetimes by default."
         ),
         nested(NewSettings),
     ] = {}
@@ -181,7 +182,7 @@ class Tune(Settings):
     """The changes of a mount."""
 
     description: Annotated[str | None, Meta(description="A human-readable description.")] = None
-    options: Annotated[dict[str, str] | None, Meta(description=f"{_OPTIONS} Others stay as they are.")] = None
+    options: Annotated[dict[str, str] | None, Meta(description=f"{_OPTIONS} Omitted options are kept.")] = None
 
 
 _FOLDER: Final = normalized(lambda path: path.strip("/"))

@@ -40,7 +40,13 @@ class DryRun(PolicyName):
     """A policy's new document."""
 
     policy: Annotated[str, Meta(description="Required. The document: HCL or JSON, possibly in base64."), MULTILINE] = ""
-    since: Annotated[str, Meta(description="Also judge the audit log's requests since then: `7d`, or RFC 3339.")] = ""
+    since: Annotated[
+        str,
+        Meta(
+            description="Also test the new policy on the audit log's requests since then: an age, such as `7d`, or RFC "
+            "3339."
+        ),
+    ] = ""
 
 
 @dataclass

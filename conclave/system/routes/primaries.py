@@ -127,7 +127,7 @@ class PrimaryOperations:
 
     @operation("replication/dr/primary/disable", update=True, sudo=True, works=Works.ON_SECONDARY)
     def disable_primary(self, ctx: RequestContext) -> Response:
-        """End replication, revoke all secondaries, and add a key term. The archive continues as a backup."""
+        """End replication, revoke all secondaries, and rotate the encryption key. The archive continues as a backup."""
         require_no_stop(ctx.view)
         _primary_role(ctx)
         store_role(ctx.view, Role())
@@ -188,7 +188,7 @@ class PrimaryOperations:
 
     @operation("replication/dr/primary/revoke-secondary", update=Revocation, sudo=True, works=Works.ON_SECONDARY)
     async def revoke_secondary(self, ctx: RequestContext, body: Revocation) -> Response:
-        """End a pairing, and add a key term, so that the secondary cannot read later writes."""
+        """Revoke a secondary, and rotate the encryption key, so that the secondary cannot read later writes."""
         vault = self.vault
         response = await ctx.conclude(lambda step: self._revoke(core_context(step), body))
         if vault.keys is not None:  # Until the commit, the old key may have issued a token that ends later.
@@ -214,7 +214,7 @@ class PrimaryOperations:
 
     @operation("replication/dr/primary/resume", update=True, sudo=True, works=Works.ON_SECONDARY)
     def resume_primary(self, ctx: RequestContext) -> Response:
-        """Call external systems although the archive cannot be read or is empty. Only if no other cluster was promoted."""
+        """Resume rotations and revocations despite an unreadable or empty archive. Only if no secondary was promoted."""
         gate = self.vault.role_gate
         if read_archives(ctx.view)[_primary_role(ctx).archive].is_behind or gate.doubt == BEHIND:
             raise InvalidRequest(BEHIND)
@@ -229,7 +229,7 @@ class PrimaryOperations:
         "replication/dr/primary/demote", update=Demotion, sudo=True, calls_outside=True, works=Works.ON_SECONDARY
     )
     async def demote_primary(self, ctx: RequestContext, body: Demotion) -> Response:
-        """Stop writes and jobs, archive everything, and become an idle secondary. It can be repeated."""
+        """Stop writes and background jobs, archive the last writes, and become a secondary. Repeating this is safe."""
         if ctx.request.wrap_ttl_seconds:
             raise InvalidRequest("the response of a demotion cannot be wrapped, because a secondary stores no tokens")
         if body.force:

@@ -44,9 +44,10 @@ _SCOPE: Final = normalized(
 )
 """Only for a mount or a namespace, the slash at the end means nothing."""
 _INHERITABLE: Final = Meta(
-    description="Whether a namespace's quota also applies below it; by default only without a path."
+    description="Whether a namespace's quota also applies in the namespaces below it; by default only if "
+    "`path` is empty."
 )
-_ROLE: Final = Meta(description="A role of the auth method at `path`: only its logins count.")
+_ROLE: Final = Meta(description="A role of the auth method at `path`: the quota applies only to logins with this role.")
 
 
 class QuotaConfig(Struct):
@@ -59,13 +60,16 @@ class QuotaConfig(Struct):
     rate_limit_exempt_paths: Annotated[
         list[str],
         Meta(
-            description="Paths without a limit; a last `/` or `*` makes a prefix. "
-            "A write without it also removes the initial exemptions, such as `sys/health`."
+            description="Paths without a limit; a last `/` or `*` makes a prefix. A write without this field also "
+            "removes the initial exemptions, such as `sys/health`."
         ),
     ] = []
     absolute_rate_limit_exempt_paths: Annotated[
         list[str] | None,
-        Meta(description="Exempt paths that start at the root namespace, not within each namespace."),
+        Meta(
+            description="Paths without a limit, including their namespace. Those of `rate_limit_exempt_paths` apply "
+            "within every namespace."
+        ),
         ignored_until(Feature.VAULT_FIELDS),
     ] = None
 
@@ -82,7 +86,7 @@ class RateLimitWrite(Struct):
     block_interval: Annotated[
         str, Meta(description="How long a client is rejected after exceeding the rate."), DURATION_TEXT
     ] = ""
-    type: Annotated[str, Meta(description="Has one valid value; `rate-limit` by default.")] = ""
+    type: Annotated[str, Meta(description="`rate-limit` by default; no other value is valid.")] = ""
     role: Annotated[str, _ROLE, normalized(str.lower)] = ""
     inheritable: Annotated[bool | None, _INHERITABLE] = None
     group_by: Annotated[str, Meta(description="Requests are only counted by client address; `ip` by default.")] = ""
@@ -96,7 +100,7 @@ class LeaseQuotaWrite(Struct):
     max_leases: Annotated[int, Meta(description="Required. The highest number of live leases.")] = 0
     path: Annotated[str, _PATH, refers_to("mounts", is_checked=False), _SCOPE] = ""
     role: Annotated[str, _ROLE, normalized(str.lower)] = ""
-    type: Annotated[str, Meta(description="Has one valid value; `lease-count` by default.")] = ""
+    type: Annotated[str, Meta(description="`lease-count` by default; no other value is valid.")] = ""
     inheritable: Annotated[bool | None, _INHERITABLE] = None
 
 
@@ -205,7 +209,7 @@ class QuotaOperations:
 
     @operation("quotas/lease-count/{name}", update=LeaseQuotaWrite, applies_locally=True)
     def write_lease_quota(self, ctx: RequestContext, name: str, body: LeaseQuotaWrite) -> Response:
-        """Create or replace a lease-count quota; existing leases count."""
+        """Create or replace a lease-count quota; existing leases count towards `max_leases`."""
         if not 0 < body.max_leases <= LEASES_MAX:
             raise InvalidRequest("'max_leases' is invalid")
         if body.type not in ("", "lease-count"):

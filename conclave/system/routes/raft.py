@@ -59,7 +59,9 @@ class Join(Struct):
 class StepDown(Struct):
     """The node that must step down."""
 
-    leader: Annotated[str, Meta(description="Step down only if this node is the leader; any leader by default.")] = ""
+    leader: Annotated[
+        str, Meta(description="A node id: step down only if that node is the leader; any leader by default.")
+    ] = ""
 
 
 class Challenge(Struct):
@@ -244,7 +246,7 @@ class RaftOperations:
         works=Works.ON_SECONDARY | Works.REJECTING_HEADER,
     )
     def challenge(self, ctx: Context, body: Challenge) -> Response:
-        """Give a joining node a challenge that only a holder of the unseal key can open."""
+        """Give a joining node a challenge that only a holder of the unseal key can decrypt."""
         self._require_joins()
         if not body.server_id:
             raise InvalidRequest("no server id provided")
@@ -276,7 +278,7 @@ class RaftOperations:
         works=Works.ON_SECONDARY | Works.REJECTING_HEADER,
     )
     async def respond(self, ctx: Context, body: ChallengeResponse) -> Response:
-        """Admit a node that has opened its challenge: sign its certificate, and add it as a learner."""
+        """Admit a node that has decrypted its challenge: sign its certificate, and add it as a learner."""
         self._require_joins()
         try:
             proof = base64.b64decode(body.answer, validate=True)
@@ -349,7 +351,7 @@ class RaftOperations:
         works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE | Works.BY_REDIRECT | Works.REJECTING_HEADER,
     )
     def members(self, ctx: RequestContext) -> Response:
-        """List the members as this node sees them, with their seal state, conditions, lag, version and backups."""
+        """List the members as this node sees them, with their seal state, health, lag, version and backups."""
         return Response(self.describe_members(ctx.view))
 
     def describe_members(self, view: StateView) -> dict[str, Any]:

@@ -44,10 +44,17 @@ FINISH: Final = "upgrade all nodes, then run `conclave operator upgrade finish`"
 class Requirements(Struct):
     """What a cluster's data needs from the nodes that serve it."""
 
-    cluster_version: Annotated[int, Meta(description="The lowest protocol version that reads the data.")] = 0
+    cluster_version: Annotated[
+        int,
+        Meta(description="The lowest version of the protocol between nodes that can read the other cluster's data."),
+    ] = 0
     plugins: Annotated[list[str], Meta(description="The plugins in use, such as `auth/jwt`.")] = []
-    audit_files: Annotated[list[str], Meta(description="The files of the audit devices from the API.")] = []
-    audit_blocks: Annotated[list[str], Meta(description="The paths of the devices from the configuration.")] = []
+    audit_files: Annotated[
+        list[str], Meta(description="The log files of the audit devices that were enabled through the API.")
+    ] = []
+    audit_blocks: Annotated[
+        list[str], Meta(description="The paths of the audit devices that the configuration file declares.")
+    ] = []
 
 
 class ReadinessQuery(Struct):

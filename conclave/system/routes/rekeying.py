@@ -65,7 +65,11 @@ class StartRekey(Struct):
 class GiveOldShare(GiveShare):
     other_keys: Annotated[
         list[str],
-        Meta(description="The other entered shares, to fetch a lost response without its token.", max_length=255),
+        Meta(
+            description="Only to fetch a lost response with another token, or none: the other shares that were "
+            "entered. Repeat the last one in `key`.",
+            max_length=255,
+        ),
     ] = field(default_factory=list)
 
 
@@ -96,7 +100,7 @@ class RekeyOperations(QuorumOperations):
     @operation("rotate/root/init", update=StartRekey, works=Works.IN_NAMESPACES)
     @operation("rotate/recovery/init", update=StartRekey)
     def start_rotation(self, ctx: RequestContext, body: StartRekey) -> Started:
-        """Start a change of the shares. Without recovery keys, `rotate/recovery/init` returns new ones at once."""
+        """Start to replace the shares. If there are no recovery keys yet, `rotate/recovery/init` returns some at once."""
         if _is_recovery(ctx) and not self._required:
             return self._first_recovery_keys(ctx, body)
         return self._start_rekey(ctx, body, lambda: Response(self._rotation_status(ctx)))

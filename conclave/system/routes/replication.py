@@ -26,7 +26,8 @@ class Promotion(Struct):
     force: Annotated[
         bool,
         Meta(
-            description="Proceed without the archive, whose later writes are then lost, or despite early revocations."
+            description="Proceed even if the archive is unreachable, which loses the writes not yet replayed; or if a "
+            "clock difference to the primary would revoke tokens and leases early."
         ),
     ] = False
     ignore_claim: Annotated[
@@ -67,7 +68,7 @@ class ReplicationOperations:
 
     @operation("replication/dr/secondary/promote", update=Promotion, calls_outside=True, works=Works.ON_SECONDARY)
     async def promote_secondary(self, ctx: RequestContext, body: Promotion) -> Response:
-        """Replay the archive to its end, claim it, and start to serve as the primary."""
+        """Replay the archive to its end, become its only writer, and start to serve as the primary."""
         from conclave.system.backup.setbacks.risks import find_risks  # noqa: PLC0415  (on demand)
 
         progress, warnings = await self.replication.promote(is_forced=body.force, ignores_claim=body.ignore_claim)

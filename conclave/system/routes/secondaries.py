@@ -33,7 +33,11 @@ NOT_LOADED: Final = "cannot load the primary's archive, and nothing has changed 
 
 class KeyRequest(Struct):
     reuse: Annotated[
-        bool, Meta(description="Return the current pairing's key, so that a new token keeps that pairing.")
+        bool,
+        Meta(
+            description="Return the key that the primary already knows, so that a new activation token keeps the "
+            "current pairing."
+        ),
     ] = False
 
 
@@ -49,7 +53,7 @@ class SecondaryOperations:
 
     @operation("replication/dr/secondary/generate-public-key", update=KeyRequest, sudo=True, works=Works.ON_SECONDARY)
     def generate_secondary_key(self, ctx: RequestContext, body: KeyRequest) -> Response:
-        """Create the key for which the primary encrypts this cluster's next token."""
+        """Create the public key for `primary/secondary-token`, which encrypts this cluster's activation token with it."""
         from conclave.system.replication.activation import generate_key
 
         ctx.require(Feature.REPLICATION)
@@ -61,7 +65,7 @@ class SecondaryOperations:
         "replication/dr/secondary/enable", update=Activation, sudo=True, calls_outside=True, works=Works.ON_SECONDARY
     )
     async def enable_secondary(self, ctx: RequestContext, body: Activation) -> Response:
-        """Replace all data and tokens of this cluster of one node by the primary's, and follow it. The seal stays."""
+        """Make this single-node cluster a secondary. The primary's data and tokens replace its own; its seal stays."""
         require_no_stop(ctx.view)
         if names := sorted(read_archives(ctx.view)):
             ctx.warn(OWN_ARCHIVES.format(names=", ".join(names)))
@@ -75,7 +79,7 @@ class SecondaryOperations:
         works=Works.ON_SECONDARY,
     )
     async def update_primary(self, ctx: RequestContext, body: Activation) -> Response:
-        """Follow another primary. Writes that it lacks are saved as a snapshot, reported and discarded."""
+        """Follow another primary. Local writes that the new primary lacks are saved as a snapshot, reported and discarded."""
         return await self._activate(ctx, body.token, Mode.SECONDARY)
 
     @operation("replication/dr/secondary/discarded", read=True, sudo=True, works=Works.ON_SECONDARY)

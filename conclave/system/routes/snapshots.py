@@ -97,7 +97,7 @@ class SnapshotOperations:
         works=Works.ON_UNCHECKED_STATE | Works.BY_REDIRECT | Works.REJECTING_HEADER,
     )
     async def restore_snapshot(self, ctx: Context) -> Response:
-        """Restore the whole state from a file that was saved by this cluster; `?report=true` returns what that sets back."""
+        """Restore the whole state from a snapshot of this cluster; `?report=true` lists the changes that this undoes."""
         return await self._restore(ctx, is_forced=False)
 
     @operation(
@@ -119,7 +119,7 @@ class SnapshotOperations:
         works=Works.ON_UNCHECKED_STATE | Works.BY_REDIRECT | Works.REJECTING_HEADER,
     )
     async def try_snapshot(self, ctx: Context) -> Response:
-        """Say what the restore of a file would set back, and change nothing; `?force=true` accepts other keys."""
+        """List the changes that restoring a snapshot would undo; `?force=true` accepts one of a cluster with other keys."""
         return await self._restore(ctx, is_forced=_query(ctx).force, is_dry=True)
 
     async def initialize_from_snapshot(self, ctx: Context) -> Response:

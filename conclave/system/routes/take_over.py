@@ -36,7 +36,7 @@ NO_SUCCESSOR: Final = (
 
 class TakeOver(Struct):
     id: Annotated[
-        str, Meta(description="Required. The `id` from a read of this path; it confirms what is given up.")
+        str, Meta(description="Required. The `id` from a read of this path; it confirms the `effects` shown there.")
     ] = ""
     force: Annotated[bool, Meta(description="Also take over from a working DR primary, which is demoted.")] = False
 
@@ -63,14 +63,14 @@ class TakeOverOperations:
 
     @operation("take-over", read=True, writes=True, sudo=True, works=Works.ON_SECONDARY)
     async def read_take_over(self, ctx: RequestContext) -> Response:
-        """Show what a take-over would give up, and which paused archives it could not claim."""
+        """Show the `effects` of a take-over, such as writes that are lost for good, and the `obstacles` to it."""
         del ctx
         decision = await self._decision()
         return Response({"id": decision.id, "effects": decision.effects, "obstacles": decision.obstacles})
 
     @operation("take-over", update=TakeOver, sudo=True, calls_outside=True, works=Works.ON_SECONDARY)
     async def decide_take_over(self, ctx: RequestContext, body: TakeOver) -> Response:
-        """Go on with this cluster's state: serve, write to its archives, and change external systems."""
+        """Declare this cluster the current one, as after a restore: it resumes requests, backups and rotations."""
         gate = self.vault.role_gate
         check_count, decision = gate.standing.check_count, await self._decision()
         if not decision.effects:

@@ -46,7 +46,7 @@ class TlsOperations:
         "tls/ca", read=True, authenticated=False, while_sealed=True, works=Works.ON_SECONDARY | Works.IGNORING_HEADER
     )
     def read_tls_ca(self, ctx: Context) -> Response:
-        """Return the CAs that clients should trust, and the fingerprint of the one that signs."""
+        """Return the CAs of the nodes' API certificates, for clients to trust, and the current CA's fingerprint."""
         del ctx
         record = known_listener_ca(self.node)
         if not (bundle := record.bundle if record else self.provided.listener_cas()):
@@ -56,14 +56,14 @@ class TlsOperations:
     @operation("tls/config", read=True, sudo=True, works=Works.ON_SECONDARY)
     @hints(title="Listener certificates")
     def read_tls_config(self, ctx: RequestContext) -> Response:
-        """Show the listeners' CA, and the names that all nodes share."""
+        """Show the CA of the nodes' API certificates, and the names that all these certificates have."""
         if (record := self._read(ctx)) is None:
             raise NotFound(NO_CA)
         return _shown(record)
 
     @operation("tls/config", update=TlsConfig, sudo=True, applies_locally=True, works=Works.ON_SECONDARY)
     def write_tls_config(self, ctx: RequestContext, body: TlsConfig) -> Response:
-        """Change the names that all nodes share. The first write creates the CA."""
+        """Change the names that every node's API certificate has. The first write creates the CA."""
         ctx.require(Feature.LISTENER_CA)
         record = self._read(ctx) or ListenerCa(_new_ca(ctx))
         return self._store(ctx, record if body.names is None else structs.replace(record, names=_names(body.names)))
@@ -81,7 +81,7 @@ class TlsOperations:
     @operation("tls/rotate/finish", update=True, sudo=True, applies_locally=True, works=Works.ON_SECONDARY)
     @hints(title="Switch to the next CA", destroys="Clients that do not trust the next CA cannot connect afterwards.")
     def finish_tls_rotation(self, ctx: RequestContext) -> Response:
-        """Let the next CA sign, and delete the old one."""
+        """Let the CA from `sys/tls/rotate` sign the nodes' certificates, and delete the old CA."""
         record = self._read(ctx)
         if record is None or record.next is None:
             raise InvalidRequest("there is no next CA; `conclave operator tls rotate` creates one")

@@ -72,7 +72,9 @@ class RandomBytes(Struct):
     source: Annotated[
         str, Meta(description="`platform`, `seal` or `all`; each means the operating system's source.")
     ] = ""
-    drbg: Annotated[str, Meta(description="`auto` or `hmacdrbg`: use an HMAC_DRBG that the source seeds.")] = ""
+    drbg: Annotated[
+        str, Meta(description="`auto` or `hmacdrbg`: generate the bytes with an HMAC_DRBG, seeded from `source`.")
+    ] = ""
 
 
 class Hash(Struct):

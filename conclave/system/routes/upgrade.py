@@ -21,14 +21,14 @@ class UpgradeOperations:
     @operation("upgrade", read=True, works=Works.ON_SECONDARY)
     @hints(title="Upgrade", is_viewable=True)
     def read_upgrade(self, ctx: RequestContext) -> Response:
-        """Show whether the old release can still come back, and until when."""
+        """Show whether an upgrade can still be rolled back, and until when."""
         del ctx
         return Response(upgrade_status(self.node))
 
     @operation("upgrade/hold", update=True, sudo=True, works=Works.ON_SECONDARY)
     @hints(title="Hold the upgrade")
     def hold_upgrade(self, ctx: RequestContext) -> Response:
-        """Keep a rollback possible until `sys/upgrade/finish`. Without a pending upgrade, this holds the next one."""
+        """Keep a rollback possible until `sys/upgrade/finish`. Between upgrades, this applies to the next one."""
         if not has_trial(self.node):
             raise InvalidRequest("an upgrade from before 0.4.0 has no trial period; keep one node on the old version")
         if self.node.membership.cluster_version() >= PROTOCOL:
@@ -39,7 +39,7 @@ class UpgradeOperations:
     @operation("upgrade/finish", update=True, sudo=True, works=Works.ON_SECONDARY)
     @hints(title="Finish the upgrade", destroys="The old release cannot come back afterwards.")
     async def finish_upgrade(self, ctx: RequestContext) -> Response:
-        """Make the upgrade final, and end a hold. The old release cannot come back afterwards."""
+        """Make the upgrade final, even after `sys/upgrade/hold`. A rollback is impossible afterwards."""
         node, membership = self.node, self.node.membership
         if membership.cluster_version() >= PROTOCOL:
             if upgrade_status(node)["state"] == "mixed":

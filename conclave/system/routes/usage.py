@@ -77,7 +77,7 @@ class UsageOperations:
     @operation("locked-users/{mount_accessor}/unlock/{alias_identifier...}", update=True, works=Works.IN_NAMESPACES)
     @hints(title="Unlock a user")
     def unlock(self, ctx: RequestContext, mount_accessor: str, alias_identifier: str) -> Response:
-        """Unlock a user."""
+        """Unlock a user. `sys/locked-users` lists the accessor and the identifier: a user name, or an AppRole role id."""
         self.pipeline.lockouts.unlock(ctx.view, mount_accessor, alias_identifier)
         return Response()
 

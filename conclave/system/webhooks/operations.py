@@ -60,12 +60,15 @@ class WebhookWrite(Struct):
     paths: Annotated[
         list[str] | None, Meta(description="Patterns of the paths to send, such as `secret/data/*`; all by default.")
     ] = None
-    filter: Annotated[str | None, Meta(description="An expression that events must satisfy, as in a subscription.")] = (
-        None
-    )
+    filter: Annotated[
+        str | None, Meta(description="An expression that events must satisfy, like `filter` of `sys/events/subscribe`.")
+    ] = None
     policies: Annotated[
         list[str] | None,
-        Meta(description="Send only events that both these policies and those of the webhook's writers allow."),
+        Meta(
+            description="Send only events that these policies allow. Everybody who has written the webhook must also "
+            "be allowed to see them."
+        ),
         POLICY_NAMES,
     ] = None
     ca_cert: Annotated[
@@ -77,7 +80,8 @@ class WebhookWrite(Struct):
         ignored_until(Feature.WEBHOOK_CONTROLS),
     ] = None
     replace_writers: Annotated[
-        bool, Meta(description="Make this token the only writer, so that the receiver gets all events that it may see.")
+        bool,
+        Meta(description="Forget who wrote the webhook earlier, so that their permissions stop limiting its events."),
     ] = False
 
 
@@ -88,7 +92,7 @@ class SecretRotation(Struct):
 
 
 class Skip(Struct):
-    id: Annotated[str, Meta(description="Skip only if this is still the `failing_id` of the status.")] = ""
+    id: Annotated[str, Meta(description="Skip only if this is still the `failing_id` in the webhook's `status`.")] = ""
 
 
 @dataclass
@@ -288,7 +292,7 @@ class WebhookOperations:
     @operation("events/webhooks/{name}/skip", update=Skip, sudo=True, works=Works.IN_NAMESPACES)
     @hints(title="Skip the failing event", destroys="The receiver gets a gap notice instead of the event.")
     def skip_webhook_message(self, ctx: RequestContext, name: str, body: Skip) -> Response:
-        """Stop repeating the message that fails. The receiver gets a gap notice in place of an event."""
+        """Stop repeating the message that fails. The receiver is told that it has missed an event."""
         ctx.require(Feature.WEBHOOK_CONTROLS, "skipping an event")
         webhook = _existing(ctx, name)
         failing_id = progress_of(ctx.view, webhook.id).failing_id

@@ -58,12 +58,14 @@ class RetryJoin(Struct, frozen=True):
     """One node of a cluster to be joined; all of them are tried in turn until one responds."""
 
     leader_api_addr: Annotated[str, Meta(description="API address of a node of the cluster.")]
-    leader_ca_cert_file: Annotated[str, Meta(description="PEM file of the CA that signed its certificate.")] = ""
-    leader_ca_cert: Annotated[str, Meta(description="The same, as PEM text.")] = ""
+    leader_ca_cert_file: Annotated[str, Meta(description="PEM file of the CA that signed that node's certificate.")] = (
+        ""
+    )
+    leader_ca_cert: Annotated[str, Meta(description="That CA, as PEM text.")] = ""
     leader_client_cert_file: Annotated[str, Meta(description="PEM file of a client certificate for that API.")] = ""
-    leader_client_cert: Annotated[str, Meta(description="The same, as PEM text.")] = ""
+    leader_client_cert: Annotated[str, Meta(description="That certificate, as PEM text.")] = ""
     leader_client_key_file: Annotated[str, Meta(description="PEM file of the client certificate's key.")] = ""
-    leader_client_key: Annotated[str, Meta(description="The same, as PEM text.")] = ""
+    leader_client_key: Annotated[str, Meta(description="That key, as PEM text.")] = ""
     leader_tls_servername: Annotated[str, Meta(description="The name to expect in the node's certificate.")] = ""
 
 
@@ -110,7 +112,12 @@ class RaftStorage(Storage, frozen=True):
     path: Annotated[str, Meta(description="The data directory: created with mode 0700, files 0600.")]
     node_id: Annotated[str, Meta(description="This node's name in the cluster; generated once if not given.")] = ""
     performance_multiplier: Annotated[
-        int, Meta(ge=0, le=PERFORMANCE_MULTIPLIER_MAX, description="Stretches every Raft timer; 0 means 1.")
+        int,
+        Meta(
+            ge=0,
+            le=PERFORMANCE_MULTIPLIER_MAX,
+            description="Multiplies Raft's timeouts, such as that of elections; 0 means 1.",
+        ),
     ] = 0
     retry_join: Annotated[
         tuple[RetryJoin, ...],
@@ -121,7 +128,10 @@ class RaftStorage(Storage, frozen=True):
     retry_join_as_non_voter: Annotated[bool, Meta(description="Join without a vote.")] = False
     confirm_reads: Annotated[
         bool,
-        Meta(description="Confirm every read with a majority, for machines that may be paused. Set it on all nodes."),
+        Meta(
+            description="Confirm every read with a majority, so that paused machines serve no "
+            "[stale reads](clocks.md#stale-reads). Set it on all nodes."
+        ),
     ] = False
 
     @property
@@ -162,14 +172,29 @@ class ExternalStorage(Storage, frozen=True, kw_only=True):
         str, Meta(description="Where this node creates its disposable copy of the data; by default `TMPDIR`.")
     ] = ""
     performance_multiplier: Annotated[
-        int, Meta(ge=0, le=PERFORMANCE_MULTIPLIER_MAX, description="Stretches every timer; 0 means 1.")
+        int,
+        Meta(
+            ge=0,
+            le=PERFORMANCE_MULTIPLIER_MAX,
+            description="Multiplies the timeouts of the leader and the store; 0 means 1.",
+        ),
     ] = 0
     confirm_reads: Annotated[
         bool,
-        Meta(description="Confirm every read with the store, for machines that may be paused. Set it on all nodes."),
+        Meta(
+            description="Confirm every read with the store, so that paused machines serve no "
+            "[stale reads](clocks.md#stale-reads). Set it on all nodes."
+        ),
     ] = False
     accept_data_loss: Annotated[
-        int, Meta(ge=0, description="Go on with a store that has gone back in time: the number in the nodes' message.")
+        int,
+        Meta(
+            ge=0,
+            description="Gives up a store's lost writes; prefer "
+            "[`operator take-over`](../guides/emergencies/store-unavailable.md#if-the-store-has-gone-back-in-time). "
+            "If nodes report `lacks acknowledged writes, up to entry 812`, set 812 on every node, and restart "
+            "them. Then remove the key.",
+        ),
     ] = 0
 
     @property
@@ -210,23 +235,29 @@ class EtcdStorage(ExternalStorage, frozen=True, kw_only=True):
 
     endpoints: Annotated[
         tuple[str, ...],
-        Meta(description="URLs of its members, with commas; by default http://127.0.0.1:2379. `ETCD_ADDR`."),
+        Meta(
+            description="URLs of its members, with commas; by default http://127.0.0.1:2379. Overridden by `ETCD_ADDR`."
+        ),
     ] = field(default=(), name="address")
     discovery_srv: Annotated[
-        str, Meta(description="A domain whose SRV records list the members instead. `ETCD_DISCOVERY_SRV`.")
+        str,
+        Meta(description="A domain whose SRV records list the members instead. Overridden by `ETCD_DISCOVERY_SRV`."),
     ] = ""
     discovery_srv_name: Annotated[
-        str, Meta(description="The suffix of these records' service name. `ETCD_DISCOVERY_SRV_NAME`.")
+        str, Meta(description="The suffix of these records' service name. Overridden by `ETCD_DISCOVERY_SRV_NAME`.")
     ] = ""
     sync: Annotated[bool, Meta(description="Also use the addresses that the members advertise.")] = True
     etcd_api: Annotated[
-        Literal["", "v3", "3", "etcd3"], Meta(description="The version of the API; there is only v3. `ETCD_API`.")
+        Literal["", "v3", "3", "etcd3"],
+        Meta(description="The version of the API; there is only v3. Defaults to `ETCD_API`."),
     ] = ""
     key_prefix: Annotated[str, Meta(description="All keys begin with this path, followed by `//conclave/`.")] = field(
         default="/vault", name="path"
     )
-    username: Annotated[str, Meta(description="A user with readwrite on these keys. `ETCD_USERNAME`.")] = ""
-    password: Annotated[str, Meta(description="Its password. `ETCD_PASSWORD`.")] = ""
+    username: Annotated[
+        str, Meta(description="A user with readwrite on these keys. Overridden by `ETCD_USERNAME`.")
+    ] = ""
+    password: Annotated[str, Meta(description="That user's password. Overridden by `ETCD_PASSWORD`.")] = ""
     tls_ca_file: Annotated[str, Meta(description="PEM file of the members' CAs; by default the system's.")] = ""
     tls_cert_file: Annotated[str, Meta(description="PEM file of a client certificate.")] = ""
     tls_key_file: Annotated[str, Meta(description="PEM file of its private key.")] = ""
@@ -238,11 +269,13 @@ class EtcdStorage(ExternalStorage, frozen=True, kw_only=True):
         Meta(
             ge=0,
             le=SECONDS_MAX,
-            description="How often etcd's history is compacted; 0: never. By default 5m, if all keys are Conclave's.",
+            description="How often etcd's history is compacted; 0: never. By default 5m, if etcd holds only "
+            "Conclave's keys.",
         ),
     ] = field(default=None, name="compaction_interval")
     compaction_size_bytes: Annotated[
-        int, Meta(ge=1 << 20, description="It is compacted earlier when this node has written this many bytes.")
+        int,
+        Meta(ge=1 << 20, description="The history is compacted earlier when this node has written this many bytes."),
     ] = field(default=16 << 20, name="compaction_size")
 
     def __repr__(self) -> str:
@@ -299,7 +332,10 @@ class AnyListener(Struct, frozen=True, kw_only=True):
         bool | None, Meta(description="Require a token for sys/rekey/… here; overrides enable_unauthenticated_access.")
     ] = None
     disable_unauthed_generate_root_endpoints: Annotated[
-        bool | None, Meta(description="The same for sys/generate-root/…; true also covers DR operation tokens.")
+        bool | None,
+        Meta(
+            description="Require a token for sys/generate-root/… here; true also covers generating DR operation tokens."
+        ),
     ] = None
     disable_replication_status_endpoints: Annotated[
         bool, Meta(description="Respond with 404 to sys/replication/status and sys/replication/dr/status here.")
@@ -308,9 +344,9 @@ class AnyListener(Struct, frozen=True, kw_only=True):
         bool, Meta(description="Hide the active node's addresses in sys/leader from clients without a valid token.")
     ] = False
     redact_cluster_name: Annotated[
-        bool, Meta(description="Likewise, the cluster's name in sys/health and sys/seal-status.")
+        bool, Meta(description="Hide the cluster's name in sys/health and sys/seal-status from such clients.")
     ] = False
-    redact_version: Annotated[bool, Meta(description="Likewise, the version and the date of the build.")] = False
+    redact_version: Annotated[bool, Meta(description="Hide the version and build date from such clients.")] = False
     telemetry: Annotated[ListenerTelemetry, Meta(description="Who may read metrics here.")] = ListenerTelemetry()
     custom_response_headers: Annotated[
         HeaderTable,
@@ -339,19 +375,19 @@ class Listener(AnyListener, frozen=True, kw_only=True):
         bool,
         Meta(description="The node writes and renews tls_cert_file, with the key in it, and `ca.pem` beside it."),
     ] = False
-    tls_auto_reload: Annotated[bool, Meta(description="Read these files again when they change, without a signal.")] = (
-        False
-    )
+    tls_auto_reload: Annotated[
+        bool, Meta(description="Read the certificate and key again when they change, without SIGHUP.")
+    ] = False
     tls_auto_reload_interval_seconds: Annotated[
         float,
-        Meta(ge=TLS_RELOAD_SECONDS_MIN, le=SECONDS_MAX, description="How often tls_auto_reload checks them."),
+        Meta(ge=TLS_RELOAD_SECONDS_MIN, le=SECONDS_MAX, description="How often tls_auto_reload checks the files."),
     ] = field(default=TLS_RELOAD_SECONDS, name="tls_auto_reload_interval")
     tls_min_version: Annotated[TlsVersion, Meta(description="The oldest TLS version accepted.")] = "tls12"
     tls_max_version: Annotated[TlsVersion, Meta(description="The newest TLS version accepted.")] = "tls13"
     tls_cipher_suites: Annotated[
         tuple[str, ...],
         Meta(
-            description="Cipher suites of TLS 1.2 by their names in Go, separated by commas. TLS 1.3 uses all of its own."
+            description="Cipher suites of TLS 1.2 by their names in Go, separated by commas. TLS 1.3 is not affected."
         ),
     ] = ()
     tls_prefer_server_cipher_suites: Annotated[
@@ -364,18 +400,20 @@ class Listener(AnyListener, frozen=True, kw_only=True):
         ),
     ] = ""
     tls_require_and_verify_client_cert: Annotated[
-        bool, Meta(description="Reject clients without a certificate of those CAs, or else of the system's.")
+        bool,
+        Meta(description="Require a client certificate from tls_client_ca_file's CAs; by default from the system's."),
     ] = False
     tls_disable_client_certs: Annotated[bool, Meta(description="Do not request client certificates.")] = False
     proxy_protocol_behavior: Annotated[
         Literal["", "use_always", "allow_authorized", "deny_unauthorized"],
         Meta(
-            description="Read the client's address from a PROXY protocol header (version 1 or 2): of every connection, of "
-            "those from authorized addresses (others keep their own address), or reject others."
+            description="Read the client's address from a PROXY protocol header (version 1 or 2). `use_always` "
+            "trusts every sender, `allow_authorized` only authorized proxies, and `deny_unauthorized` also disconnects "
+            "other senders."
         ),
     ] = ""
     proxy_protocol_authorized_addrs: Annotated[
-        tuple[str, ...], Meta(description="Addresses and networks of the proxies that may send one.")
+        tuple[str, ...], Meta(description="Addresses and networks of the proxies that may send a PROXY header.")
     ] = ()
     x_forwarded_for_authorized_addrs: Annotated[
         tuple[str, ...],
@@ -418,14 +456,15 @@ class Traces(Struct, frozen=True):
         str, Meta(description="The collector's URL for OTLP over HTTP; without a path, `/v1/traces` is added.")
     ] = ""
     headers: Annotated[
-        Mapping[str, str], Meta(description="Sent with each export, such as an API key. The values are never shown.")
+        Mapping[str, str],
+        Meta(description="HTTP headers for each export, such as an API key. The values are never shown."),
     ] = field(default_factory=dict)
     sample_ratio: Annotated[
         float | None, Meta(description="The share of requests that are traced, from 0 to 1; by default 1.")
     ] = None
     follow_clients: Annotated[
         bool | None,
-        Meta(description="Let the flag in a client's `traceparent` override sample_ratio; by default true."),
+        Meta(description="Let the sampled flag in a client's `traceparent` override sample_ratio; by default true."),
     ] = None
     max_traces_per_second: Annotated[
         int, Meta(ge=1, le=100_000, description="The most traces that one process begins, whatever clients ask for.")
@@ -452,7 +491,10 @@ class Snapshots(Struct, frozen=True):
     retain: Annotated[int, Meta(ge=1, le=SNAPSHOTS_RETAINED_MAX, description="How many of the newest are kept.")] = 7
     allowed_paths: Annotated[
         tuple[str, ...],
-        Meta(description="The directories in which `local` archives may lie; all nodes must share them."),
+        Meta(
+            description="The directories that may hold "
+            "[archives](../guides/operate/buckets.md#use-a-shared-directory); all nodes must share them."
+        ),
     ] = ()
 
 
@@ -469,15 +511,15 @@ class Webhooks(Struct, frozen=True):
 
 
 class AuditDevice(Struct, frozen=True):
-    """`audit "TYPE" "PATH"`: an audit device that the active node keeps as it is written here."""
+    """`audit "TYPE" "PATH"`: an audit device. The active node creates or changes it to match this block."""
 
     type: str
     path: str
     description: Annotated[str, Meta(description="A comment, shown in sys/audit.")] = ""
-    local: Annotated[bool, Meta(description="Shown in sys/audit; a secondary gets local devices too.")] = False
-    options: Annotated[Mapping[str, str], Meta(description="Those of `conclave audit enable`, such as file_path.")] = (
-        field(default_factory=dict)
-    )
+    local: Annotated[bool, Meta(description="Only shown in sys/audit; it has no effect.")] = False
+    options: Annotated[
+        Mapping[str, str], Meta(description="The options of `conclave audit enable`, such as file_path.")
+    ] = field(default_factory=dict)
 
 
 class KubernetesRegistration(Struct, frozen=True):
@@ -492,17 +534,17 @@ class ConsulRegistration(Struct, frozen=True):
 
 
 class UserLockout(Struct, frozen=True):
-    """`user_lockout "NAME"`: when failed logins lock a user; NAME is all, approle, ldap or userpass."""
+    """`user_lockout "NAME"`: when failed logins lock a user. NAME is approle, ldap, userpass or, as their fallback, all."""
 
     lockout_threshold: Annotated[
-        int, Meta(ge=1, le=1 << 32, description="Failed logins that lock a user; 5 by default.")
+        int, Meta(ge=1, le=1 << 32, description="Failed logins that lock a user; 0 means the fallback's value, or 5.")
     ] = 0
-    lockout_duration_seconds: Annotated[float, Meta(description="For how long; 15m by default.")] = field(
-        default=0.0, name="lockout_duration"
-    )
+    lockout_duration_seconds: Annotated[
+        float, Meta(description="Duration of the lockout; 0 means the fallback's value, or 15m.")
+    ] = field(default=0.0, name="lockout_duration")
     lockout_counter_reset_seconds: Annotated[
         float,
-        Meta(description="Time without a login after which failures are forgotten; 15m by default."),
+        Meta(description="Time without a failure that resets the count; 0 means the fallback's value, or 15m."),
     ] = field(default=0.0, name="lockout_counter_reset")
     disable_lockout: Annotated[bool | None, Meta(description="Switch the lockout off.")] = None
 
@@ -551,7 +593,11 @@ class ServerConfig(Struct, frozen=True):
     ] = ()
     telemetry: Annotated[Telemetry, Meta(description="Metrics.")] = Telemetry()
     traces: Annotated[
-        Traces | None, Meta(description="Turns on [traces](../guides/operate/traces.md); needs the extra `traces`.")
+        Traces | None,
+        Meta(
+            description="Turns on [traces](../guides/operate/traces.md); needs the "
+            "[extra](../guides/secrets/engines.md#install-a-driver) `traces`."
+        ),
     ] = None
     snapshots: Annotated[Snapshots, Meta(description="Backups that the node saves by itself.")] = Snapshots()
     pause_jobs: Annotated[
@@ -584,7 +630,7 @@ class ServerConfig(Struct, frozen=True):
     cluster_addr: Annotated[
         str,
         Meta(
-            description="URL at which peers reach this node; from api_addr, one port on, if not given. May be a template."
+            description="URL at which peers reach this node; by default api_addr with the next port. May be a template."
         ),
     ] = ""
     cluster_name: Annotated[str, Meta(description="A display name of the cluster; generated if not given.")] = ""
@@ -631,18 +677,21 @@ class ServerConfig(Struct, frozen=True):
         Mapping[str, str],
         Meta(
             description="The paths of the PKCS#11 libraries that [external keys](../guides/secrets/external-keys.md) may "
-            "use, by name. In the variable: `NAME=PATH,NAME=PATH`."
+            "use, by name. In `VAULT_PKCS11_ALIASES`: `NAME=PATH,NAME=PATH`."
         ),
     ] = field(default_factory=dict)
     pkcs11_namespaces: Annotated[
         tuple[str, ...],
-        Meta(description="The namespaces that may use these libraries, besides the root. Wrong PINs can lock a token."),
+        Meta(
+            description="The namespaces that may use pkcs11_aliases, besides the root. Their administrators can lock "
+            "an HSM with wrong PINs."
+        ),
     ] = ()
     non_seal_keys: Annotated[
         tuple[str, ...],
         Meta(
-            description="External keys that no seal has ever used. They also decrypt "
-            "[keys that were encrypted elsewhere](security.md#external-keys)."
+            description="External keys that no seal has ever used. Only these may decrypt "
+            "[values that look like an unseal key](security.md#external-keys)."
         ),
     ] = ()
     pid_file: Annotated[str, Meta(description="Write this process's id here, and remove it on exit.")] = ""
@@ -671,7 +720,8 @@ class ServerConfig(Struct, frozen=True):
     enable_unauthenticated_access: Annotated[
         tuple[str, ...],
         Meta(
-            description='Ceremonies that need no token: "rekey", "generate-root". The active node\'s setting applies.'
+            description='Operations with key shares that need no token: "rekey", "generate-root". '
+            "The active node's setting applies."
         ),
     ] = ()
     initialize: Annotated[

@@ -29,7 +29,7 @@ class Seal(Struct, frozen=True, kw_only=True):
     """The keys of every seal. In the names of variables, `BAO_` may replace `VAULT_`."""
 
     type: ClassVar[str]
-    disabled: Annotated[bool, _key("This is the old seal of a migration.")] = False
+    disabled: Annotated[bool, _key("Marks the old seal during a seal migration.")] = False
 
     def __repr__(self) -> str:
         return f'seal "{self.type}"'  # other fields may be secret
@@ -46,13 +46,18 @@ class StaticSeal(Seal, frozen=True, kw_only=True):
 
     type = "static"
     current_key: Annotated[
-        str, _key("32 bytes: raw, hex or base64.", "VAULT_STATIC_SEAL_CURRENT_KEY", is_required=True)
+        str,
+        _key(
+            "32 bytes: raw, hex or base64; or `file://PATH` or `env://NAME`.",
+            "VAULT_STATIC_SEAL_CURRENT_KEY",
+            is_required=True,
+        ),
     ] = ""
     current_key_id: Annotated[
         str, _key("A permanent name of that key.", "VAULT_STATIC_SEAL_CURRENT_KEY_ID", is_required=True)
     ] = ""
     previous_key: Annotated[str, _key("The old key, during a rotation.", "VAULT_STATIC_SEAL_PREVIOUS_KEY")] = ""
-    previous_key_id: Annotated[str, _key("Its name.", "VAULT_STATIC_SEAL_PREVIOUS_KEY_ID")] = ""
+    previous_key_id: Annotated[str, _key("The old key's name.", "VAULT_STATIC_SEAL_PREVIOUS_KEY_ID")] = ""
 
 
 class TransitSeal(Seal, frozen=True, kw_only=True):
@@ -67,7 +72,9 @@ class TransitSeal(Seal, frozen=True, kw_only=True):
     ] = ""
     mount_path: Annotated[str, _key("Path of the engine.", "VAULT_TRANSIT_SEAL_MOUNT_PATH", is_required=True)] = ""
     key_name: Annotated[str, _key("Name of the key.", "VAULT_TRANSIT_SEAL_KEY_NAME", is_required=True)] = ""
-    key_id_prefix: Annotated[str, _key("A prefix for the key's version in the stored key id.")] = ""
+    key_id_prefix: Annotated[
+        str, _key("Text to put before the key version that is stored with the encrypted unseal key.")
+    ] = ""
     namespace: Annotated[str, _key("Namespace of the engine.", "VAULT_NAMESPACE")] = ""
     disable_renewal: Annotated[bool, _key("Do not renew the token.", "VAULT_TRANSIT_SEAL_DISABLE_RENEWAL")] = False
     tls_ca_cert: Annotated[str, _key("PEM file of the server's CA.", defaults=("VAULT_CACERT",))] = ""
@@ -84,10 +91,10 @@ class Pkcs11Seal(Seal, frozen=True, kw_only=True):
 
     type = "pkcs11"
     lib: Annotated[str, _key("Path of the vendor's library.", "VAULT_HSM_LIB", is_required=True)] = ""
-    slot: Annotated[str, _key("Number of the slot; this or token_label.", "VAULT_HSM_SLOT")] = ""
+    slot: Annotated[str, _key("Number of the slot; required without token_label.", "VAULT_HSM_SLOT")] = ""
     token_label: Annotated[str, _key("Label of the token.", "VAULT_HSM_TOKEN_LABEL")] = ""
     pin: Annotated[str, _key("The user's PIN.", "VAULT_HSM_PIN", is_required=True)] = ""
-    key_label: Annotated[str, _key("Label of the key; this or key_id.", "VAULT_HSM_KEY_LABEL")] = ""
+    key_label: Annotated[str, _key("Label of the key; required without key_id.", "VAULT_HSM_KEY_LABEL")] = ""
     key_id: Annotated[str, _key("Id of the key, in hex.", "VAULT_HSM_KEY_ID")] = ""
     mechanism: Annotated[
         str,
@@ -113,7 +120,9 @@ class AwsSeal(Seal, frozen=True, kw_only=True):
         str, _key("The key's region; the last resort is us-east-1.", defaults=("AWS_REGION", "AWS_DEFAULT_REGION"))
     ] = ""
     endpoint: Annotated[str, _key("URL of the service, for private endpoints.", "AWS_KMS_ENDPOINT")] = ""
-    access_key: Annotated[str, _key("Without it, the library's usual sources of credentials count.")] = ""
+    access_key: Annotated[
+        str, _key("An access key id. By default, the AWS SDK uses its variables, a profile or the machine's role.")
+    ] = ""
     secret_key: Annotated[str, _key("The secret of access_key.")] = ""
     session_token: Annotated[str, _key("For temporary credentials.")] = ""
     shared_creds_filename: Annotated[str, _key("Path of a credentials file.")] = ""
@@ -126,7 +135,10 @@ class GoogleSeal(Seal, frozen=True, kw_only=True):
     type = "gcpckms"
     credentials: Annotated[
         str,
-        _key("Path of a service account's key file; without it, the default credentials count.", "GOOGLE_CREDENTIALS"),
+        _key(
+            "Path of a service account's key file; by default, Application Default Credentials are used.",
+            "GOOGLE_CREDENTIALS",
+        ),
     ] = ""
     project: Annotated[str, _key("The key ring's project.", "GOOGLE_PROJECT", is_required=True)] = ""
     region: Annotated[str, _key("The key ring's location.", "GOOGLE_REGION")] = "global"
@@ -159,16 +171,22 @@ class AzureSeal(Seal, frozen=True, kw_only=True):
     tenant_id: Annotated[str, _key("The application's tenant.", "AZURE_TENANT_ID")] = ""
     client_id: Annotated[str, _key("Id of the application or managed identity.", "AZURE_CLIENT_ID")] = ""
     client_secret: Annotated[
-        str, _key("Without it, the library's default credentials count.", "AZURE_CLIENT_SECRET")
+        str,
+        _key(
+            "The application's secret. Without it, Azure's DefaultAzureCredential is used, which finds a managed "
+            "identity, for example.",
+            "AZURE_CLIENT_SECRET",
+        ),
     ] = ""
     environment: Annotated[
         Literal["azurepubliccloud", "azureusgovernmentcloud", "azurechinacloud"],
         _key("The cloud.", "AZURE_ENVIRONMENT"),
     ] = "azurepubliccloud"
     resource: Annotated[str, _key("The key vault's domain, such as managedhsm.azure.net.", "AZURE_AD_RESOURCE")] = ""
-    endpoint: Annotated[str, _key("URL of the key vault, if it is outside that domain.")] = ""
+    endpoint: Annotated[str, _key("URL of the key vault, instead of vault_name and resource.")] = ""
     authority_host: Annotated[
-        str, _key("URL of the login service; trusted without instance discovery.", defaults=("AZURE_AUTHORITY_HOST",))
+        str,
+        _key("URL of the login service; Microsoft is not asked to validate it.", defaults=("AZURE_AUTHORITY_HOST",)),
     ] = ""
 
 

@@ -347,46 +347,57 @@ class Metrics:
             "namespace",
             "token_type",
         )
-        self.tokens_issued = Counter("token.issued", "All tokens that were created; starts at 0, so rates miss none.")
+        self.tokens_issued = Counter(
+            "token.issued", "All created tokens. Unlike vault_token_creation, it starts at 0, so rate() misses none."
+        )
         self.prepared_writes = LabelledCounter(
             "core.prepared_writes",
-            "Writes prepared on a standby, a worker or the leader. The leader counts them, and executes refused ones.",
+            "Writes that a process executed in advance, for the leader to validate and commit. The leader executes "
+            "refused ones again.",
             "origin",
             "verdict",
         )
         self.provider_healthy = LabelledGauge(
             "auth.provider.healthy",
-            "0 if the last call of an auth method to its provider failed or was slow; only on the leader.",
+            "0 if the last call of an auth method to its provider, such as LDAP, failed or was slow; only on the leader.",
             "mount_point",
         )
         self.provider_failures = LabelledGauge(
-            "auth.provider.consecutive_failures", "Failed calls to a provider since its last response.", "mount_point"
+            "auth.provider.consecutive_failures",
+            "Failed calls to a login provider since its last response.",
+            "mount_point",
         )
         self.provider_last_call = LabelledGauge(
-            "auth.provider.last_call_ms", "Duration of the last call to a provider.", "mount_point"
+            "auth.provider.last_call_ms", "Duration of the last call to a login provider.", "mount_point"
         )
         self.findings = LabelledGauge(
-            "reports.findings", "Findings of the report in all namespaces; counted by the leader, if turned on.", "kind"
+            "reports.findings",
+            "Findings of `conclave report` in all namespaces; counted by the leader, if metrics_interval is set.",
+            "kind",
         )
         self.rotation_failures = Counter("rotation.failures", "Failed attempts to rotate a secret in the background.")
-        self.dropped_reads = Counter("reports.dropped_reads", "Reads that were not recorded for lack of memory.")
+        self.dropped_reads = Counter(
+            "reports.dropped_reads", "Reads that reports miss, because there was no memory to record their time."
+        )
         self.audit_request = Summary("audit.log_request", "Time for recording a request on all devices.")
         self.audit_response = Summary("audit.log_response", "Time for recording a response on all devices.")
         self.audit_request_failure = Counter("audit.log_request_failure", "Requests that a device failed to record.")
         self.audit_response_failure = Counter("audit.log_response_failure", "Responses that a device failed to record.")
         self.event_subscribers = Gauge("events.subscribers", "Subscriptions to events on this node.")
-        self.events_sent = Counter("events.sent", "Events passed to subscribers; one for each of them.")
+        self.events_sent = Counter("events.sent", "Events sent, counted once for each subscriber.")
         self.event_streams_ended = LabelledCounter("events.ended", "Subscriptions that this node has ended.", "reason")
-        self.audit_checkpoint = Counter("audit.checkpoint", "Checkpoints of chained devices that were committed.")
+        self.audit_checkpoint = Counter(
+            "audit.checkpoint", "Times that an audit chain's latest position was stored in the cluster."
+        )
         self.audit_checkpoint_failure = Counter(
-            "audit.checkpoint_failure", "Failed attempts to commit a checkpoint; one a second while that lasts."
+            "audit.checkpoint_failure", "Failed attempts to store an audit chain's position; retried every second."
         )
         self.external_key_calls = LabelledCounter(
-            "external_key.calls", "Calls to the holders of external keys.", "result"
+            "external_key.calls", "Calls to the HSMs or servers that hold external keys.", "result"
         )
         self.external_key_calls.values = {("failure",): 0, ("rejected",): 0, ("success",): 0}
         self.external_key_duration = Summary(
-            "external_key.duration", "Duration of a call to the holder of an external key, with its wait."
+            "external_key.duration", "Duration of a call to an external key's HSM or server, including queueing."
         )
         self.webhook_deliveries = LabelledCounter("webhook.deliveries", "Attempts to deliver a message.", "result")
         self.webhook_deliveries.values = {("failure",): 0, ("success",): 0}  # A rate misses a series' first value.
@@ -418,11 +429,11 @@ class Metrics:
             "peer_id",
         )
         self.raft_peers = Gauge("raft.peers", "Members of the cluster, this node included.")
-        self.raft_apply = Counter("raft.apply", "Entries that this node has proposed.")
+        self.raft_apply = Counter("raft.apply", "Log entries that this node has proposed.")
         self.raft_commit_time = Summary("raft.commitTime", "Time from a proposal to its commit on the leader.")
         self.raft_applied_index = Gauge("raft_storage.stats.applied_index", "Index of the last entry applied.")
         self.raft_commit_index = Gauge("raft_storage.stats.commit_index", "Index of the last entry committed.")
-        self.raft_term = Gauge("raft_storage.stats.term", "The current term.")
+        self.raft_term = Gauge("raft_storage.stats.term", "The current Raft term.")
         self.state_repairs = Counter("state.repairs", "Times that this node has replaced a corrupt state.")
         self.store_available = Gauge("store.available", "0 while this node cannot use its external store; otherwise 1.")
         self.store_read = Summary("store.read", "Time of a successful read of the external store.")
@@ -444,11 +455,15 @@ class Metrics:
         self.gc_runs = Gauge("runtime.total_gc_runs", "Garbage collections since the start of the process.")
         self.gc_total_pause_ns = Gauge("runtime.total_gc_pause_ns", "Total duration of all garbage collections.")
         self.gc_pause_ns = Summary(
-            "runtime.gc_pause_ns", "Duration of a collection; it stops all requests.", "nanoseconds"
+            "runtime.gc_pause_ns", "Duration of a garbage collection; it stops all requests.", "nanoseconds"
         )
         self.failure_tolerance = Gauge("autopilot.failure_tolerance", "Healthy, unsealed voters beyond a quorum.")
-        self.healthy = Gauge("core.healthy", "0 while this node has a condition that is more than a warning.")
-        self.conditions = LabelledGauge("core.condition", "1 while this node has the condition.", "condition")
+        self.healthy = Gauge(
+            "core.healthy", "0 while this node has a failing health check that is more than a warning."
+        )
+        self.conditions = LabelledGauge(
+            "core.condition", "1 while the health check in the label fails on this node.", "condition"
+        )
         self.clock_offset = Gauge("core.clock_offset_seconds", "This node's wall clock minus that of most members.")
         self.certificate_expiry = LabelledGauge(
             "core.certificate_expiry_time_seconds", "Unix time of the first expiry in a loaded TLS file.", "file"
@@ -459,23 +474,27 @@ class Metrics:
             "autosnapshots.age_seconds", "Age of this node's newest scheduled snapshot; 0 without one."
         )
         self.snapshot_interval = Gauge(
-            "autosnapshots.interval_seconds", "Interval of this node's schedule; 0 without one."
+            "autosnapshots.interval_seconds", "Interval of this node's snapshot schedule; 0 without one."
         )
         self.archive_failing = LabelledGauge(
-            "autosnapshots.archive.failing", "1 while an archive fails; on the active node.", "name"
+            "autosnapshots.archive.failing",
+            "1 while an archive (a continuous backup) fails; on the active node.",
+            "name",
         )
         self.archive_paused = LabelledGauge("autosnapshots.archive.paused", "1 while an archive is paused.", "name")
         self.archive_lag = LabelledGauge(
-            "autosnapshots.archive.lag_seconds", "Age of an archive's newest time; up to 60 when idle.", "name"
+            "autosnapshots.archive.lag_seconds",
+            "Age of an archive's latest restorable time; up to 60 without writes.",
+            "name",
         )
         self.archive_oldest = LabelledGauge(
-            "autosnapshots.archive.oldest_time_seconds", "The first time that an archive restores.", "name"
+            "autosnapshots.archive.oldest_time_seconds", "The earliest Unix time that an archive can restore.", "name"
         )
         self.archive_newest = LabelledGauge(
-            "autosnapshots.archive.newest_time_seconds", "The last time that an archive restores.", "name"
+            "autosnapshots.archive.newest_time_seconds", "The latest Unix time that an archive can restore.", "name"
         )
         self.archive_verified = LabelledGauge(
-            "autosnapshots.archive.verified_time_seconds", "When a base snapshot was last verified.", "name"
+            "autosnapshots.archive.verified_time_seconds", "When an archive's base snapshot was last verified.", "name"
         )
         self.archive_gaps = LabelledGauge(
             "autosnapshots.archive.gaps", "Periods that an archive cannot restore.", "name"
@@ -484,13 +503,15 @@ class Metrics:
             "replication.dr.lag_seconds", "Age of a secondary's state; up to 60 when its primary is idle.", "name"
         )
         self.replication_failing = LabelledGauge(
-            "replication.dr.failing", "1 while a secondary fails or is idle; on its active node.", "name"
+            "replication.dr.failing", "1 while a secondary fails or follows no primary; on its active node.", "name"
         )
         self.replication_applied = LabelledGauge(
-            "replication.fsm.last_remote_wal", "The last segment that a secondary has applied.", "name"
+            "replication.fsm.last_remote_wal",
+            "Number of the last archive segment that a secondary has applied.",
+            "name",
         )
         self.replication_mismatches = Counter(
-            "replication.dr.mismatches", "Comparisons in which a secondary differed from the archive."
+            "replication.dr.mismatches", "Times that a secondary's data differed from its primary's backup."
         )
 
     def count_token(self, *labels: str) -> None:

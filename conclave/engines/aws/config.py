@@ -78,7 +78,12 @@ class WriteRoot(ScheduleFields):
     """The fields of `config/root`; omitted ones stay unchanged."""
 
     access_key: Annotated[
-        str | None, Meta(description="The id of the mount's access key. Empty: the node's own credentials."), NOT_SECRET
+        str | None,
+        Meta(
+            description="The id of the mount's access key. Empty: the node's own credentials, such as its instance "
+            "role."
+        ),
+        NOT_SECRET,
     ] = None
     secret_key: Annotated[
         str | None, Meta(description="The secret of the access key."), confidential(set_if="access_key")
@@ -100,7 +105,7 @@ class WriteRoot(ScheduleFields):
         str | None,
         Meta(
             description="A template for the names of users and sessions, with `.Type`, `.DisplayName` and "
-            "`.PolicyName`; Vault's by default."
+            "`.PolicyName`. By default, names start with `vault-`."
         ),
     ] = None
     role_arn: Annotated[str, _NO_FEDERATION, HIDDEN] = ""

@@ -64,7 +64,7 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
 
     @operation("sts/{name}", read=Issue, update=Issue, writes=True)
     async def sts(self, ctx: MountContext, name: str, body: Issue) -> Step:
-        """Create credentials like `creds/`; a role that was written with `policy` gives a federation token here."""
+        """Create credentials like `creds/`. With the deprecated `policy`, a role gives a federation token, not a user."""
         return await _issue(ctx, name, body, is_sts=True)
 
     exists = exists_in(setting="config/root")

@@ -131,7 +131,11 @@ class WriteRole(Struct):
     mfa_serial_number: Annotated[
         str | None, Meta(description="For `session_token`: the MFA device whose code clients send as `mfa_code`.")
     ] = None
-    policy: Annotated[str, Meta(description="Deprecated: use `policy_document`. Replaces the whole role."), HIDDEN] = ""
+    policy: Annotated[
+        str,
+        Meta(description="Deprecated: use `policy_document`. A write with this field resets all other fields."),
+        HIDDEN,
+    ] = ""
     arn: Annotated[str, Meta(description="Deprecated: use `role_arns` or `policy_arns`."), older_name_of("policy")] = ""
 
 

@@ -39,7 +39,7 @@ class Issue(Struct):
         str, Meta(description="For `assumed_role`: one of `role_arns`; required if there are several.", max_length=2048)
     ] = ""
     role_session_name: Annotated[
-        str, Meta(description="For `assumed_role`: the session's name; empty: from the template.", max_length=64)
+        str, Meta(description="For `assumed_role`: the session's name; empty: from `username_template`.", max_length=64)
     ] = ""
     ttl: Annotated[
         Seconds,

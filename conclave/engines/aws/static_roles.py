@@ -129,7 +129,7 @@ class StaticRoleOperations(Engine):
 
     @operation("static-roles/{name}", update=WriteStaticRole)
     async def write_static_role(self, ctx: MountContext, name: str, body: WriteStaticRole) -> Response:
-        """Create a static role and its first key, or change it. If the user has two keys, the older one is deleted."""
+        """Create or change a static role. A new role creates an access key; if the user has two, the older is deleted."""
         configured(ctx)
         async with _rotation(name).lock(ctx):
             role = _changed(await latest(ctx, STATIC_ROLES.path(name), StaticRole), body)

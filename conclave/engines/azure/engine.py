@@ -136,7 +136,7 @@ class Azure(Engine):
 
     @operation("roles/{name}", update=WriteRole)
     async def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Response:
-        """Create or change a role. It must name existing Azure roles, groups or an application."""
+        """Create or change a role. It needs `azure_roles`, `azure_groups` or `application_object_id`."""
         async with applications.role_lock(ctx, name):
             azure = _session(ctx)
             before = await latest(ctx, ROLES.path(name), Role) or Role()

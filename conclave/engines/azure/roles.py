@@ -96,7 +96,7 @@ class WriteRole(Struct):
         sent_as("array", of="object"),
     ] = None
     application_object_id: Annotated[
-        str | None, Meta(description="An existing application; each lease gets a password of it.")
+        str | None, Meta(description="An existing application; each lease adds a password to it.")
     ] = None
     sign_in_audience: Annotated[
         str | None,
@@ -119,7 +119,7 @@ class WriteRole(Struct):
         ),
     ] = False
     persist_app: Annotated[
-        bool | None, Meta(description="Whether the role keeps one application; each lease gets a password of it.")
+        bool | None, Meta(description="Create one application for the role; each lease adds a password to it.")
     ] = None
 
 

@@ -53,7 +53,9 @@ class WriteRole(Struct):
     node_identities: Annotated[list[str] | str, Meta(description="Node identities, each as NODE:DATACENTER.")] = []
     ttl: Annotated[Seconds | None, Meta(description="Lifetime of a token; 0 for the mount's default.")] = None
     max_ttl: Annotated[Seconds, Meta(description="How long renewals can keep a token; 0 for the mount's maximum.")] = 0
-    local: Annotated[bool, Meta(description="Whether the tokens are valid only in the server's datacenter.")] = False
+    local: Annotated[bool, Meta(description="Whether the tokens are valid only in the Consul agent's datacenter.")] = (
+        False
+    )
     consul_namespace: Annotated[str, Meta(description="Consul Enterprise: the namespace of the tokens.")] = ""
     partition: Annotated[str, Meta(description="Consul Enterprise: the admin partition of the tokens.")] = ""
     policy: Annotated[

@@ -300,7 +300,7 @@ class Database(Engine):
 
     @operation("static-roles/{name}", update=WriteStaticRole)
     async def write_static_role(self, ctx: MountContext, name: str, body: WriteStaticRole) -> Response:
-        """Create a static role, which takes over an account's password, or change it."""
+        """Create or change a static role, which rotates an existing account's password."""
         check_path(ctx, STATIC_ROLES, name, may_create=True)
         password = StaticPassword(name)
 

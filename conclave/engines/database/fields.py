@@ -67,7 +67,10 @@ class WriteConnection(ScheduleFields):
 
     plugin_name: Annotated[
         str | None,
-        Meta(description="Required for a new connection. The kind of database, such as `postgresql-database-plugin`."),
+        Meta(
+            description="Required for a new connection. `KIND-database-plugin`, with a KIND such as `postgresql`, "
+            "`mysql`, `mongodb`, `redis` or `valkey`."
+        ),
     ] = None
     plugin_version: Annotated[str | None, ignored("each node runs the version that is installed")] = None
     verify_connection: Annotated[
@@ -192,7 +195,12 @@ class WriteRole(Struct):
         None
     )
     creation_statements: Annotated[
-        Any, Meta(description="Statements that create an account; only Redis has a default."), _STATEMENTS, MULTILINE
+        Any,
+        Meta(
+            description="Statements that create an account; optional only for Redis. See docs/reference/databases.md."
+        ),
+        _STATEMENTS,
+        MULTILINE,
     ] = None
     revocation_statements: Annotated[
         Any,
@@ -214,7 +222,8 @@ class WriteRole(Struct):
         None
     )
     credential_config: Annotated[
-        dict[str, str] | None, Meta(description="Its key `password_policy` overrides the connection's.")
+        dict[str, str] | None,
+        Meta(description='`{"password_policy": NAME}` overrides the connection\'s password policy.'),
     ] = None
 
 
@@ -247,7 +256,10 @@ class WriteStaticRole(Struct):
     ] = None
     skip_import_rotation: Annotated[
         bool | None,
-        Meta(description="Keep the password until the first rotation; the connection's setting by default."),
+        Meta(
+            description="Do not rotate the password when the role is created. By default, the connection's "
+            "`skip_static_role_import_rotation` applies."
+        ),
         needs(Feature.VAULT_FIELDS),
     ] = None
     self_managed_password: Annotated[
@@ -257,7 +269,8 @@ class WriteStaticRole(Struct):
         None
     )
     credential_config: Annotated[
-        dict[str, str] | None, Meta(description="Its key `password_policy` overrides the connection's.")
+        dict[str, str] | None,
+        Meta(description='`{"password_policy": NAME}` overrides the connection\'s password policy.'),
     ] = None
 
 

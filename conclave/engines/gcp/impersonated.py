@@ -75,7 +75,7 @@ class ImpersonatedOperations(Engine):
 
     @operation("impersonated-account/{name}", update=WriteImpersonated)
     async def write_impersonated(self, ctx: MountContext, name: str, body: WriteImpersonated) -> Step:
-        """Create or change an impersonated account."""
+        """Create or change an impersonated account: an existing service account that gets tokens without a key."""
         path = f"{IMPERSONATED}/{name}"
         accounts.check_name(name)
         if (body.ttl or 0) > TOKEN_SECONDS_MAX:

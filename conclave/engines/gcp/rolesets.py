@@ -51,7 +51,7 @@ class RolesetOperations(AccountOperations):
 
     @operation("roleset/{name}", update=WriteRoleset)
     async def write_roleset(self, ctx: MountContext, name: str, body: WriteRoleset) -> Response:
-        """Create or change a roleset. It needs `bindings`; changing them replaces its service account."""
+        """Create or change a roleset: a generated service account with `bindings` (required). New bindings replace it."""
         path = ROLESETS.path(name)
         accounts.check_name(name)
         async with accounts.rotation_of(path).lock(ctx):

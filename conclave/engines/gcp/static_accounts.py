@@ -32,7 +32,7 @@ class StaticAccountOperations(AccountOperations):
 
     @operation("static-account/{name}", update=WriteStaticAccount)
     async def write_static_account(self, ctx: MountContext, name: str, body: WriteStaticAccount) -> Response:
-        """Create or change a static account."""
+        """Create or change a static account: an existing service account that gets keys or tokens."""
         path = STATIC_ACCOUNTS.path(name)
         accounts.check_name(name)
         async with accounts.rotation_of(path).lock(ctx):

@@ -29,10 +29,10 @@ class EntityPage(IdPage):
     display_names: Annotated[
         bool,
         Meta(
-            description="Also return `disabled`, `display_name` (the first login, if the name is generated) and "
-            "`sort_key` (the `after` for `by_name` or `search`). "
-            f"With up to {SORTED_ENTITIES_MAX} entities, `by_name` and `search` then use display names, and `search` "
-            "finds parts of logins."
+            description="Also return `disabled`, `display_name` and `sort_key`. An entity with a generated name is "
+            'displayed by its first alias, such as "alice (ldap)". With `by_name` or `search`, pass the last '
+            f"`sort_key` as `after`. With up to {SORTED_ENTITIES_MAX} entities, both use display names, and `search` "
+            "also finds parts of aliases."
         ),
     ] = False
 

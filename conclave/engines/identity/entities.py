@@ -93,9 +93,19 @@ class Merge(TrimmedIds):
     ] = field(default_factory=list)
     to_entity_id: Annotated[str, Meta(description="Required. The remaining entity."), ENTITY_IDS] = ""
     conflicting_alias_ids_to_keep: Annotated[
-        list[str], Meta(description="Of two aliases at one mount, the one to keep; only for a single merged entity.")
+        list[str],
+        Meta(
+            description="If both entities have an alias at one mount: the id of the alias to keep. Merge such entities "
+            "one at a time."
+        ),
     ] = field(default_factory=list)
-    force: Annotated[bool, Meta(description="Of two MFA secrets for one method, keep the remaining entity's.")] = False
+    force: Annotated[
+        bool,
+        Meta(
+            description="If both entities have a secret for one MFA method, keep that of `to_entity_id` instead of "
+            "failing."
+        ),
+    ] = False
 
 
 class Entities(Records[Entity, WriteEntity]):

@@ -26,7 +26,7 @@ Record = TypeVar("Record", Entity, Group)
 class NamePage(Page):
     """A page of names; they are ordered regardless of case."""
 
-    search: Annotated[str, Meta(description="Only names that contain this text, in any case.")] = ""
+    search: Annotated[str, Meta(description="Only names that contain this text, ignoring case.")] = ""
 
 
 class IdPage(Page):
@@ -36,8 +36,8 @@ class IdPage(Page):
     search: Annotated[
         str,
         Meta(
-            description="Only records with this id, or with this text in their name or an alias, in any case; implies "
-            f"`by_name`. Among more than {SEARCHED_ALIASES_MAX} aliases, the text must be a whole alias.",
+            description="Only entities or groups with this id, or with this text in their name or an alias, ignoring "
+            f"case; implies `by_name`. If there are more than {SEARCHED_ALIASES_MAX} aliases, only whole aliases match.",
         ),
     ] = ""
     whole: Annotated[bool, Meta(description="Whether `search` must be a whole name or alias.")] = False

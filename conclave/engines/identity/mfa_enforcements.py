@@ -64,7 +64,7 @@ class MfaEnforcementOperations(Engine):
 
     @operation("mfa/login-enforcement/{name}", update=WriteEnforcement)
     def write_enforcement(self, ctx: RequestContext, name: str, body: WriteEnforcement) -> Response:
-        """Create or change an enforcement. It must apply to a mount, type, entity or group."""
+        """Create or change an enforcement, which requires MFA at logins. It needs a mount, mount type, entity or group."""
         check_name(name)
         records = identities(ctx).mfa
         if not (records.enforcements() or ctx.supports(Feature.LOGIN_MFA)):

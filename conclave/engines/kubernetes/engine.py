@@ -85,7 +85,7 @@ class WriteConfig(Struct):
     """The fields of `config`; those that are not sent stay as they are."""
 
     kubernetes_host: Annotated[
-        str | None, Meta(description="The API server; by default that of the pod's cluster.")
+        str | None, Meta(description="The API server; by default that of the cluster in which Conclave runs.")
     ] = None
     kubernetes_ca_cert: Annotated[
         str | None, Meta(description="CA certificates for the API server, as PEM; the pod's by default."), MULTILINE
@@ -105,7 +105,9 @@ class CredentialsRequest(Struct):
     kubernetes_namespace: Annotated[
         str, Meta(description="Required, unless the role allows exactly one namespace. The account's namespace.")
     ] = ""
-    cluster_role_binding: Annotated[bool, Meta(description="Whether the role is bound in the whole cluster.")] = False
+    cluster_role_binding: Annotated[
+        bool, Meta(description="Create a ClusterRoleBinding instead of a RoleBinding; needs a `ClusterRole`.")
+    ] = False
     ttl: Annotated[Seconds, Meta(description="Lifetime of the token; the role's by default.")] = 0
     audiences: Annotated[list[str] | None, Meta(description="The token's audiences; the role's by default.")] = None
 
@@ -125,7 +127,7 @@ class Kubernetes(Engine):
 
     @operation("check", read=True)
     def check(self, ctx: Context) -> Response:
-        """Tell whether this node runs in a pod whose cluster it can manage without a configuration."""
+        """Check that this node runs in a pod, so that `kubernetes_host` can be left out of `config`."""
         del ctx
         missing = [name for name in HOST_VARIABLES if not os.environ.get(name)]
         if missing:

@@ -79,7 +79,9 @@ class WriteRole(Struct):
             "A role needs exactly one of this field, `kubernetes_role_name` and `generated_role_rules`."
         ),
     ] = None
-    kubernetes_role_name: Annotated[str | None, Meta(description="An existing role for generated accounts.")] = None
+    kubernetes_role_name: Annotated[
+        str | None, Meta(description="An existing Kubernetes role, to which generated accounts are bound.")
+    ] = None
     kubernetes_role_type: Annotated[
         str | None,
         Meta(description="The kind of Kubernetes role: `ClusterRole`, or `Role` by default."),
@@ -90,7 +92,11 @@ class WriteRole(Struct):
         str | None, Meta(description="Rules of a generated role, as JSON or YAML."), MULTILINE
     ] = None
     name_template: Annotated[
-        str | None, Meta(description="A template for the names of generated objects; built-in by default.")
+        str | None,
+        Meta(
+            description="A template for the names of generated objects, with `.DisplayName` and `.RoleName`. By "
+            "default, names start with `v-`."
+        ),
     ] = None
     token_default_ttl: Annotated[
         Seconds | None, Meta(description="Lifetime of tokens if the request sets none; the mount's by default.")

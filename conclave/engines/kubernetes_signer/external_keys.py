@@ -75,7 +75,7 @@ class ExternalKeyOperations(Engine):
 
     @operation("external-keys", list=Page)
     def list_external_keys(self, ctx: Context, body: Page) -> Response:
-        """List the names of external keys, including expired ones."""
+        """List the external keys, which verify tokens that were signed elsewhere; includes expired ones."""
         return list_keys(sorted(_entries(ctx.storage)), body)
 
     @operation("external-keys/{name}", read=True)
@@ -114,7 +114,7 @@ class ExternalKeyOperations(Engine):
 
     @operation("external-keys/{name}", delete=True)
     def delete_external_key(self, ctx: Context, name: str) -> Response:
-        """Delete external keys, which invalidates their tokens."""
+        """Delete external keys, which invalidates the tokens that they signed."""
         entries = _entries(ctx.storage)
         if name in entries:
             ctx.storage.put(_EXTERNAL_KEYS, Entries({other: each for other, each in entries.items() if other != name}))

@@ -73,7 +73,7 @@ class KeyOperations(Engine):
     @operation("keys", read=True)
     @hints(title="Public keys", is_viewable=True)
     def read_keys(self, ctx: Context) -> Response:
-        """Return the public keys that verify tokens, the longest lifetime of a token, and when to read them again."""
+        """Return the public keys that verify tokens, `max_token_ttl`, and the seconds to cache both (`refresh_hint`)."""
         config = configured(ctx.storage)
         return Response(
             {

@@ -147,7 +147,7 @@ class RuleOperations(Engine):
 
     @operation("rules/{name}", update=WriteRule)
     def write_rule(self, ctx: Context, name: str, body: WriteRule) -> Response:
-        """Create or change a rule. A token needs a rule that matches its account, and must satisfy all that do."""
+        """Create or change a rule. A token's service account must match a rule, and all matching rules must allow it."""
         check_name(name)
         before = stored_rules(ctx.storage)
         rule = _changed(before.get(name) or Rule(), body)

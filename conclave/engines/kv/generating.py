@@ -49,7 +49,7 @@ class _Options(Struct):
 
 Options = Annotated[
     dict[str, Any],
-    Meta(description="With the key `cas`: write only if that is the newest version; 0: only if there is none."),
+    Meta(description='`{"cas": 3}` writes only if the newest version is 3; `{"cas": 0}` only if there is no version.'),
     nested(_Options),
 ]
 

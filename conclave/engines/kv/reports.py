@@ -32,7 +32,8 @@ ExpireTime: TypeAlias = Annotated[
 RotationPeriod: TypeAlias = Annotated[
     Seconds | None,
     Meta(
-        description="How often generated keys get new values; 0: never. Reports call other secrets overdue at this age."
+        description="How often the keys in `generate` get new values; 0: never. Without `generate`, reports list "
+        "the secret as overdue at this age."
     ),
     needs(Feature.SECRET_DEADLINES),
 ]

@@ -36,7 +36,10 @@ class Settings(Struct):
     )
     delete_version_after: Annotated[
         SignedSeconds | None,
-        Meta(description="The maximum lifetime of new versions; 0: unlimited; negative: also overrides secrets' own."),
+        Meta(
+            description="Delete each new version after this time; it can be undeleted. 0: only if the secret has its "
+            "own setting. A negative value turns automatic deletion off, even for such secrets."
+        ),
         sent_as("duration"),
     ] = None
     metadata_cas_required: Annotated[
@@ -46,10 +49,14 @@ class Settings(Struct):
 
 class MetadataWrite(Settings):
     delete_version_after: Annotated[
-        Seconds | None, Meta(description="The lifetime of new versions, at most the mount's; 0: the mount's.")
+        Seconds | None,
+        Meta(
+            description="Delete each new version after this time, or after the mount's if that is shorter; 0: the "
+            "mount's setting."
+        ),
     ] = None
     custom_metadata: Annotated[
-        dict[str, str] | None, Meta(description="Free text by name; replaces the current entries.")
+        dict[str, str] | None, Meta(description="Your own keys, with string values; replaces the current entries.")
     ] = None
     metadata_cas: Annotated[int | None, Meta(description="Write only if this is the `current_metadata_version`.")] = (
         None
@@ -60,7 +67,8 @@ class MetadataWrite(Settings):
     generate: Annotated[
         dict[str, str] | None,
         Meta(
-            description="The keys that a rotation generates, each with its password policy; empty: the default policy."
+            description='Maps keys of the secret to the password policies that generate their values. `{"password": '
+            '""}` uses the default policy.'
         ),
         needs(Feature.GENERATED_VALUES),
     ] = None
@@ -70,7 +78,11 @@ class MetadataPatch(Settings):
     """Changes of a secret's metadata; null resets a field."""
 
     delete_version_after: Annotated[
-        Seconds | None, Meta(description="The lifetime of new versions, at most the mount's; 0: the mount's.")
+        Seconds | None,
+        Meta(
+            description="Delete each new version after this time, or after the mount's if that is shorter; 0: the "
+            "mount's setting."
+        ),
     ] = None
     custom_metadata: Annotated[dict[str, Any] | None, Meta(description="Entries to set; null removes an entry.")] = None
     metadata_cas: Annotated[int | None, Meta(description="Write only if this is the `current_metadata_version`.")] = (
@@ -81,7 +93,10 @@ class MetadataPatch(Settings):
     rotation_period: reports.RotationPeriod = None
     generate: Annotated[
         dict[str, Any] | None,
-        Meta(description="Generated keys to set, each with a password policy; null removes one."),
+        Meta(
+            description="Maps keys of the secret to the password policies that generate their values; null removes an "
+            "entry."
+        ),
         needs(Feature.GENERATED_VALUES),
     ] = None
 

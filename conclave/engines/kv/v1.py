@@ -65,7 +65,7 @@ class KvV1(SecretStore):
 
     @operation("{path...}", read=True, invalidated_by=("kv-v1/write", "kv-v1/delete"), is_repeatable=True)
     def read(self, ctx: Context, path: str) -> Response:
-        """Read a secret; `?revision=true` also returns its revision."""
+        """Read a secret. `?revision=true` adds `conclave_revision`, for DELETE."""
         data = None if not path or path.endswith("/") else ctx.storage.get(f"data/{path}")
         if data is None:
             raise NotFound
@@ -78,7 +78,7 @@ class KvV1(SecretStore):
 
     @operation("{path...}", update=True, body_bytes_max=SENT_BYTES_MAX)
     def write(self, ctx: Context, path: str) -> Response:
-        """Create or replace a secret; the body is its value, a JSON object."""
+        """Create or replace a secret; the body is its value, a JSON object of at most 1 MiB."""
         if not path or path.endswith("/"):
             raise InvalidRequest("cannot write to a path ending in '/'")
         if ctx.request.query:
@@ -89,7 +89,7 @@ class KvV1(SecretStore):
 
     @operation("{path...}", delete=True)
     def delete(self, ctx: Context, path: str) -> Response:
-        """Remove a secret; with `?revision=`, only if it still has that revision."""
+        """Remove a secret. With `?revision=` from GET, fail if the secret has changed since."""
         if not path or path.endswith("/"):
             return Response()
         revisions.check(revisions.expected_by(ctx), partial(ctx.storage.revision, f"data/{path}"))
@@ -99,12 +99,12 @@ class KvV1(SecretStore):
 
     @operation("{path...}", list=Page)
     def list_names(self, ctx: Context, path: str, body: Page) -> Response | Later:
-        """List the names of secrets and directories."""
+        """List the names of secrets and folders."""
         return list_names(ctx.storage, f"data/{path}", body)
 
     @operation("{path...}", scan=Page)
     def scan(self, ctx: Context, path: str, body: Page) -> Response | Later:
-        """List the paths of all secrets below a directory."""
+        """List the paths of all secrets below a folder."""
         return scan_names(ctx.storage, f"data/{path}", body)
 
 

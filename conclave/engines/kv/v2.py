@@ -99,7 +99,9 @@ _encode_sorted = msgspec.json.Encoder(order="sorted").encode
 class Write(Struct):
     """A new version."""
 
-    data: Annotated[Raw, Meta(description="Required. The keys and values of the secret.")] = Raw(b"")
+    data: Annotated[Raw, Meta(description="Required. The keys and values of the secret; at most 1 MiB as JSON.")] = Raw(
+        b""
+    )
     options: generating.Options = {}
     version: Annotated[int, Meta(description="Ignored.")] = 0
 
@@ -257,7 +259,7 @@ class Kv(SecretStore):
 
     @operation("rotate/{path...}", update=generating.Rotation)
     def rotate(self, ctx: MountContext, path: str, body: generating.Rotation) -> Response:
-        """Write a new version with new values for the generated keys; the response has no value."""
+        """Write a version with new values for the keys in the metadata's `generate`. The values are not returned."""
         _check_path(path)
         secret = load(ctx, path) or _UNSET
         _check_and_set(secret, load_config(ctx), body.options)
@@ -326,32 +328,32 @@ class Kv(SecretStore):
     @operation("metadata", list=Names)
     @operation("metadata/{path...}", list=Names)
     def list_names(self, ctx: Context, body: Names, path: str = "") -> Response | Later:
-        """List the names of secrets and directories."""
+        """List the names of secrets and folders."""
         select = partial(_is_undeleted, ctx, path) if body.exclude_deleted else bool
         return list_merged(ctx.storage, directories(ctx, path), body, select=select)
 
     @operation("metadata", scan=Page)
     @operation("metadata/{path...}", scan=Page)
     def scan(self, ctx: Context, body: Page, path: str = "") -> Response | Later:
-        """List the paths of all secrets below a directory."""
+        """List the paths of all secrets below a folder."""
         return list_merged(ctx.storage, directories(ctx, path), body, is_deep=True)
 
     @operation("detailed-metadata", list=Page)
     @operation("detailed-metadata/{path...}", list=Page)
     def list_in_detail(self, ctx: Context, body: Page, path: str = "") -> Response | Later:
-        """List the names of secrets and directories, with details of each secret."""
+        """List the names of secrets and folders, with each secret's metadata."""
         return list_merged(ctx.storage, directories(ctx, path), _detailed(body), partial(_show_in_detail, ctx, path))
 
     @operation("detailed-metadata", scan=Page)
     @operation("detailed-metadata/{path...}", scan=Page)
     def scan_in_detail(self, ctx: Context, body: Page, path: str = "") -> Response | Later:
-        """List the paths of all secrets below a directory, with details of each."""
+        """List the paths of all secrets below a folder, with their metadata."""
         show = partial(_show_in_detail, ctx, path)
         return list_merged(ctx.storage, directories(ctx, path), _detailed(body), show, is_deep=True)
 
     @operation("metadata/{path...}", read=True)
     def read_metadata(self, ctx: Context, path: str) -> Response:
-        """Show the metadata of a secret and its versions; `?revision=true` also returns its revision."""
+        """Show the metadata of a secret and its versions. `?revision=true` adds `conclave_revision`, for DELETE."""
         secret = load(ctx, path)
         if secret is None:
             raise NotFound
@@ -399,7 +401,7 @@ class Kv(SecretStore):
 
     @operation("metadata/{path...}", delete=True)
     def delete_metadata(self, ctx: MountContext, path: str) -> Response | Coroutine[Any, Any, Step]:
-        """Remove a secret with all its versions; with `?revision=`, only if it still has that revision."""
+        """Remove a secret with all its versions. With `?revision=` from GET, fail if the secret has changed since."""
         secret = load(ctx, path)
         if secret is not None and len(secret.versions) > REMOVED_MAX:
             return _remove_in_steps(ctx, path)

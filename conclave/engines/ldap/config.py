@@ -68,7 +68,7 @@ ONLY_SHOWN: Final[dict[str, Any]] = {
     "username_as_alias": False,
 }
 """Fields that Vault's engine stores without using them, most of them for the auth method, with their defaults."""
-_OF_ROLES: Final = Meta(description="Must be empty: roles and library sets limit the lifetimes of passwords.")
+_OF_ROLES: Final = Meta(description="Must be empty: roles and libraries limit the lifetimes of passwords.")
 _OF_LOGINS: Final = Meta(description="Stored, but not used.")
 
 

@@ -100,7 +100,11 @@ class WriteRole(Struct):
         str | None, Meta(description="An LDIF template that undoes a failed creation."), MULTILINE
     ] = None
     username_template: Annotated[
-        str | None, Meta(description="A template for the users' names; built-in by default.")
+        str | None,
+        Meta(
+            description="A template for the users' names, with `.DisplayName` and `.RoleName`. By default, names start "
+            "with `v_`."
+        ),
     ] = None
     default_ttl: Annotated[Seconds | None, Meta(description="Lifetime of the entries; 0 for the mount's default.")] = (
         None
@@ -215,7 +219,7 @@ class DynamicRoleOperations(Engine):
     @operation("creds/{name...}", read=True, writes=True)
     @hints(title="Generate credentials", belongs_to="role")
     async def credentials(self, ctx: MountContext, name: str) -> Step:
-        """Create the entries of a role for a new user."""
+        """Create a user with the role's `creation_ldif`, and return its credentials."""
         name = checked(name)
         role = or_not_found(ctx.storage.get(f"role/{name}", Role))
         ctx.note_use(REPORTED_ROLES, name)

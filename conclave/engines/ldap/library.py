@@ -99,7 +99,8 @@ class WriteLibrary(Struct):
 
 class CheckOut(Struct):
     ttl: Annotated[
-        Seconds | None, Meta(description="Lifetime of the check-out; the library's `ttl` by default, and at most.")
+        Seconds | None,
+        Meta(description="Lifetime of the check-out; the library's `ttl` is the default and the maximum."),
     ] = None
 
 
@@ -155,7 +156,7 @@ class LibraryOperations(Engine):
 
     @operation("library/{name...}", update=WriteLibrary)
     async def write_library(self, ctx: MountContext, name: str, body: WriteLibrary) -> Response:
-        """Create or change a library. New accounts get new passwords."""
+        """Create or change a library: a set of accounts that clients can borrow. Added accounts get new passwords."""
         name = checked(name)
         configured(ctx)
         async with locked(ctx, [LIBRARIES.path(name)], "the library"):

@@ -82,7 +82,10 @@ class WriteStaticRole(Struct):
     ] = None
     skip_import_rotation: Annotated[
         bool | None,
-        Meta(description="Only for a new role: keep the password until the first rotation; as in `config` by default."),
+        Meta(
+            description="Only for a new role: do not rotate the password at once. By default, the mount's "
+            "`skip_static_role_import_rotation` applies."
+        ),
     ] = None
     password_policy: Annotated[
         str | None,

@@ -44,7 +44,9 @@ class TidyOptions(Struct):
     )
     tidy_revocation_list: Annotated[bool, older_name_of("tidy_revoked_certs")] = False
     tidy_expired_issuers: Annotated[bool, Meta(description="Remove expired issuers, except the default one.")] = False
-    tidy_acme: Annotated[bool, Meta(description="Remove old ACME orders, accounts and bindings.")] = False
+    tidy_acme: Annotated[bool, Meta(description="Remove old ACME orders, accounts and external account bindings.")] = (
+        False
+    )
     acme_account_safety_buffer: Annotated[_Buffer, Meta(description="How long unused ACME accounts stay.")] = 30 * _DAY
     safety_buffer: Annotated[_Buffer, Meta(description="How long certificates stay after their expiry.")] = 3 * _DAY
     revoked_safety_buffer: Annotated[
@@ -52,8 +54,12 @@ class TidyOptions(Struct):
         Meta(description="How long revoked certificates stay after expiry; by default as long as `safety_buffer`."),
     ] = 0
     issuer_safety_buffer: Annotated[_Buffer, Meta(description="How long issuers stay after their expiry.")] = 365 * _DAY
-    page_size: Annotated[int, Meta(description="Records per step; the server uses 48 at most.", ge=5)] = 1000
-    pause_duration: Annotated[String, Meta(description="A pause between two steps."), DURATION_TEXT] = "0s"
+    page_size: Annotated[
+        int, Meta(description="The most certificates that tidy removes in one batch; values above 48 act as 48.", ge=5)
+    ] = 1000
+    pause_duration: Annotated[
+        String, Meta(description="A pause between two batches of `page_size`."), DURATION_TEXT
+    ] = "0s"
     tidy_revoked_cert_issuer_associations: Annotated[bool, ignored("revocations never lose their issuer")] = False
     tidy_invalid_certs: Annotated[bool, ignored("only well-formed certificates are stored")] = False
     tidy_move_legacy_ca_bundle: Annotated[bool, ignored("there is no legacy bundle")] = False

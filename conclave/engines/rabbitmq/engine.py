@@ -162,12 +162,20 @@ class WriteLease(Struct):
 
 class WriteRole(Struct):
     tags: Annotated[str, Meta(description="Tags of the accounts, separated by commas.")] = ""
-    vhosts: Annotated[Any, Meta(description="Rights in virtual hosts, as JSON: {VHOST: {configure, write, read}}.")] = (
-        ""
-    )
-    vhost_topics: Annotated[Any, Meta(description="Rights on topics, as JSON: {VHOST: {EXCHANGE: {write, read}}}.")] = (
-        ""
-    )
+    vhosts: Annotated[
+        Any,
+        Meta(
+            description='Permissions by virtual host, such as `{"/": {"configure": "", "write": "jobs", "read": '
+            '".*"}}`.'
+        ),
+    ] = ""
+    vhost_topics: Annotated[
+        Any,
+        Meta(
+            description='Topic permissions by virtual host and exchange, such as `{"/": {"logs": {"write": "", "read": '
+            '".*"}}}`.'
+        ),
+    ] = ""
 
 
 class RabbitMq(Engine):

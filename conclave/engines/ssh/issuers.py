@@ -113,7 +113,7 @@ class Issuers(Struct, frozen=True, array_like=True):
 class Name(Struct):
     issuer_name: Annotated[
         str,
-        Meta(description="A unique name, by which roles can refer to the issuer; required to rename one."),
+        Meta(description="A unique name, by which roles can refer to the issuer."),
         in_path("issuer_name"),
     ] = ""
 
@@ -139,7 +139,7 @@ class NewAuthority(Name):
     public_key: Annotated[
         str,
         Meta(
-            description="Required with `private_key`: its public half. The generated key's by default.",
+            description="Required with `private_key`: the matching public key. By default, it is generated.",
             max_length=TEXT_CHARACTERS_MAX,
         ),
     ] = ""
@@ -222,7 +222,7 @@ class IssuerOperations(Engine):
     @operation("issuer/{issuer_ref}", update=Name, patch=Name)
     @hints(creates=False)
     def rename_issuer(self, ctx: Context, issuer_ref: str, body: Name) -> Response:
-        """Rename an issuer."""
+        """Rename an issuer; `issuer_name` is required."""
         issuers = issuers_of(ctx)
         issuer = issuers.resolve(issuer_ref)
         if not body.issuer_name:

@@ -117,7 +117,7 @@ class PasswordOperations(Engine):
     @operation("lookup", update=Host, writes=False)
     @hints(title="Find the roles of an address")
     def lookup(self, ctx: Context, body: Host) -> Later:
-        """List the roles that have passwords for a host."""
+        """List the roles that can issue one-time passwords for a host."""
         return _roles_for(ctx, _address(body.ip))
 
     @operation("tidy/dynamic-keys", delete=True)

@@ -119,16 +119,20 @@ class WriteRole(Struct, frozen=True):
         normalized(split_commas),
     ] = ""
     default_extensions: Annotated[dict[str, str], Meta(description="The extensions if a request sets none.")] = {}
-    default_user_template: Annotated[bool, Meta(description="Fill identity templates in default_user.")] = False
+    default_user_template: Annotated[
+        bool, Meta(description="Fill identity templates, such as `{{identity.entity.name}}`, in `default_user`.")
+    ] = False
     allowed_users_template: Annotated[bool, Meta(description="Fill identity templates in allowed_users.")] = False
     allowed_domains_template: Annotated[bool, Meta(description="Fill identity templates in allowed_domains.")] = False
     default_extensions_template: Annotated[bool, Meta(description="Fill identity templates in default_extensions.")] = (
         False
     )
-    allow_commas_in_identity_templates: Annotated[bool, Meta(description="Let a template yield several names.")] = False
-    allow_wildcards_in_identity_templates: Annotated[bool, Meta(description="Accept `*` in a template's value.")] = (
-        False
-    )
+    allow_commas_in_identity_templates: Annotated[
+        bool, Meta(description="Accept commas in a value from an identity template; they separate several names.")
+    ] = False
+    allow_wildcards_in_identity_templates: Annotated[
+        bool, Meta(description="Accept `*` in a value from an identity template.")
+    ] = False
 
 
 class Role(WriteRole, frozen=True, array_like=True, dict=True):
@@ -234,7 +238,7 @@ class RoleOperations(Engine):
 
     @operation("config/zeroaddress", update=WriteZeroAddress, body_bytes_max=BODY_BYTES_MAX)
     def write_zero_address(self, ctx: Context, body: WriteZeroAddress) -> Response:
-        """Choose the roles whose one-time passwords are for any address, whatever their ranges."""
+        """Choose the roles that issue one-time passwords for any IP address, regardless of their `cidr_list`."""
         if not body.roles:
             raise InvalidRequest("Missing roles")
         for name in body.roles:
@@ -246,14 +250,14 @@ class RoleOperations(Engine):
     @operation("config/zeroaddress", read=True)
     @hints(title="Roles for any address")
     def read_zero_address(self, ctx: Context) -> Response:
-        """Show the roles for any address."""
+        """List the roles that ignore their `cidr_list`."""
         if not ctx.storage.exists(ZERO_ADDRESS_PATH):
             raise NotFound
         return Response({"roles": zero_address_roles(ctx)})
 
     @operation("config/zeroaddress", delete=True)
     def delete_zero_address(self, ctx: Context) -> Response:
-        """Limit all roles to their address ranges."""
+        """Limit all roles to their `cidr_list` again."""
         ctx.storage.delete(ZERO_ADDRESS_PATH)
         return Response()
 

@@ -44,7 +44,10 @@ _JSON_START: Final = "ey"  # in base64
 
 class Backup(Struct):
     backup: Annotated[
-        Data, Meta(description="Required. The result of `backup`, also of Vault or OpenBao."), confidential(), MULTILINE
+        Data,
+        Meta(description="Required. The result of `transit/backup`, from Conclave, Vault or OpenBao."),
+        confidential(),
+        MULTILINE,
     ] = ""
     name: Annotated[str, Meta(description="The name of the key; the backup's by default."), in_path("name")] = ""
     force: Annotated[bool, Meta(description="Replace an existing key.")] = False

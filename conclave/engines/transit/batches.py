@@ -28,6 +28,7 @@ PIECE_MICROSECONDS: Final = 20_000
 """How long a thread works on a batch before other work, such as logins, can run."""
 MISSING: Final = "\0"
 """The value of a missing field; an empty text is a value."""
+RESULTS_HELP: Final = "The response has `batch_results` in the items' order; each repeats its item's `reference`."
 
 Item = TypeVar("Item", bound=Struct)
 _GO_TYPES: Final = {
@@ -75,7 +76,7 @@ def _normal_base64(text: str) -> str:
 BASE64: Final = normalized(_normal_base64, only_denies=True)
 """Marks a field whose bytes a policy may deny."""
 KeyContext: TypeAlias = Annotated[
-    str, Meta(description="For a derived key: its context, base64."), also_in_items("context"), BASE64
+    str, Meta(description="For a key with `derived`: the context, base64."), also_in_items("context"), BASE64
 ]
 
 

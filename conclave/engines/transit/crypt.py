@@ -78,7 +78,10 @@ class Encrypt(Struct):
     key_version: KeyVersion = 0
     batch_input: Annotated[
         Raw,
-        Meta(description="Items, each with `plaintext`, `context`, `associated_data`, `key_version` and `reference`."),
+        Meta(
+            description="Items, each with `plaintext`, `context`, `associated_data`, `key_version` and `reference`. "
+            f"{batches.RESULTS_HELP}"
+        ),
         sent_as("array", of="object"),
     ] = Raw(b"")
     type: Annotated[str, Meta(description="The type of the key, if this request creates it.")] = "aes256-gcm96"
@@ -102,7 +105,10 @@ class Decrypt(Struct):
     ] = ""
     batch_input: Annotated[
         Raw,
-        Meta(description="Items, each with `ciphertext`, `context`, `associated_data` and `reference`."),
+        Meta(
+            description="Items, each with `ciphertext`, `context`, `associated_data` and `reference`. "
+            f"{batches.RESULTS_HELP}"
+        ),
         sent_as("array", of="object"),
     ] = Raw(b"")
     partial_failure_response_code: Annotated[
@@ -124,7 +130,10 @@ class Rewrap(Struct):
     key_version: KeyVersion = 0
     batch_input: Annotated[
         Raw,
-        Meta(description="Items, each with `ciphertext`, `context`, `associated_data`, `key_version` and `reference`."),
+        Meta(
+            description="Items, each with `ciphertext`, `context`, `associated_data`, `key_version` and `reference`. "
+            f"{batches.RESULTS_HELP}"
+        ),
         sent_as("array", of="object"),
     ] = Raw(b"")
     decrypt_padding_scheme: Annotated[Padding, batches.also_in_items("decrypt_padding_scheme", str.lower)] = ""
@@ -134,7 +143,7 @@ class Rewrap(Struct):
 
 class DataKey(Struct):
     bits: Annotated[int, Meta(description="The length of the data key: 128, 256 or 512.")] = 256
-    context: Annotated[str, Meta(description="For a derived key: its context, base64."), batches.BASE64] = ""
+    context: Annotated[str, Meta(description="For a key with `derived`: the context, base64."), batches.BASE64] = ""
     associated_data: Annotated[
         str, Meta(description="Unencrypted data that must match at decryption; base64."), batches.BASE64
     ] = ""

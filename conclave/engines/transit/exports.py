@@ -31,8 +31,8 @@ class Export(Struct):
     format: Annotated[
         str,
         Meta(
-            description="raw, der or pem (PKCS #8 or PKIX). By default, RSA and ECDSA keys are traditional PEM, and "
-            "others raw."
+            description="raw, der or pem (PKCS #8 or PKIX). By default, RSA and ECDSA keys are PEM (private ones in "
+            "PKCS #1 or SEC 1), and others raw."
         ),
     ] = ""
 

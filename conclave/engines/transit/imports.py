@@ -82,7 +82,10 @@ class ImportVersion(KeyMaterial):
 
     version: Annotated[
         int,
-        Meta(description="The version that gets its private half; 0: the latest if it lacks one, else a new version."),
+        Meta(
+            description="The version that gets the private key; 0: the latest if it has only a public key, else a new "
+            "version."
+        ),
     ] = 0
 
 
@@ -161,7 +164,7 @@ class ImportOperations(Engine):
 
     @operation("keys/{name}/import_version", update=ImportVersion)
     async def import_version(self, ctx: Context, name: str, body: ImportVersion) -> Step:
-        """Import a version of a key, or a missing private half."""
+        """Import a new version of a key, or the private key for an imported public key."""
         keyset.reject_outdated(ctx, "an imported key")
         kind = _imported(ctx, name).kind
         version = await _received(ctx, kind, body)

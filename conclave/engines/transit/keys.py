@@ -124,7 +124,7 @@ class KeyOperations(Engine):
 
     @operation("keys/{name}", read=ReadKey)
     def read_key(self, ctx: MountContext, name: str, body: ReadKey) -> Response:
-        """Show a key: its settings and usable versions, and the public halves."""
+        """Show a key's settings, usable versions and public keys."""
         key = or_not_found(keyset.find(ctx, name))
         return described(ctx, key, batches.decoded(body.context))
 

@@ -61,7 +61,7 @@ class Sign(Struct):
     key_version: Annotated[int, Meta(description="The version to sign with; 0 for the latest.")] = 0
     hash_algorithm: Annotated[
         str,
-        Meta(description="The hash function; `sha2-256` by default. For none, see `prehashed`."),
+        Meta(description="The hash function; `sha2-256` by default. `none` needs `prehashed`."),
         one_of(*HASHES, "none"),
         in_path("algorithm"),
     ] = ""
@@ -69,8 +69,9 @@ class Sign(Struct):
     prehashed: Annotated[
         bool,
         Meta(
-            description="Whether the input is already a hash. With hash_algorithm=none and signature_algorithm=pkcs1v15 "
-            "it is signed without the identifier of a hash function. For ML-DSA, set hash_algorithm=mldsa-mu."
+            description="Whether the input is already a hash. An ML-DSA key then needs `hash_algorithm=mldsa-mu`. To "
+            "sign with RSA without naming a hash function, set `hash_algorithm=none` and "
+            "`signature_algorithm=pkcs1v15`."
         ),
     ] = False
     marshaling_algorithm: Annotated[
@@ -79,12 +80,19 @@ class Sign(Struct):
     signature_algorithm: Annotated[
         str, Meta(description="Scheme of RSA signatures: pss or pkcs1v15; `pss` by default."), one_of("pss", "pkcs1v15")
     ] = ""
-    salt_length: Annotated[str, Meta(description="Salt of PSS: auto (or 0), hash (or -1), or a number of bytes.")] = (
-        "auto"
-    )
+    salt_length: Annotated[
+        str,
+        Meta(
+            description="The salt length of PSS: auto or 0 (the longest), hash or -1 (the hash's length), or a number "
+            "of bytes."
+        ),
+    ] = "auto"
     batch_input: Annotated[
         Raw,
-        Meta(description="Items, each with `input`, `context` and `reference`; to verify, also `signature` or `hmac`."),
+        Meta(
+            description="Items, each with `input`, `context` and `reference`; to verify, also `signature` or `hmac`. "
+            f"{batches.RESULTS_HELP}"
+        ),
         sent_as("array", of="object"),
     ] = Raw(b"")
     signature_context: Annotated[
@@ -110,7 +118,9 @@ class Hmac(Struct):
     )
     key_version: Annotated[int, Meta(description="The version to sign with; 0 for the latest.")] = 0
     batch_input: Annotated[
-        Raw, Meta(description="Items, each with `input` and `reference`."), sent_as("array", of="object")
+        Raw,
+        Meta(description=f"Items, each with `input` and `reference`. {batches.RESULTS_HELP}"),
+        sent_as("array", of="object"),
     ] = Raw(b"")
 
 
@@ -237,7 +247,7 @@ class SignOperations(Engine):
     @operation("random/{first}", update=RandomBytes, writes=False)
     @operation("random/{first}/{second}", update=RandomBytes, writes=False)
     def random(self, ctx: Context, body: RandomBytes, first: str = "", second: str = "") -> Response:
-        """Return random bytes. The path can end in the value of `bytes`, of `source`, or in `source/bytes`."""
+        """Return random bytes. The path can set `bytes` and `source`, as in `random/64` or `random/platform/64`."""
         is_source_first = second or first in _SOURCES
         source, count_text = (first, second) if is_source_first else (body.source or "platform", first)
         if source not in _SOURCES:

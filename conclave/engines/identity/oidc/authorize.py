@@ -28,10 +28,12 @@ class Application(Struct):
     """The application that requests a sign-in."""
 
     client_id: Annotated[
-        Parameter, Meta(description="Required. The client's id; `token` also takes it by HTTP Basic.")
+        Parameter,
+        Meta(description="Required. The client's id. The token endpoint also accepts it by HTTP Basic authentication."),
     ] = ""
     redirect_uri: Annotated[
-        Parameter, Meta(description="Required for sign-ins. One of the client's `redirect_uris`.")
+        Parameter,
+        Meta(description="Required, except for the grant `client_credentials`. One of the client's `redirect_uris`."),
     ] = ""
 
 
@@ -67,7 +69,7 @@ class AuthorizeOperations(Engine):
 
     @operation("oidc/provider/{name}/sign-in", read=Application, authenticated=False)
     def sign_in_page(self, ctx: Context, name: str, body: Application) -> Response:
-        """Return the sign-in page for browsers; its query is that of `authorize`."""
+        """Return the sign-in page for browsers. It takes the same parameters as `authorize`."""
         try:
             _client(ctx, oauth.provider_named(ctx, name), body)  # the page trusts its redirect_uri
         except OAuthError as error:

@@ -31,7 +31,10 @@ CLAIMS_BYTES_MAX: Final = 44 * 1024
 
 Template: TypeAlias = Annotated[
     Annotated[str, Meta(max_length=TEMPLATE_CHARACTERS_MAX)] | None,
-    Meta(description="Claims: JSON with placeholders, plain or in Base64; or `claim={{placeholder}}`, with commas."),
+    Meta(
+        description="Further claims, as JSON (plain or in Base64) or as comma-separated pairs such as "
+        "`user={{identity.entity.name}}`. See docs/reference/access.md."
+    ),
     MULTILINE,
 ]
 

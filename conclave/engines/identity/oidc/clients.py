@@ -108,7 +108,7 @@ class ClientOperations(Engine):
 
     @operation("oidc/assignment/{name}", update=WriteAssignment)
     def write_assignment(self, ctx: Context, name: str, body: WriteAssignment) -> Response:
-        """Create or change an assignment."""
+        """Create or change an assignment: the users who may sign in to an OIDC client."""
         if name == ALLOW_ALL:
             raise InvalidRequest(f'modification of assignment "{name}" not allowed')
         return updated(Assignment.find(ctx, name) or Assignment(name), body).save(ctx)

@@ -62,8 +62,8 @@ class Rotate(Struct):
     verification_ttl: Annotated[
         Duration | None,
         Meta(
-            description="How long the old public key stays published; the key's setting by default. "
-            "0 invalidates its tokens at once."
+            description="How long the old public key stays published; the key's setting by default. 0 at once "
+            "invalidates the tokens that the old key signed."
         ),
     ] = None
 

@@ -36,7 +36,7 @@ class ManagementOperations(Engine):
     @operation("acme/mgmt/account/keyid", list=Page)
     @hints(title="ACME accounts")
     def list_acme_accounts(self, ctx: Context, body: Page) -> Response | Later:
-        """List the ACME accounts of all directories."""
+        """List all ACME accounts of this mount."""
         return list_names(ctx.storage, ACCOUNTS, body)
 
     @operation("acme/mgmt/account/keyid/{keyid}", read=True)

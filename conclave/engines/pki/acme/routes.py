@@ -159,7 +159,7 @@ class AcmeOperations(ManagementOperations):
 
     @_signed("revoke-cert", "one revocation for each certificate")
     def acme_revoke(self, ctx: MountContext, body: Signed, issuer_ref: str = "", role: str = "") -> Response:
-        """Revoke a certificate, as its account or with its key."""
+        """Revoke a certificate. Sign the request with its key, or as an account that ordered it or proved its names."""
         return _serve(ctx, issuer_ref, role, body, certificates.revoke)
 
 

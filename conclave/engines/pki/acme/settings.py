@@ -66,7 +66,7 @@ class WriteSettings(Struct):
     enabled: Annotated[bool | None, Meta(description="Whether the mount serves ACME requests.")] = None
     allowed_issuers: Annotated[
         list[str] | None,
-        Meta(description="Issuers that a directory's URL may name; `*` by default."),
+        Meta(description="Issuers that clients may choose with `issuer/{issuer_ref}/acme/`; `*` by default."),
         refers_to("issuers", also=("*", "default"), name_key="issuer_name"),
     ] = None
     allowed_roles: Annotated[
@@ -77,14 +77,20 @@ class WriteSettings(Struct):
     ] = None
     default_directory_policy: Annotated[
         str | None,
-        Meta(description="For directories without a role: forbid, role:NAME, or `sign-verbatim` by default."),
+        Meta(
+            description="For ACME paths without a role: `forbid` rejects requests, `role:NAME` uses that role, and "
+            "`sign-verbatim` allows any validated name; `sign-verbatim` by default."
+        ),
     ] = None
     dns_resolver: Annotated[
         str | None, Meta(description="DNS server for challenges, as IP:port; the system's by default.")
     ] = None
     eab_policy: Annotated[
         str | None,
-        Meta(description="Whether accounts need an external binding; `not-required` by default."),
+        Meta(
+            description="Whether accounts need an external account binding from `acme/new-eab`; `not-required` by "
+            "default."
+        ),
         one_of(*_EAB_POLICIES),
     ] = None
     max_ttl: Annotated[Seconds | None, Meta(description="Longest lifetime of a certificate; `2160h` by default.")] = (

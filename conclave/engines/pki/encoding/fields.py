@@ -28,6 +28,9 @@ HOST_NAMES: Final = normalized(spellings.host, only_denies=True)
 
 String: TypeAlias = Annotated[str, Meta(max_length=TEXT_CHARACTERS_MAX)]
 Strings: TypeAlias = Annotated[list[String], Meta(max_length=NAMES_MAX)]
+CommonName: TypeAlias = Annotated[
+    String, HOST_NAMES, implied_by(partial(spellings.in_punycode, "common_name"), only_denies=True)
+]
 Csr: TypeAlias = Annotated[str, Meta(description="Required. The certificate signing request, in PEM form."), MULTILINE]
 IssuerRef: TypeAlias = Annotated[
     String,
@@ -60,7 +63,7 @@ SignatureBits: TypeAlias = Annotated[
 UsePss: TypeAlias = Annotated[bool, Meta(description="Use PSS instead of PKCS#1 v1.5 for RSA signatures.")]
 KeyUsages: TypeAlias = Annotated[
     Strings,
-    Meta(description="Key usages; authorities also get `CertSign` and `CRLSign`."),
+    Meta(description="Key usages; CA certificates always get `CertSign` and `CRLSign`."),
     one_of(
         "DigitalSignature",
         "ContentCommitment",
@@ -94,13 +97,7 @@ class CertificateFields(Struct):
     """The names, lifetime and format of a requested certificate."""
 
     common_name: Annotated[
-        String,
-        Meta(
-            description="The subject's common name. Required by roles with `require_cn`, and for a root without other "
-            "subject fields."
-        ),
-        HOST_NAMES,
-        implied_by(partial(spellings.in_punycode, "common_name"), only_denies=True),
+        CommonName, Meta(description="The subject's common name; required if the role has `require_cn`.")
     ] = ""
     alt_names: Annotated[
         list[String],
@@ -121,7 +118,10 @@ class CertificateFields(Struct):
     ttl: Annotated[Seconds, Meta(description="The lifetime; the role's or the mount's by default.")] = 0
     not_before: Annotated[
         String,
-        Meta(description="The start of the validity, as `YYYY-MM-DDTHH:MM:SSZ`; `not_before_duration` ago by default."),
+        Meta(
+            description="The start of the validity, as `YYYY-MM-DDTHH:MM:SSZ`; by default now, backdated by "
+            "`not_before_duration`."
+        ),
     ] = ""
     not_after: Annotated[String, Meta(description="The end of the validity, instead of `ttl`.")] = ""
     format: Annotated[
@@ -133,14 +133,18 @@ class CertificateFields(Struct):
     ] = "pem"
     private_key_format: Annotated[
         str,
-        Meta(description="`pkcs8`, or `der` for the traditional form of RSA and EC keys; `format` chooses PEM or DER."),
+        Meta(
+            description="The structure of a returned private key: `pkcs8`, or `der` for PKCS #1 (RSA) and SEC 1 (EC). "
+            "Despite that name, the key is PEM unless `format` is `der`."
+        ),
         one_of("der", "pkcs8"),
     ] = "der"
     pkcs12_password: Annotated[String, Meta(description="The password of a `pkcs12_bundle`.")] = KEYSTORE_PASSWORD
     pkcs12_encoder: Annotated[
         String,
         Meta(
-            description="`modern2026` protects a `pkcs12_bundle` with PBMAC1; programs that lack it need `modern2023`."
+            description="How a `pkcs12_bundle` is protected: `modern2026`, or `modern2023` for older programs such as "
+            "OpenSSL 3.0 and Java 17."
         ),
         one_of("modern2026", "modern2023"),
     ] = "modern2026"

@@ -29,7 +29,13 @@ class Cluster(Struct):
     """The addresses at which clients reach this mount."""
 
     path: Annotated[String, Meta(description="The URL of this mount, such as `https://vault.example.com/v1/pki`.")] = ""
-    aia_path: Annotated[String, Meta(description="The URL for downloads of issuers and CRLs; may be plain HTTP.")] = ""
+    aia_path: Annotated[
+        String,
+        Meta(
+            description="The value of `{{cluster_aia_path}}` in `config/urls`: this mount's URL for downloads, which "
+            "may be plain HTTP."
+        ),
+    ] = ""
 
 
 class Locations(Struct):

@@ -21,6 +21,9 @@ from conclave.sdk.formats import Seconds
 class AuthorityFields(fields.CertificateFields):
     """The fields of certificates and signing requests of authorities."""
 
+    common_name: Annotated[
+        fields.CommonName, Meta(description="The common name. A CA certificate needs this or another subject field.")
+    ] = ""
     country: fields.Countries = []
     province: fields.Provinces = []
     locality: fields.Localities = []
@@ -133,7 +136,8 @@ class SignIntermediate(ConstrainedFields):
     use_csr_values: Annotated[bool, Meta(description="Take the subject and the extensions from the CSR.")] = False
     skid: Annotated[String, Meta(description="The subject key identifier in hexadecimal; computed by default.")] = ""
     enforce_leaf_not_after_behavior: Annotated[
-        bool, Meta(description="Apply the issuer's `leaf_not_after_behavior`.")
+        bool,
+        Meta(description="Apply the issuer's `leaf_not_after_behavior` if this certificate would outlive the issuer."),
     ] = False
 
 

@@ -67,15 +67,16 @@ class Role(Struct, dict=True):
     not_before_bound: Annotated[
         String,
         Meta(
-            description="For a request's `not_before`: `permit`, `forbid`, `duration` (within `not_before_duration`)."
+            description="Whether requests may set `not_before`: `permit`, `forbid`, or `duration` (at most "
+            "`not_before_duration` ago)."
         ),
         one_of("permit", "duration", "forbid"),
     ] = "permit"
     not_after_bound: Annotated[
         String,
         Meta(
-            description="For a request's `not_after`: `permit`, `forbid`, `ttl-limited` (within the role's `ttl`), "
-            "or the latest time."
+            description="Whether requests may set `not_after`: `permit`, `forbid`, `ttl-limited` (within the role's "
+            "`ttl`), or up to a time such as `2030-01-01T00:00:00Z`."
         ),
     ] = "permit"
 
@@ -88,17 +89,23 @@ class Role(Struct, dict=True):
         group("Host names"),
         fields.HOST_NAMES,
     ] = []
-    allowed_domains_template: Annotated[bool, Meta(description="Fill identity templates in `allowed_domains`.")] = False
+    allowed_domains_template: Annotated[
+        bool, Meta(description="Fill identity templates, such as `{{identity.entity.name}}`, in `allowed_domains`.")
+    ] = False
     allow_bare_domains: Annotated[bool, Meta(description="Allow the `allowed_domains` themselves.")] = False
     allow_subdomains: Annotated[bool, Meta(description="Allow names below the `allowed_domains`, at any depth.")] = (
         False
     )
     allow_glob_domains: Annotated[bool, Meta(description="Let `*` in a domain match any characters.")] = False
-    allow_globs_in_identity_templates: Annotated[bool, Meta(description="Accept `*` in a template's value.")] = False
+    allow_globs_in_identity_templates: Annotated[
+        bool, Meta(description="Accept `*` in a value from an identity template.")
+    ] = False
     allow_wildcard_certificates: Annotated[bool, Meta(description="Allow names such as `*.example.com`.")] = True
     allow_localhost: Annotated[bool, Meta(description="Allow `localhost` and `localdomain`.")] = True
     allow_any_name: Annotated[bool, Meta(description="Allow names in any domain.")] = False
-    allow_token_displayname: Annotated[bool, Meta(description="Allow the display name of the client's token.")] = False
+    allow_token_displayname: Annotated[
+        bool, Meta(description="Allow the display name of the client's token as a name.")
+    ] = False
     enforce_hostnames: Annotated[bool, Meta(description="Allow only well-formed host names.")] = True
     allow_ip_sans: Annotated[bool, Meta(description="Allow IP addresses."), group("Other names")] = True
     allowed_ip_sans_cidr: Annotated[Strings, Meta(description="Allowed ranges of IP addresses; empty: all.")] = []
@@ -112,7 +119,7 @@ class Role(Struct, dict=True):
     require_cn: Annotated[bool, Meta(description="Reject requests without a common name."), group("Requests")] = True
     cn_validations: Annotated[
         Strings,
-        Meta(description="Kinds of common names: `email`, `hostname`; `disabled` allows any text."),
+        Meta(description="The allowed kinds of common names: `email`, `hostname`; `disabled` allows any text."),
         normalized(str.lower),
     ] = field(default_factory=lambda: ["email", "hostname"])
     use_csr_common_name: Annotated[bool, Meta(description="Take the common name from the CSR.")] = True

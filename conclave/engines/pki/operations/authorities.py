@@ -69,7 +69,7 @@ class SignSelfIssued(Struct):
     ] = ""
     issuer_ref: Annotated[IssuerRef, in_path("issuer_ref")] = DEFAULT
     require_matching_certificate_algorithms: Annotated[
-        bool, Meta(description="Reject a key of another type than the issuer's.")
+        bool, Meta(description="Reject the certificate if its key type differs from the issuer's.")
     ] = False
 
 
@@ -80,7 +80,7 @@ class AuthorityOperations(Engine):
     @operation("root/generate/{exported}", update=GenerateRoot)
     @hints(title="Generate a root")
     async def generate_root(self, ctx: MountContext, exported: str, body: GenerateRoot) -> Step:
-        """Create a root. `{exported}` is `internal`, `exported` (returns the key), `existing` or `kms`."""
+        """Create a root. `{exported}` is `internal`, `exported` (returns the key), `existing` or `kms` (external key)."""
         check_name(catalog_of(ctx.storage).issuers, "issuer", body.issuer_name)
         issuer_id = new_uuid(ctx.random)
         draft = await _draft_root(ctx, issuer_id, exported, body)

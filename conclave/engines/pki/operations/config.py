@@ -116,7 +116,7 @@ class ConfigOperations(Engine):
     @operation("root/replace", update=SetDefault)
     @hints(title="Replace the default issuer", destroys="")
     def replace_root(self, ctx: Context, body: SetDefault) -> Response:
-        """Set the default issuer; without `default`, to the one named `next`."""
+        """Make an issuer the default. Without the field `default`, that is the issuer named `next`."""
         return self.write_default_issuer(ctx, SetDefaultIssuer(body.default or "next"))
 
     @operation("config/keys", read=True)

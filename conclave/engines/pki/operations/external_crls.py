@@ -42,7 +42,9 @@ class CrlFields(Struct):
     """The fields of both operations."""
 
     crl_number: Annotated[int, Meta(description="The number of the CRL.", ge=0)] = 0
-    delta_crl_base_number: Annotated[int, Meta(description="For a delta CRL: the number of its base.", ge=-1)] = -1
+    delta_crl_base_number: Annotated[
+        int, Meta(description="For a delta CRL: the number of its base CRL. -1: a full CRL.", ge=-1)
+    ] = -1
     next_update: Annotated[Seconds, Meta(description="The lifetime of the CRL.", ge=1)] = 72 * 3600
     format: Annotated[
         str,
@@ -84,7 +86,7 @@ class ExternalCrlOperations(Engine):
 
     @operation("issuer/{issuer_ref}/resign-crls", update=ResignCrls)
     async def resign_crls(self, ctx: MountContext, issuer_ref: str, body: ResignCrls) -> Response:
-        """Merge CRLs of one issuer, such as those of several clusters; the earliest revocation of a certificate counts."""
+        """Merge CRLs of one issuer, such as those of several clusters. Each certificate keeps its earliest revocation."""
         issuer = catalog_of(ctx.storage).signer(issuer_ref, CRL_SIGNING, InvalidRequest)
         if not body.crls:
             raise InvalidRequest("crls must contain at least one CRL")

@@ -27,7 +27,9 @@ class Bundle(Struct):
 
     pem_bundle: Annotated[
         str,
-        Meta(description="Required. Certificates in PEM form, and unencrypted keys if the path accepts them."),
+        Meta(
+            description="Required. Certificates and unencrypted keys in PEM form; `issuers/import/cert` takes no keys."
+        ),
         MULTILINE,
     ] = ""
 

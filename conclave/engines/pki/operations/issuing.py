@@ -49,7 +49,10 @@ class LeafFields(fields.CertificateFields):
     remove_roots_from_chain: Annotated[bool, Meta(description="Omit self-signed issuers from `ca_chain`.")] = False
     issuer_ref: Annotated[
         fields.String,
-        Meta(description="Only for `sign-verbatim` without a role: the issuer; the mount's default issuer by default."),
+        Meta(
+            description="Ignored by `issue` and `sign`: the path or the role chooses the issuer. If neither does, "
+            "`sign-verbatim` uses this issuer; the mount's default issuer by default."
+        ),
         refers_to("issuers", also=("default",), name_key="issuer_name"),
         in_path("issuer_ref"),
     ] = ""

@@ -52,14 +52,21 @@ class Selection(Page):
 
     order: Annotated[
         Literal["serial", "expiry"],
-        Meta(description="`expiry` lists the soonest first, with details; pass `next_after` as `after` to continue."),
+        Meta(
+            description="`expiry` sorts by expiry date and adds details; for the next page, pass the response's "
+            "`next_after` as `after`."
+        ),
     ] = "serial"
     state: Annotated[
         Literal["all", "unexpired", "valid", "expired", "revoked"],
         Meta(description="With `order=expiry`: only these certificates. `valid` is neither expired nor revoked."),
     ] = "all"
     name: Annotated[
-        String, Meta(description="With `order=expiry`: a part of the common name or of a host name, in any case.")
+        String,
+        Meta(
+            description="With `order=expiry`: only certificates with this text in their common name or a host name, "
+            "ignoring case."
+        ),
     ] = ""
 
 

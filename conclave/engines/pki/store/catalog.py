@@ -75,21 +75,24 @@ class IssuerSettings(Locations):
     issuer_name: IssuerName = ""
     usage: Annotated[
         Strings,
-        Meta(description="The allowed uses: `issuing-certificates`, `crl-signing`, `ocsp-signing`, `read-only`."),
+        Meta(
+            description="The allowed uses: `issuing-certificates`, `crl-signing`, `ocsp-signing`; `read-only` alone "
+            "allows no signing."
+        ),
         one_of(*USAGES),
         normalized(str.lower),
     ] = field(default_factory=lambda: list(USAGES))
     leaf_not_after_behavior: Annotated[
         String,
         Meta(
-            description="If a leaf would outlive the issuer: `err`, `truncate` or `permit`. `always_enforce_err` also "
-            "rejects intermediates."
+            description="If a leaf certificate would outlive the issuer: `err` rejects it, `truncate` shortens it, "
+            "`permit` allows it. `always_enforce_err` also rejects such intermediates."
         ),
         one_of("err", "truncate", "permit", "always_enforce_err"),
     ] = "err"
     manual_chain: Annotated[
         Strings,
-        Meta(description="Issuers that replace the computed chain, `self` first."),
+        Meta(description="The issuers in `ca_chain`, starting with `self`; empty: the chain is computed."),
         refers_to("issuers", also=("self",), name_key="issuer_name"),
     ] = []
     revocation_signature_algorithm: Annotated[

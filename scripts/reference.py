@@ -24,7 +24,7 @@ from conclave.config import schema
 from conclave.config.seals import SEALS, Seal
 from conclave.config.unsupported import UNSUPPORTED
 from conclave.config.values import plain_type
-from conclave.formats.durations import format_duration
+from conclave.formats.durations import format_duration, format_duration_ns
 from conclave.telemetry.metrics import Metrics, Summary, prometheus_name
 from conclave.telemetry.prometheus import kind_of
 from scripts import reference_api
@@ -202,7 +202,14 @@ def commands() -> Iterator[str]:
             stated[name] = own
         if shared := [f"`-{flag}`" for flag in flags if flag not in own]:
             lines.append(f"* [Shared](#shared-flags): {', '.join(shared)}")
-        yield from [f"## conclave {name}", "", f"`conclave {declared.usage}`", "", *_prose(declared.help), ""]
+        yield from [
+            f"## conclave {name}",
+            "",
+            f"`conclave {declared.usage}`",
+            "",
+            "\n".join(_prose(declared.help)).replace("\n\n```\n", "\n```\n\n"),
+            "",
+        ]
         yield from [*lines, ""] if lines else []
     yield from ["## For other servers", ""]
     yield "These are for Vault and OpenBao servers. Conclave rejects or ignores them."
@@ -238,10 +245,15 @@ def _flags(flags: Sequence[Flag]) -> dict[str, str]:
 
 
 def _flag(flag: Flag) -> str:
-    value = "" if flag.kind is Kind.BOOLEAN else f"=<{flag.kind.value}>"
-    names = ", ".join(f"`-{name}{value}`" for name in (flag.name, *flag.aliases))
+    kind = "" if flag.kind is Kind.BOOLEAN else f"=<{flag.kind.value}>"
+    names = ", ".join(f"`-{name}{kind}`" for name in (flag.name, *flag.aliases))
     variable = f" (`BAO_{flag.variable}`, `VAULT_{flag.variable}`)" if flag.variable else ""
-    return f"* {names}: {flag.help}{variable}"
+    value = flag.default
+    if flag.kind is Kind.DURATION and isinstance(value, int):
+        value = format_duration_ns(value)
+    is_stated = flag.default not in (None, "", 0, -1)  # The last two stand for "not given".
+    default = f" The default is `{'true' if value is True else value}`." if is_stated else ""
+    return f"* {names}: {flag.help}{default}{variable}"
 
 
 # -- metrics --

@@ -42,6 +42,10 @@ SHARED: Final[dict[str, tuple[str, type[Struct]]]] = {
     "Rotation fields": ("A mount can rotate its own credential on a schedule.", ScheduleFields),
 }
 """The fields that many mounts have, by the title of their section on the index page."""
+PAGING: Final = (
+    "Most listings take these in the query, as in `?limit=100&after=NAME`. For the next page, send the last name of the\n"
+    "present one as `after`. A page with fewer names than `limit` is the last one, and an empty page has the status 404."
+)
 OLDER_PATHS: Final = re.compile(r"sys/(renew|revoke|policy\b)|identity/(alias|persona)")
 """Vault has deprecated these, so the sections and fields stand at their newer equivalents."""
 LINKED_FIELDS_MIN: Final = 3
@@ -64,7 +68,7 @@ NOTES: Final = {
     "no token before initialization": "needs a token only once the node is initialized",
     "this node": "is served by the node that receives it, and never forwarded to the leader",
     "root namespace": "returns 400 in other namespaces",
-    "while sealed": "also works on a sealed node, and in the three situations below",
+    "while sealed": "also works on a sealed node",
     "secondary": "also works on a DR secondary, where others return 400",
     "damaged node": "also works while the node's state is [being checked, or corrupt](../health.md#integrity-checks)",
     "failed audit": "also works while all audit devices fail",
@@ -95,7 +99,7 @@ def index() -> Iterator[str]:
     """Yield the generated part of the index page."""
     yield from ["## Notes beside a method", "", "| note | the operation |", "|---|---|"]
     yield from (f"| {note} | {meaning} |" for note, meaning in NOTES.items())
-    for title, (text, fields) in {"Paging fields": ("Most listings take these in the query.", Page), **SHARED}.items():
+    for title, (text, fields) in {"Paging fields": (PAGING, Page), **SHARED}.items():
         yield from ["", f"## {title}", "", text, "", *(f"* {line}" for line in _lines(fields).values())]
     yield from ["", "## Mounts", "", "| mount | what it is |", "|---|---|"]
     yield from (f"| [`{mount}`]({file}) | {_summary(engine)} |" for file, mount, engine in MOUNTS)
@@ -160,7 +164,7 @@ def _items(mount: str, engine: type[Engine]) -> list[Item]:
 
 
 def _notes(declared: Declaration, engine: type[Engine]) -> tuple[str, ...]:
-    works, is_unsealed = declared.works, not declared.while_sealed
+    works, while_sealed = declared.works, declared.while_sealed  # A sealed node has no role, state or audit devices.
     is_unaudited = Works.WITHOUT_AUDIT in works or (declared.is_local and not declared.authenticated)
     holds = {
         "no token": not declared.authenticated,
@@ -170,10 +174,10 @@ def _notes(declared: Declaration, engine: type[Engine]) -> tuple[str, ...]:
         "no token before initialization": bool(declared.before_init),
         "this node": declared.is_local,
         "root namespace": engine is System and Works.IN_NAMESPACES not in works,
-        "while sealed": declared.while_sealed,
-        "secondary": is_unsealed and Works.ON_SECONDARY in works,
-        "damaged node": is_unsealed and Works.ON_UNCHECKED_STATE in works,
-        "failed audit": is_unsealed and (is_unaudited or Works.WITH_FAILED_AUDIT in works),
+        "while sealed": while_sealed,
+        "secondary": while_sealed or Works.ON_SECONDARY in works,
+        "damaged node": while_sealed or Works.ON_UNCHECKED_STATE in works,
+        "failed audit": while_sealed or is_unaudited or Works.WITH_FAILED_AUDIT in works,
         "overload": Works.UNDER_OVERLOAD in works,
     }
     return tuple(note for note in NOTES if holds[note])

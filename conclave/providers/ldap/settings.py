@@ -32,7 +32,9 @@ ClientKey: TypeAlias = Annotated[
 ]
 TlsVersion: TypeAlias = Annotated[
     str | None,
-    Meta(description="A TLS version: `tls12` by default, or `tls10`, `tls11` or `tls13`."),
+    Meta(
+        description="The lowest or highest TLS version, as the name says: `tls12` by default, or `tls10`, `tls11` or `tls13`."
+    ),
     one_of("tls10", "tls11", "tls12", "tls13"),
 ]
 ConnectionTimeout: TypeAlias = Annotated[

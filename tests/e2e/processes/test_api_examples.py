@@ -112,6 +112,7 @@ def test_each_request_gets_the_response_that_its_page_shows(tmp_path):
             request = re.sub(r"<(\w+)>", lambda found: (values | given)[found[1]], example["request"])
             status, body = send(server.address, "" if "/login" in request else token, request)
             values.update(texts_in(body))
+            values["wrapping_token"] = values.get("token")
 
             shown_status, _, text = example["response"].partition("\n")
             shown = json.loads(text or "null")

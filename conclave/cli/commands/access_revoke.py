@@ -27,8 +27,8 @@ def revoke(call: Call) -> int:
     """Block a person, and end their tokens, leases and requests for approval.
 
     It shows what it will do, and asks. Then it lists secrets and credentials that the person may still know, each with a
-    command that rotates or revokes it. Run `access revoke` again to see what is left. The exit code is 2 if a change was
-    refused or has failed.
+    command that rotates or revokes it. Run `access revoke` again to see the remaining items. The exit code is 2 if a
+    change was refused or has failed.
 
     $ conclave access revoke alice
     $ conclave access revoke -yes -format=csv ldap/alice > remaining.csv

@@ -292,7 +292,7 @@ class WebhookOperations:
     @operation("events/webhooks/{name}/skip", update=Skip, sudo=True, works=Works.IN_NAMESPACES)
     @hints(title="Skip the failing event", destroys="The receiver gets a gap notice instead of the event.")
     def skip_webhook_message(self, ctx: RequestContext, name: str, body: Skip) -> Response:
-        """Stop repeating the message that fails. The receiver is told that it has missed an event."""
+        """Stop repeating the message that fails. The receiver gets a notice of the missed event."""
         ctx.require(Feature.WEBHOOK_CONTROLS, "skipping an event")
         webhook = _existing(ctx, name)
         failing_id = progress_of(ctx.view, webhook.id).failing_id

@@ -605,7 +605,8 @@ class ServerConfig(Struct, frozen=True):
     ] = False
     webhooks: Annotated[Webhooks, Meta(description="The addresses that webhooks may call.")] = Webhooks()
     audit: Annotated[
-        tuple[AuditDevice, ...], Meta(description="Audit devices; the same on every node. Read again at SIGHUP.")
+        tuple[AuditDevice, ...],
+        Meta(description="Audit devices; the same on every node, except for `file_path`. Read again at SIGHUP."),
     ] = ()
     user_lockout: Annotated[
         Mapping[str, UserLockout],

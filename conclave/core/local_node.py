@@ -7,6 +7,7 @@ from typing import Any, Final, Protocol
 
 from conclave.cluster.health import Health
 from conclave.cluster.replica import Membership, Peers, Replica
+from conclave.core.audit.broker import AuditBroker
 from conclave.core.levels import Level
 from conclave.core.request.pacing import Pacer
 from conclave.core.request.pipeline import Pipeline
@@ -46,6 +47,7 @@ class LocalNode(Protocol):
     peers: Peers
     membership: Membership
     pipeline: Pipeline
+    audit_broker: AuditBroker
     pacer: Pacer
     slices: Slices
     role: Role

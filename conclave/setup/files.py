@@ -53,7 +53,7 @@ def configuration(machine: Machine, progress: Progress) -> File:
         "# Written by `conclave setup`. You may edit this file: setup keeps your changes.\n" + _assignments(general),
         block('storage "raft"', storage, *joins),
         block('listener "tcp"', listener),
-        block('audit "file" "file"', {}, block("options", {"file_path": machine.audit_log_in_config})),
+        block('audit "file" "file"', {}, block("options", {"file_path": machine.audit_log})),
         block("snapshots", {"allowed_paths": [machine.backups]}),
     ]
     return File(machine.config_file, "\n".join(parts).encode())

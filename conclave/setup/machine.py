@@ -51,7 +51,7 @@ class Machine(ABC):
         self.config_file = config / "conclave.hcl"
         self.seal_file = config / "seal.hcl"
         self.progress_file = config / "setup.state"
-        self.audit_log = self.audit_log_in_config = logs / "audit.log"
+        self.audit_log = logs / "audit.log"
 
     def lock(self) -> int:
         """Return a descriptor that excludes other runs of `setup` while it is open."""
@@ -77,7 +77,7 @@ class Machine(ABC):
         ids: dict[str, Any] = (
             {} if user == os.geteuid() else {"user": user, "group": group, "extra_groups": os.getgrouplist(NAME, group)}
         )
-        return _run(*PROGRAM, *words, env=self.environment, cwd=self.logs, **ids)
+        return _run(*PROGRAM, *words, env=self.environment, cwd="/", **ids)
 
     def is_customized(self) -> bool:
         """Tell whether the server may get variables or rights that `run_as_server` lacks."""
@@ -188,8 +188,6 @@ class Directory(Machine):
         }
         super().__init__(root / "config", root / "data", root / "log", root / "backups", own)
         self.pid_file = root / "conclave.pid"
-        # The leader's audit block applies to all nodes, so one path must name each node's own file.
-        self.audit_log_in_config = Path("/proc/self/cwd", self.audit_log.name)
         self._log = self.logs / "server.log"
         self._rule = self.config / "logrotate.conf"
 
@@ -230,7 +228,7 @@ class Directory(Machine):
         # The shell writes the id at once, so that a repeat never starts a second server.
         script = 'log=$1; shift; umask 077; "$@" >>"$log" 2>&1 & echo $! >"$0"'
         words = (str(self.pid_file), str(self._log), *PROGRAM, "server", f"-config={self.config}")
-        _succeed("/bin/sh", "-c", script, *words, env=self.environment, cwd=self.logs, start_new_session=True)
+        _succeed("/bin/sh", "-c", script, *words, env=self.environment, cwd="/", start_new_session=True)
 
     @override
     def stop(self) -> None:

@@ -19,15 +19,23 @@ from types import MappingProxyType
 from typing import Final, TypeAlias
 from urllib.parse import quote
 
-from msgspec import Struct, msgpack
+from msgspec import Struct, msgpack, structs
 
 from conclave.cluster.health import Health
 from conclave.core.audit.devices import Chain, Device, DeviceBusy, DeviceFailed, joined
-from conclave.core.audit.file_device import DISCARD, FileDevice, check_content
+from conclave.core.audit.file_device import DISCARD, STANDARD_STREAMS, FileDevice, check_content
 from conclave.core.audit.hashing import hasher
 from conclave.core.audit.large_records import HashedRequests
 from conclave.core.audit.monitor import ORDINARY_BYTES_MAX, RESCUE, DeviceMonitor, outage_start, report
-from conclave.core.audit.options import destination, file_mode, is_jsonx, is_switched_on, write_seconds_max
+from conclave.core.audit.options import (
+    FILE_OPTIONS,
+    destination,
+    file_mode,
+    is_jsonx,
+    is_switched_on,
+    without_file,
+    write_seconds_max,
+)
 from conclave.core.audit.records import BatchLines, Style, Subject, request_record, response_record
 from conclave.core.audit.shared_file import SharedFile, Slots
 from conclave.core.audit.socket_device import PATIENCE_SECONDS, SocketDevice
@@ -78,6 +86,20 @@ class AuditDevice(Struct, array_like=True, frozen=True):
     def prefix(self) -> bytes:
         """The text before each record."""
         return self.options.get("prefix", "").encode()
+
+    @property
+    def file(self) -> str:
+        """The file that it writes; empty for other types, for a standard stream, and for `discard`."""
+        file = destination(self.type, self.options)
+        return file if self.type == "file" and file not in (DISCARD, *STANDARD_STREAMS) else ""
+
+    def with_file_of(self, blocks: Iterable["AuditDevice"]) -> "AuditDevice":
+        """Return the device as a node with these `audit` blocks uses it: a declared device writes to the block's file."""
+        own = next((each for each in blocks if each.path == self.path), None)
+        if own is None or not (self.is_declared and self.file and own.file):
+            return self
+        file = {name: own.options[name] for name in FILE_OPTIONS if name in own.options}
+        return structs.replace(self, options=without_file(self.options) | file)
 
     def tag(self) -> bytes:
         """Return an id that changes with any setting."""
@@ -205,9 +227,13 @@ class AuditBroker:
 
     Attributes:
         new_chain: returns the chain for a chained device.
+        blocks: the `audit` blocks of this node. They name the files of its declared devices.
+        stored: the devices in use, as the table has them.
     """
 
     new_chain: Callable[[AuditDevice], Chain]
+    blocks: Sequence[AuditDevice] = ()
+    stored: Sequence[AuditDevice] = ()
 
     def __init__(
         self,
@@ -255,8 +281,8 @@ class AuditBroker:
 
     def use(self, devices: Sequence[AuditDevice]) -> None:
         """Use exactly these devices: open new ones, and close removed ones."""
-        self._is_list_unknown = False
-        wanted = {device.path: device for device in devices}
+        self._is_list_unknown, self.stored = False, devices
+        wanted = {device.path: device.with_file_of(self.blocks) for device in devices}
         for path in [path for path, opened in self._open.items() if wanted.get(path) != opened.record]:
             closed = self._open.pop(path)
             with closed.without_workers(is_final=True) as failure:

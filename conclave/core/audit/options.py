@@ -13,6 +13,8 @@ FILE_MODE: Final = 0o600
 _READ_AND_WRITE_BITS: Final = 0o666
 WRITE_SECONDS_MAX: Final = 2.0
 """How long a device may accept nothing, unless `write_timeout` sets another limit."""
+FILE_OPTIONS: Final = ("file_path", "path")
+"""The two options that name a device's file. For a declared device, each node takes them from its own block."""
 _COMMON: Final = frozenset({"chain", "elide_list_responses", "format", "hmac_accessor", "log_raw", "prefix"})
 _BY_TYPE: Final = {
     "file": frozenset({"file_path", "mode", "path", "write_timeout"}),
@@ -56,6 +58,11 @@ def is_switched_on(options: Mapping[str, str], name: str, *, default: bool = Fal
 def is_jsonx(options: Mapping[str, str]) -> bool:
     """Tell whether records are XML."""
     return options.get("format", "").lower() == "jsonx"
+
+
+def without_file(options: Mapping[str, str]) -> dict[str, str]:
+    """Return the options that are the same on every node."""
+    return {name: value for name, value in options.items() if name not in FILE_OPTIONS}
 
 
 def destination(kind: str, options: Mapping[str, str]) -> str:

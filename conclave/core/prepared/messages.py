@@ -4,11 +4,12 @@ from collections.abc import Sequence
 from enum import IntEnum
 from typing import Final
 
-from msgspec import DecodeError, Raw, Struct, json, msgpack
+from msgspec import DecodeError, Raw, Struct, json, msgpack, structs
 
 import conclave
 from conclave.cluster.features import PROTOCOL
 from conclave.core.audit.broker import AuditDevice
+from conclave.core.audit.options import without_file
 from conclave.core.prepared.read_set import ReadSet
 from conclave.core.quotas.lease_counts import CountChange
 from conclave.core.state.view import Limits
@@ -63,7 +64,8 @@ def rules_id(barrier: Barrier, limits: Limits, devices: Sequence[AuditDevice]) -
     """Return a keyed hash of the inputs of a write that are not records. A sealed node cannot compute it."""
     program = (conclave.__version__, PROTOCOL)
     lifetimes = (limits.default_lease_ttl_seconds, limits.max_lease_ttl_seconds)
-    rules = (program, barrier.keyring.active, lifetimes, sorted(map(_encode, devices)))
+    shared = (structs.replace(each, options=without_file(each.options)) for each in devices)
+    rules = (program, barrier.keyring.active, lifetimes, sorted(map(_encode, shared)))
     return barrier.child_key(_RULES, _encode(rules)).removeprefix(_RULES)
 
 

@@ -20,9 +20,8 @@ from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.cluster.replica import Peer
 from conclave.core.audit.broker import AuditDevice, AuditTable
 from conclave.core.audit.chain.table import CheckpointTable
-from conclave.core.audit.file_device import DISCARD, STANDARD_STREAMS
 from conclave.core.audit.hashing import hasher
-from conclave.core.audit.options import destination, is_jsonx
+from conclave.core.audit.options import is_jsonx
 from conclave.core.audit.search import process
 from conclave.core.audit.search.periods import to_second
 from conclave.core.audit.search.query import Found, Query, Rows
@@ -115,7 +114,8 @@ async def _ask(node: LocalNode, peer: Peer, query: Query, seconds: float) -> Fou
 
 
 async def _search_here(node: LocalNode, query: Query, seconds: float) -> Found:
-    files = {each.path: file for each in _devices(node.reading()) if (file := _file(each))}
+    devices = (each.with_file_of(node.audit_broker.blocks) for each in _devices(node.reading()))
+    files = {each.path: file for each in devices if (file := _file(each))}
     task = process.Task(query, node.node_id, files, time.monotonic() + seconds)
     try:
         async with asyncio.timeout(seconds + _GRACE_SECONDS), _turns.setdefault(node, asyncio.Semaphore(SEARCHES_MAX)):
@@ -164,5 +164,4 @@ def _devices(view: StateView) -> list[AuditDevice]:
 
 
 def _file(device: AuditDevice) -> str:
-    file = destination(device.type, device.options)
-    return "" if device.type != "file" or file in (DISCARD, *STANDARD_STREAMS) or is_jsonx(device.options) else file
+    return "" if is_jsonx(device.options) else device.file

@@ -4,7 +4,8 @@ A new block creates a device, a changed block changes its device, and a removed 
 through the API are not touched; a block with the path of such a device is logged as an error. The leader does all this in the
 same event loop iteration in which it becomes the leader, so no request bypasses a declared device.
 
-Every node should have the same blocks, because each new leader applies its own. Source: OpenBao's page "audit stanza".
+Every node should have the same blocks, because each new leader applies its own. Only the file may differ: each node writes to
+the file in its own block. Source: OpenBao's page "audit stanza".
 """
 
 import asyncio
@@ -100,7 +101,7 @@ class DeclaredAudit:
     ) -> None:
         self._node = node
         self._broker = broker
-        self._declared = declared
+        broker.blocks = declared
         self._random = random
         self._scope = ENDED
 
@@ -116,8 +117,11 @@ class DeclaredAudit:
     async def reload(self, declared: Sequence[AuditDevice]) -> None:
         """Like `declare`; also raise `ValueError` if changed blocks would leave a serving node only failing devices."""
         node, broker = self._node, self._broker
-        needs_trial = list(declared) != list(self._declared) and not (node.is_sealed or node.role.is_secondary)
-        if needs_trial and (causes := await why_all_fail(broker, devices_after(declared, broker.devices or []))):
+        needs_trial = list(declared) != list(broker.blocks) and not (node.is_sealed or node.role.is_secondary)
+        causes = await why_all_fail(broker, devices_after(declared, broker.devices or [])) if needs_trial else ""
+        if needs_trial and not causes and not node.leads:  # A standby keeps the leader's devices, with its new files.
+            causes = await why_all_fail(broker, [each.with_file_of(declared) for each in broker.stored])
+        if causes:
             for path in changes(broker.devices or [], declared).rejected:
                 causes += (
                     f"; give the block {path} another name: a device that was created through the API has this one"
@@ -132,8 +136,11 @@ class DeclaredAudit:
             ValueError: as for `check`; nothing has changed.
         """
         check(declared)
-        self._declared = declared
+        self._broker.blocks = declared
         self.reconcile()
+        if self._broker.stored:  # A standby changes no device, but its files may have changed.
+            self._broker.use(self._broker.stored)
+            self._node.publish(Event.RULES_CHANGED)
 
     def reconcile(self) -> None:
         """Apply the configuration, if this node runs jobs. A standby only warns of differences."""
@@ -157,7 +164,7 @@ class DeclaredAudit:
         node = self._node
         view = node.writing(self._scope)
         table = AuditTable(view.area(AREA_AUDIT))
-        wanted = changes(table.all(), self._declared)
+        wanted = changes(table.all(), self._broker.blocks)
         for path in wanted.rejected:
             log.error(
                 "an audit block has the path of a device that was created through the API", extra={"device": path}
@@ -193,9 +200,9 @@ class DeclaredAudit:
         self.reconcile()
 
     def _compare(self) -> None:
-        """Warn if this node would change the devices as the leader."""
-        table = AuditTable(self._node.reading().area(AREA_AUDIT))
-        wanted = changes(table.all(), self._declared)
+        """Warn if this node would change more than the files of the devices as the leader."""
+        table, blocks = AuditTable(self._node.reading().area(AREA_AUDIT)), self._broker.blocks
+        wanted = changes([each.with_file_of(blocks) for each in table.all()], blocks)
         paths = [*wanted.removed, *(device.path for device in wanted.put), *wanted.rejected]
         if paths:
             log.warning(

@@ -8,6 +8,7 @@ import pytest
 from msgspec import structs
 
 from conclave.core.audit.broker import AuditDevice
+from conclave.core.prepared.messages import rules_id
 from conclave.core.state.state_machine import result_of
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest
@@ -32,7 +33,7 @@ def declared(name: str, directory: Path | str = "/log", **options: str) -> Audit
 
 def audit_of(fake: FakeVault, devices: Sequence[AuditDevice]) -> DeclaredAudit:
     audit = fake.node.declared_audit
-    audit._declared, audit._random = devices, lambda count: b"k" * count
+    audit._broker.blocks, audit._random = devices, lambda count: b"k" * count
     return audit
 
 
@@ -106,6 +107,60 @@ async def test_a_standby_changes_nothing_and_warns_of_the_difference(
         assert "the audit blocks of this node differ" in caplog.text
         assert isinstance(listed := await leader.read("sys/audit"), Response)
         assert listed.data == {}
+
+
+@on_real_loop
+async def test_each_node_writes_to_the_file_of_its_own_block(tmp_path, caplog):
+    first, second, third = (tmp_path / name for name in "abc")
+    for each in (first, second, third):
+        each.mkdir()
+    async with started_vault() as leader:
+        audit_of(leader, [declared("file", first)]).reconcile()
+        await result_of(leader.store.settled)
+        async with started_standby(leader) as standby:
+            standby.node.declared_audit.declare([declared("file", second)])
+            await standby.read("sys/mounts")
+            standby.node.declared_audit.declare([declared("file", third)])
+            await standby.read("sys/auth")
+
+            assert [set(recorded(each, "file")) for each in (first, second, third)] == [
+                set(),
+                {"sys/mounts"},
+                {"sys/auth"},
+            ]
+            assert "differ" not in caplog.text
+            assert rules_of(standby) == rules_of(leader), "the leader accepts the standby's prepared writes"
+
+
+@on_real_loop
+async def test_a_standby_keeps_its_file_if_only_a_device_that_the_leader_lacks_would_work(tmp_path):
+    async with started_vault() as leader:
+        audit_of(leader, [declared("file", tmp_path)]).reconcile()
+        await result_of(leader.store.settled)
+        async with started_standby(leader) as standby:
+            with pytest.raises(ValueError, match="no audit device would work"):
+                await standby.node.declared_audit.reload([declared("file", "/dev/null/a"), declared("new", tmp_path)])
+
+            assert isinstance(await standby.read("sys/mounts"), Response)
+
+
+def rules_of(fake):
+    return rules_id(fake.vault.keys.barrier, fake.vault.pipeline.limits, fake.vault.audit_broker.devices)
+
+
+def test_a_block_only_moves_a_declared_device_from_one_file_to_another():
+    from_api = structs.replace(declared("file"), is_declared=False)
+    socket = structs.replace(declared("file"), type="socket", options={"address": "127.0.0.1:1"})
+
+    assert from_api.with_file_of([declared("file", "/own")]) == from_api
+    for name in ("stdout", "discard"):
+        no_file = structs.replace(declared("file"), options={"file_path": name})
+        assert (no_file.with_file_of([declared("file")]), declared("file").with_file_of([no_file])) == (
+            no_file,
+            declared("file"),
+        )
+    assert socket.with_file_of([declared("file", "/own")]) == socket
+    assert declared("file").with_file_of([socket, declared("other", "/own")]) == declared("file")
 
 
 @on_real_loop

@@ -199,17 +199,23 @@ class _Judge:
         earliest = min((each.start.time[:_SECOND_CHARACTERS] for each in segments), default="")
         latest = max((each.end.time[:_SECOND_CHARACTERS] for each in segments), default="")
         absent: dict[tuple[str, str, str], int] = defaultdict(int)
+        given = {(self._devices.get(log), node) for log, node in self._parts}
+        devices = {device for device, _ in given}
+
+        def lacks_node(log: str, device: str, node_id: str) -> bool:
+            """Nodes that write a device to different files have different logs."""
+            return log in logs or (device in devices and (device, node_tag(node_id)) not in given)
+
         for each in self._checkpoints:
-            is_wanted = (each.log in logs or not scope.may_lack_logs) and (
-                not scope.nodes or each.node_id in scope.nodes
-            )
+            is_chosen = not scope.nodes or each.node_id in scope.nodes
+            is_wanted = is_chosen and (lacks_node(each.log, each.device, each.node_id) or not scope.may_lack_logs)
             is_earlier = scope.may_lack_start and rfc3339(each.time_ns)[:_SECOND_CHARACTERS] <= earliest
             is_later = scope.may_lack_end and rfc3339(started_ns(each.run))[:_SECOND_CHARACTERS] >= latest
             if is_wanted and not is_earlier and not is_later and (each.log, node_tag(each.node_id)) not in self._parts:
                 absent[each.device, each.node_id, each.log] += each.records
         for (device, node_id, log), records in sorted(absent.items()):
             detail = f"all {records} records of node {node_id} on device {device} are missing"
-            remedy = "choose nodes with -node" if log in logs else "use -allow-missing-logs"
+            remedy = "choose nodes with -node" if lacks_node(log, device, node_id) else "use -allow-missing-logs"
             yield Finding(Kind.REMOVED, f"{detail}; add its files, or {remedy}")
 
     def _of_lines(self, scan: Scan) -> Iterator[Finding]:

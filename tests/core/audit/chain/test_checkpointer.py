@@ -8,6 +8,7 @@ import threading
 
 import pytest
 
+from conclave.core.audit.broker import AuditDevice
 from conclave.core.audit.chain import table
 from conclave.core.audit.chain.links import CLAIMS_MAX, Checkpoint, link_of
 from conclave.core.audit.chain.table import CheckpointTable
@@ -132,6 +133,28 @@ async def test_a_standby_confirms_its_records_and_their_removal_is_found(file):
         assert proof.first(b"".join(lines)) is None
         assert "all 12 records of node n2" in proof.verify(own).findings[0].detail
         assert proof.first(own, nodes=("n1",)) is None
+
+
+@on_real_loop
+async def test_a_missing_node_is_found_although_it_has_its_own_file(file):
+    own = file.with_name("own.log")
+    async with started_vault() as leader:
+        leader.node.declared_audit.declare([block(file)])
+        await work(leader)
+        async with started_standby(leader) as standby:
+            standby.node.declared_audit.declare([block(own)])
+            await work(standby)
+            await standby.lifecycle.seal()
+            await until(lambda: len({each.node_id for each in CheckpointTable(leader.view()).all()}) == 2)
+        proof = await proof_of(leader)
+
+        assert proof.verify(file.read_bytes(), own.read_bytes()).valid
+        assert "node n2" in proof.verify(file.read_bytes(), may_lack_logs=True).findings[0].detail
+        assert proof.first(file.read_bytes(), nodes=("n1",)) is None
+
+
+def block(file):
+    return AuditDevice("file/", "file", "", {"file_path": str(file), "chain": "true"}, b"", is_declared=True)
 
 
 @pytest.mark.parametrize("can_truncate", [True, False])

@@ -98,12 +98,14 @@ class RekeyOperations(QuorumOperations):
         return Response(self._rotation_status(ctx))
 
     @operation("rotate/root/init", update=StartRekey, works=Works.IN_NAMESPACES)
-    @operation("rotate/recovery/init", update=StartRekey)
     def start_rotation(self, ctx: RequestContext, body: StartRekey) -> Started:
-        """Start to replace the shares. If there are no recovery keys yet, `rotate/recovery/init` returns some at once."""
-        if _is_recovery(ctx) and not self._required:
-            return self._first_recovery_keys(ctx, body)
+        """Start to replace the unseal keys."""
         return self._start_rekey(ctx, body, lambda: Response(self._rotation_status(ctx)))
+
+    @operation("rotate/recovery/init", update=StartRekey)
+    def start_recovery_rotation(self, ctx: RequestContext, body: StartRekey) -> Started:
+        """Start to replace the recovery keys of an automatic seal. A cluster that has none gets new ones at once."""
+        return self.start_rotation(ctx, body) if self._required else self._first_recovery_keys(ctx, body)
 
     @operation("rotate/root/init", delete=True, works=Works.IN_NAMESPACES)
     @operation("rotate/recovery/init", delete=True)

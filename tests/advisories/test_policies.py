@@ -210,6 +210,43 @@ def test_a_merge_needs_a_grant_of_its_path_but_no_sudo(vault, policy, expected):
     assert ("own" not in vault.list("identity/entity/name")) == expected
 
 
+def entity_rule(condition=""):
+    return f'path "identity/entity/name/*" {{\n capabilities = ["update"]\n {condition}\n}}\n'
+
+
+@pytest.mark.parametrize(("is_source", "by_orphan"), [(True, False), (False, False), (True, True)])
+@pytest.mark.parametrize(
+    ("policy", "expected"),
+    [
+        (MERGE, False),
+        (MERGE + entity_rule("allowed_parameters = { metadata = [] }"), False),
+        (MERGE + entity_rule('allowed_parameters = { policies = ["admin"] }'), False),
+        (MERGE + entity_rule('denied_parameters = { policies = ["admin"] }'), False),
+        (rule("identity/entity/merge", "update", "sudo"), True),
+        (MERGE + entity_rule(), True),
+        (MERGE + rule("identity/entity/id/*", "update"), True),
+        (MERGE + rule("identity/entity", "update"), True),
+    ],
+)
+def test_a_merge_gives_its_caller_no_policy_that_it_could_not_set(vault, is_source, by_orphan, policy, expected):
+    vault.write("sys/policy/desk", {"policy": policy + rule("auth/token/create-orphan", "update")})
+    vault.write("sys/policy/admin", {"policy": rule("kv/*", "read")})
+    vault.enable_auth("userpass")
+    vault.write("auth/userpass/users/ada", {"password": "a long password", "token_policies": "desk"})
+    login = vault.write("auth/userpass/login/ada", {"password": "a long password"}).auth
+    boss, one, other = (vault.write("identity/entity").data["id"] for _ in range(3))
+    vault.write("identity/group/name/admins", {"policies": ["admin"], "member_entity_ids": [boss]})
+    client = vault.with_token(login.client_token)
+    caller = vault.with_token(client.write("auth/token/create-orphan").auth.client_token) if by_orphan else client
+    source, target = (login.entity_id, boss) if is_source else (boss, login.entity_id)
+
+    with nullcontext() if expected else pytest.raises(PermissionDenied, match="your own entity"):
+        caller.write("identity/entity/merge", {"from_entity_ids": [source], "to_entity_id": target})
+
+    assert capabilities(client, "kv/data/a") == (["read"] if expected else ["deny"])
+    client.write("identity/entity/merge", {"from_entity_ids": [one], "to_entity_id": other})
+
+
 def can_tune(vault, policy):
     vault.enable_auth("userpass")
     return is_permitted(vault, policy, "sys/mounts/auth/userpass/tune", {"description": "a"})
@@ -237,11 +274,14 @@ def test_tuning_an_auth_method_as_a_mount_needs_a_grant_of_that_path_but_no_sudo
         ("sys/*", "sys/auth/*", False),
         ("sys/mounts/*", "sys/auth/userpass/tune", False),
         ("sys/mounts/*", "sys/mounts/auth/*", False),
-        ("sys/mounts/*", "sys/auth/*", True),
+        ("sys/mounts/*", "sys/auth/*", False),
+        ("sys/mounts/+/+/tune", "sys/auth/+/tune", False),
+        ("sys/mounts/*", "sys/auth/other/*", True),
+        ("sys/mounts/*", "sys/*", True),
         ("sys/mounts/auth/*", "sys/auth/*", True),
     ],
 )
-def test_a_denial_of_sys_auth_blocks_tuning_if_it_is_an_exception_or_names_the_method(vault, granted, denied, expected):
+def test_a_denial_of_sys_auth_blocks_tuning_unless_the_grant_is_for_auth_methods(vault, granted, denied, expected):
     assert can_tune(vault, rule(granted, "update") + rule(denied, "deny")) == expected
 
 

@@ -158,6 +158,8 @@ def with_other_routes(plan: Plan, view: StateView, new_context: Callable[[], Mou
     near = tuple(location.mount_path + each for each in firsts)
     if near and len(path) + len(new_context().request.body) > SHORT_CHARACTERS_MAX:
         near = ()  # It may exceed a limit that `others` checks.
+    if declared.pattern != pattern:
+        own = structs.replace(own, literals=_literals(location, declared.pattern, plan.arguments, names))
     return structs.replace(own, names=names, starts=starts, needs_sudo=declared.sudo, others=others, other_starts=near)
 
 
@@ -200,7 +202,7 @@ class _OtherRoutes(Struct):
             names={index: name for index, name in names.items() if index not in unnamed},
             starts=_starts(at, pattern, values),
             needs_sudo=match.declaration.sudo,
-            literals=tuple(_names(at, match.declaration.pattern, match.arguments).keys() - names.keys()),
+            literals=_literals(at, match.declaration.pattern, match.arguments, names),
             is_use=is_use,
             is_singleton=is_singleton(self.engine, pattern),
             twin=_twin(self.engine, path, match.declaration.operation) if is_use else None,
@@ -237,6 +239,13 @@ def _filled(pattern: str, values: Mapping[str, str]) -> str:
 
 def _names(location: Location, pattern: str, values: Mapping[str, str]) -> dict[int, str]:
     return {at: values[name] for name, span in _spans(location.mount_path, pattern, values).items() for at in span}
+
+
+def _literals(
+    location: Location, served: str, arguments: Mapping[str, str], names: Mapping[int, str]
+) -> tuple[int, ...]:
+    """Return the indexes of the segments that are placeholders in the pattern that serves a route, but no names."""
+    return tuple(_names(location, served, arguments).keys() - names.keys())
 
 
 def _starts(location: Location, pattern: str, values: Mapping[str, str]) -> dict[str, int]:

@@ -45,16 +45,17 @@ def guards_in(rules: RuleSet, target: Target, operation: Operation) -> list[tupl
         there = rules.covering(route.of(operation))
         if route.needs_grant:
             found.append((route, there[0] if there else Covering("", [], NOTHING)))
-        elif rule := (pair := _Routes(target, own[0], route, operation)).rule_with_say(there):
+        elif rule := (pair := _Routes(target, own[0], own[1:], route, operation)).rule_with_say(there):
             found.append((pair.judged_by(rule), rule))
     return found
 
 
 class _Routes(Struct):
-    """A request with the rule that grants it at its own route, and one other route."""
+    """A request with the rule that grants it at its own route, the `wider` rules there, and one other route."""
 
     target: Target
     own: Covering
+    wider: list[Covering]
     route: Target
     operation: Operation
 
@@ -89,7 +90,7 @@ class _Routes(Struct):
         return is_about or (self._decides_included_write(rule) and not (is_overridden and rule.permissions.is_denied))
 
     def _is_about_request(self, rule: Covering, there: list[Covering]) -> bool:
-        """Tell whether a rule concerns this request, and not only its own route. It does in two cases.
+        """Tell whether a rule concerns this request, and not only its own route. It does in three cases.
 
         **An exception holds at every route**: the granting rule covers the other route too, and is overridden there.
         But `sys/mounts/*` is about secrets engines, and only a rule that spells out `sys/mounts/auth/` means an auth method.
@@ -105,6 +106,13 @@ class _Routes(Struct):
             update identity/group/id/ID: permitted
             policy b: deny on identity/group/name/le*
             update identity/group/id/ID: denied
+
+        **A guard on auth methods holds against a grant for secrets engines**, unless the grant overrides it at its own route.
+
+            policy a: update on sys/mounts/*; deny on sys/*
+            update sys/mounts/auth/approle/tune: permitted
+            policy b: deny on sys/auth/*
+            update sys/mounts/auth/approle/tune: denied
         """
         own, route = self.own, self.route
         if rule.path in [each.path for each in (own, *own.parts)] or not route.is_meant_by(rule.path):
@@ -112,6 +120,8 @@ class _Routes(Struct):
         is_exception = any(each.path == own.path for each in there)
         spelled = self.target.spelled_by(own.path)
         is_more_exact = any(count > spelled.get(name, 0) for name, count in route.spelled_by(rule.path).items())
+        is_only_for_route = not rule.permissions.only_grants and all(each.path != rule.path for each in self.wider)
+        is_more_exact |= is_only_for_route and not self.target.is_meant_by(own.path)
         has_operation = any(each.permissions.capabilities & {self.operation, route.twin} for each in (rule, *there))
         return is_exception or (is_more_exact and (has_operation or not rule.permissions.grants))
 

@@ -7,7 +7,8 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, field
 
-from conclave.core.context.equivalents import check_guards
+from conclave.core.context.caller import has_sudo
+from conclave.core.context.equivalents import check_guards, permits
 from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.entities import Entity
 from conclave.core.identity.groups import is_id
@@ -46,6 +47,7 @@ from conclave.sdk import (
     normalized,
     operation,
 )
+from conclave.sdk.errors import permission_denied
 from conclave.sdk.fields.marks import ignored_until
 from conclave.sdk.formats import rfc3339
 from conclave.sdk.names import ROOT_NAME
@@ -59,6 +61,7 @@ MERGED_MEMBERSHIPS_MAX: Final = 3000
 """Limit of their memberships in groups: about 200 ms."""
 MEMBERSHIPS_AT_ONCE: Final = 500
 """Entities and memberships per step; then other requests can run."""
+OWN_MERGE: Final = "to merge your own entity, you need sudo on this path, or permission to give entities any policy"
 
 
 @common("name", "policies", "metadata", "disabled")
@@ -264,7 +267,7 @@ class EntityOperations(Engine):
     @operation("entity/merge", update=Merge)
     @hints(title="Merge entities", destroys="The source entities are deleted; their aliases move to the target.")
     def merge(self, ctx: RequestContext, body: Merge) -> Response:
-        """Merge entities into one."""
+        """Merge entities into one. A merge of your own entity needs `sudo`, or permission to give entities any policy."""
         store = identities(ctx)
         if not body.from_entity_ids:
             raise InvalidRequest("missing entity ids to merge from")
@@ -278,7 +281,7 @@ class EntityOperations(Engine):
                 "aliases conflicts cannot be resolved with multiple from entity ids - merge one entity at a time"
             )
         check_guards(ctx, f"identity/entity/id/{target.id}", Operation.UPDATE)
-        memberships = 0
+        memberships, sources = 0, []
         for entity_id in dict.fromkeys(body.from_entity_ids):
             if entity_id == target.id:
                 raise InvalidRequest("to_entity_id should not be present in from_entity_ids")
@@ -291,8 +294,27 @@ class EntityOperations(Engine):
                 raise InvalidRequest(
                     f"at most {MERGED_MEMBERSHIPS_MAX} memberships in groups can be merged at once; merge fewer entities"
                 )
+            sources.append(source)
+        _check_own_merge(ctx, [target, *sources])
+        for source in sources:
             target = store.merge(source, target, body.conflicting_alias_ids_to_keep, is_forced=body.force)
         return Response()
+
+
+def _check_own_merge(ctx: RequestContext, merged: list[Entity]) -> None:
+    """Reject a merge of the client's or its creators' entity, unless it has `sudo`, or can give entities any policy."""
+    store, token = identities(ctx), ctx.token_record
+    own = filter(None, map(store.resolve_entity, (token.entity_id, *token.creator_ids) if token else ()))
+    if {each.id for each in own}.isdisjoint(each.id for each in merged) or has_sudo(ctx):
+        return
+    policies = {name for each in merged for name in each.policies}
+    policies.update(name for each in merged for group in store.groups_of(each.id) for name in group.policies)
+    fields: dict[str, Any] = {"policies": [*policies, "any-other-policy"]}
+    for entity in merged[:2]:  # Two are tried, because the policy `default` lets a token only read its own entity.
+        writes = {f"/id/{entity.id}": fields, f"/name/{entity.name}": fields, "": {**fields, "id": entity.id}}
+        if any(permits(ctx, f"identity/entity{end}", Operation.UPDATE, sent) for end, sent in writes.items()):
+            return
+    raise permission_denied(OWN_MERGE)
 
 
 async def _delete_all(ctx: RequestContext, waiting: list[str]) -> Response:

@@ -25,6 +25,9 @@ class Route:
     def path(self):
         return self.start + self.name + self.end
 
+    def is_any_mount_for(self, rule):
+        return "part of mounts" in self.traits and not spelled(rule, Route(self.start.removesuffix("auth/"), "auth"))
+
 
 def same_routes(group_id):
     """Return the groups of routes that serve the same request, each after its operations."""
@@ -66,7 +69,7 @@ def decide(rules, request):
         return "denied"
     verdicts = [verdict(own[0], request)]
     for other in others:
-        if guard := guard_at(other, covering(rules, other, request.operation), route, own[0], request.operation):
+        if guard := guard_at(other, covering(rules, other, request.operation), route, own, request.operation):
             operation = next((it for it in twins(other, request.operation) if it in guard.capabilities), None)
             fields = {"data"} if "included write" in other.traits else request.fields
             verdicts.append(verdict(guard, replace(request, operation=operation, fields=fields)))
@@ -148,13 +151,13 @@ def restricted(found, rule):
     )
 
 
-def guard_at(other, there, route, own, operation):
-    """Return the rule at another route that has a say in a request, which the rule `own` grants at `route`."""
-    same, deciding = set(twins(other, operation)), there[:1]
+def guard_at(other, there, route, here, operation):
+    """Return the rule at another route that has a say in a request, which the first rule of `here` grants at `route`."""
+    own, same, deciding = here[0], set(twins(other, operation)), there[:1]
     while there:
         rule = there[0]
         guards = [each for each in (Merged(rule.path, rule.rules), *rule.restrictions) if each.is_guard]
-        applies = any(is_about(each, other, there, route, own, same) for each in guards or [rule])
+        applies = any(is_about(each, other, there, route, own, here[1:], same) for each in guards or [rule])
         decides_write = rule in deciding if "deny" in rule.capabilities else same & rule.capabilities or not rule.grants
         if not rule.is_guard and not same & rule.capabilities:  # Policies add up, with two exceptions.
             granting = {each.policy for each in own.rules if operation in each.capabilities}
@@ -168,13 +171,12 @@ def guard_at(other, there, route, own, operation):
     return None
 
 
-def is_about(rule, other, there, route, own, operations):
-    """Tell whether a rule at another route is an exception to `own`, or names the object more exactly."""
-    if rule.path in [each.path for each in (own, *own.restrictions)]:
-        return False
-    if "part of mounts" in other.traits and not spelled(rule, Route(other.start.removesuffix("auth/"), "auth")):
+def is_about(rule, other, there, route, own, wider, operations):
+    """Tell whether a rule at another route is an exception to the granting one, or names the object more exactly."""
+    if rule.path in [each.path for each in (own, *own.restrictions)] or other.is_any_mount_for(rule):
         return False
     is_more_exact = len(spelled(rule, other)) > len(spelled(own, route) if route.name == other.name else "")
+    is_more_exact |= route.is_any_mount_for(own) and rule.is_guard and bool(besides([rule], wider))
     is_for_operation = not rule.grants or any(operations & each.capabilities for each in (rule, *there))
     return any(each.path == own.path for each in there) or (is_more_exact and is_for_operation)
 

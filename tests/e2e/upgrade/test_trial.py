@@ -9,7 +9,7 @@ from conclave.cluster.features import PROTOCOL
 from tests.e2e.backup.archives import SNAPSHOT, run, write
 from tests.e2e.replication import regions
 from tests.e2e.upgrade.released import ask, finish_upgrade, wait_finished
-from tests.e2e.upgrade.trials import NEW, check_the_way_back, old_program, roll, status
+from tests.e2e.upgrade.trials import NEW, check_the_way_back, load, lost, mount_pki, old_program, roll, status
 from tests.support.harness import started, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -92,3 +92,23 @@ def test_a_secondary_can_go_back_until_its_primary_finishes(tmp_path, old):
         regions.catch_up(west, east)
 
         wait_finished(west, *west.nodes)
+
+
+@pytest.mark.long
+def test_both_clusters_upgrade_go_back_upgrade_again_and_finish_under_load(tmp_path, old):
+    with regions.paired(tmp_path, size=3, is_forked=False, more_environment=old) as (east, west):
+        mount_pki(east)
+        with load(east) as written:
+            for program, order in ((NEW, (west, east)), (old, (east, west)), (NEW, (west, east))):
+                for cluster in order:
+                    roll(cluster, program)
+                count = len(written) + 40
+                wait_until(lambda count=count: len(written) > count, "this release has taken writes")
+                assert lost(east.leader(), list(written)) == []
+            finish_upgrade(east)
+        regions.catch_up(west, east)
+        wait_finished(west, *west.nodes)
+
+        assert lost(east.leader(), written) == []
+        regions.switch_over(east, west)
+        assert lost(west.leader(), written) == []

@@ -75,6 +75,12 @@ def lost(node, written):
     return [(path, found) for path, data, found in reads if not data.items() <= found.get("data", {}).items()]
 
 
+def mount_pki(cluster):
+    write(cluster, "sys/mounts/pki", type="pki")
+    write(cluster, "pki/root/generate/internal", common_name="root", key_type="ec", ttl="24h")
+    write(cluster, "pki/roles/any", allow_any_name=True, key_type="ec")
+
+
 def check_the_way_back(tmp_path, names, **storage):
     """No write is lost, and the release restores the archive and a snapshot of the trial."""
     old = old_program(tmp_path)
@@ -82,9 +88,7 @@ def check_the_way_back(tmp_path, names, **storage):
     with regions.region(tmp_path, "east", len(names), is_forked=False, more_environment=old, **storage) as cluster:
         cluster.start()
         write(cluster, CONFIG, **archive)
-        write(cluster, "sys/mounts/pki", type="pki")
-        write(cluster, "pki/root/generate/internal", common_name="root", key_type="ec", ttl="24h")
-        write(cluster, "pki/roles/any", allow_any_name=True, key_type="ec")
+        mount_pki(cluster)
         with load(cluster) as written:
             roll(cluster, NEW)
             wait_until(lambda: status(cluster)["state"] == "trial", "the trial has begun")

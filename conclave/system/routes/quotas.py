@@ -58,12 +58,12 @@ class QuotaConfig(Struct):
         bool, Meta(description="Whether responses show how many requests are left.")
     ] = False
     rate_limit_exempt_paths: Annotated[
-        list[str],
+        list[str] | None,
         Meta(
-            description="Paths without a limit; a last `/` or `*` makes a prefix. A write without this field also "
-            "removes the initial exemptions, such as `sys/health`."
+            description="Paths without a limit; a last `/` or `*` makes a prefix. By default, `sys/health` and the "
+            "paths for unsealing and for a new root token."
         ),
-    ] = []
+    ] = None
     absolute_rate_limit_exempt_paths: Annotated[
         list[str] | None,
         Meta(
@@ -124,10 +124,11 @@ class QuotaOperations:
     @operation("quotas/config", update=QuotaConfig, applies_locally=True)
     def write_quota_config(self, ctx: RequestContext, body: QuotaConfig) -> Response:
         """Replace the configuration of all rate limits."""
+        exempt = QuotaSettings().exempt_paths if body.rate_limit_exempt_paths is None else body.rate_limit_exempt_paths
         Settings(ctx.view.area(AREA_SETTINGS)).quotas = QuotaSettings(
             body.enable_rate_limit_audit_logging,
             body.enable_rate_limit_response_headers,
-            _exempt_paths("rate_limit_exempt_paths", body.rate_limit_exempt_paths),
+            _exempt_paths("rate_limit_exempt_paths", exempt),
             _exempt_paths("absolute_rate_limit_exempt_paths", body.absolute_rate_limit_exempt_paths or []),
         )
         return Response()

@@ -163,6 +163,15 @@ def test_limits_can_be_asked_what_holds_for_all_of_them() -> None:
         assert "sys/health" in vault.data("sys/quotas/config")["rate_limit_exempt_paths"]
 
 
+def test_the_exempt_paths_are_only_removed_by_a_write_that_names_them():
+    with client() as vault:
+        vault.write("sys/quotas/config", {"enable_rate_limit_response_headers": True})
+        assert "sys/unseal" in vault.data("sys/quotas/config")["rate_limit_exempt_paths"]
+
+        vault.write("sys/quotas/config", {"rate_limit_exempt_paths": []})
+        assert not vault.data("sys/quotas/config")["rate_limit_exempt_paths"]
+
+
 def test_answers_tell_what_is_left_and_rejections_are_audited_if_that_is_wanted(tmp_path: Path) -> None:
     log = tmp_path / "audit.log"
     with client() as vault:

@@ -119,7 +119,8 @@ class DeclaredAudit:
         node, broker = self._node, self._broker
         needs_trial = list(declared) != list(broker.blocks) and not (node.is_sealed or node.role.is_secondary)
         causes = await why_all_fail(broker, devices_after(declared, broker.devices or [])) if needs_trial else ""
-        if needs_trial and not causes and not node.leads:  # A standby keeps the leader's devices, with its new files.
+        if needs_trial and not (causes or node.leads or broker.has_outage):
+            # A standby keeps the leader's devices, with its new files. In an outage, it needs the new blocks all the same.
             causes = await why_all_fail(broker, [each.with_file_of(declared) for each in broker.stored])
         if causes:
             for path in changes(broker.devices or [], declared).rejected:

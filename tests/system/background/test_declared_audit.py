@@ -144,6 +144,21 @@ async def test_a_standby_keeps_its_file_if_only_a_device_that_the_leader_lacks_w
             assert isinstance(await standby.read("sys/mounts"), Response)
 
 
+@on_real_loop
+async def test_a_standby_in_an_outage_accepts_a_spare_block_before_the_leader_does(tmp_path):
+    blocks = [declared("file", "/dev/null/a"), declared("spare", tmp_path)]
+    async with started_vault() as leader:
+        audit_of(leader, [declared("file", tmp_path)]).reconcile()
+        await result_of(leader.store.settled)
+        async with started_standby(leader) as standby:
+            standby.node.declared_audit.declare(blocks[:1])
+            await until(lambda: standby.vault.audit_broker.has_outage)
+
+            await standby.node.declared_audit.reload(blocks)
+
+            assert standby.vault.audit_broker.blocks == blocks
+
+
 def rules_of(fake):
     return rules_id(fake.vault.keys.barrier, fake.vault.pipeline.limits, fake.vault.audit_broker.devices)
 

@@ -200,22 +200,20 @@ class _Judge:
         latest = max((each.end.time[:_SECOND_CHARACTERS] for each in segments), default="")
         absent: dict[tuple[str, str, str], int] = defaultdict(int)
         given = {(self._devices.get(log), node) for log, node in self._parts}
-        devices = {device for device, _ in given}
-
-        def lacks_node(log: str, device: str, node_id: str) -> bool:
-            """Nodes that write a device to different files have different logs."""
-            return log in logs or (device in devices and (device, node_tag(node_id)) not in given)
-
+        devices, lacking = {device for device, _ in given}, set()
         for each in self._checkpoints:
+            began, ended = (rfc3339(ns)[:_SECOND_CHARACTERS] for ns in (started_ns(each.run), each.time_ns))
+            is_sibling = each.device in devices and began <= latest and ended >= earliest  # in another node's own file
+            if each.log in logs or (is_sibling and (each.device, node_tag(each.node_id)) not in given):
+                lacking.add((each.log, each.node_id))
             is_chosen = not scope.nodes or each.node_id in scope.nodes
-            is_wanted = is_chosen and (lacks_node(each.log, each.device, each.node_id) or not scope.may_lack_logs)
-            is_earlier = scope.may_lack_start and rfc3339(each.time_ns)[:_SECOND_CHARACTERS] <= earliest
-            is_later = scope.may_lack_end and rfc3339(started_ns(each.run))[:_SECOND_CHARACTERS] >= latest
-            if is_wanted and not is_earlier and not is_later and (each.log, node_tag(each.node_id)) not in self._parts:
+            is_wanted = is_chosen and ((each.log, each.node_id) in lacking or not scope.may_lack_logs)
+            is_excused = (scope.may_lack_start and ended <= earliest) or (scope.may_lack_end and began >= latest)
+            if is_wanted and not is_excused and (each.log, node_tag(each.node_id)) not in self._parts:
                 absent[each.device, each.node_id, each.log] += each.records
         for (device, node_id, log), records in sorted(absent.items()):
             detail = f"all {records} records of node {node_id} on device {device} are missing"
-            remedy = "choose nodes with -node" if lacks_node(log, device, node_id) else "use -allow-missing-logs"
+            remedy = "choose nodes with -node" if (log, node_id) in lacking else "use -allow-missing-logs"
             yield Finding(Kind.REMOVED, f"{detail}; add its files, or {remedy}")
 
     def _of_lines(self, scan: Scan) -> Iterator[Finding]:

@@ -144,6 +144,7 @@ async def test_a_missing_node_is_found_although_it_has_its_own_file(file):
         async with started_standby(leader) as standby:
             standby.node.declared_audit.declare([block(own)])
             await work(standby)
+            await work(leader)
             await standby.lifecycle.seal()
             await until(lambda: len({each.node_id for each in CheckpointTable(leader.view()).all()}) == 2)
         proof = await proof_of(leader)

@@ -222,6 +222,7 @@ def entity_rule(condition=""):
         (MERGE + entity_rule("allowed_parameters = { metadata = [] }"), False),
         (MERGE + entity_rule('allowed_parameters = { policies = ["admin"] }'), False),
         (MERGE + entity_rule('denied_parameters = { policies = ["admin"] }'), False),
+        (MERGE + rule("identity/entity/name/entity_*", "update"), False),
         (rule("identity/entity/merge", "update", "sudo"), True),
         (MERGE + entity_rule(), True),
         (MERGE + rule("identity/entity/id/*", "update"), True),

@@ -61,6 +61,8 @@ MERGED_MEMBERSHIPS_MAX: Final = 3000
 """Limit of their memberships in groups: about 200 ms."""
 MEMBERSHIPS_AT_ONCE: Final = 500
 """Entities and memberships per step; then other requests can run."""
+ANY_ENTITY: Final = "00000000-0000-0000-0000-000000000000"
+"""An id and a name that only a rule for all entities covers."""
 OWN_MERGE: Final = "to merge your own entity, you need sudo on this path, or permission to give entities any policy"
 
 
@@ -310,11 +312,9 @@ def _check_own_merge(ctx: RequestContext, merged: list[Entity]) -> None:
     policies = {name for each in merged for name in each.policies}
     policies.update(name for each in merged for group in store.groups_of(each.id) for name in group.policies)
     fields: dict[str, Any] = {"policies": [*policies, "any-other-policy"]}
-    for entity in merged[:2]:  # Two are tried, because the policy `default` lets a token only read its own entity.
-        writes = {f"/id/{entity.id}": fields, f"/name/{entity.name}": fields, "": {**fields, "id": entity.id}}
-        if any(permits(ctx, f"identity/entity{end}", Operation.UPDATE, sent) for end, sent in writes.items()):
-            return
-    raise permission_denied(OWN_MERGE)
+    writes = {f"/id/{ANY_ENTITY}": fields, f"/name/{ANY_ENTITY}": fields, "": {**fields, "id": ANY_ENTITY}}
+    if not any(permits(ctx, f"identity/entity{end}", Operation.UPDATE, sent) for end, sent in writes.items()):
+        raise permission_denied(OWN_MERGE)
 
 
 async def _delete_all(ctx: RequestContext, waiting: list[str]) -> Response:

@@ -99,7 +99,7 @@ class RekeyOperations(QuorumOperations):
 
     @operation("rotate/root/init", update=StartRekey, works=Works.IN_NAMESPACES)
     def start_rotation(self, ctx: RequestContext, body: StartRekey) -> Started:
-        """Start to replace the unseal keys."""
+        """Start to replace the root key and its unseal keys. With an automatic seal, only the root key is replaced."""
         return self._start_rekey(ctx, body, lambda: Response(self._rotation_status(ctx)))
 
     @operation("rotate/recovery/init", update=StartRekey)

@@ -163,7 +163,7 @@ def test_limits_can_be_asked_what_holds_for_all_of_them() -> None:
         assert "sys/health" in vault.data("sys/quotas/config")["rate_limit_exempt_paths"]
 
 
-def test_the_exempt_paths_are_only_removed_by_a_write_that_names_them():
+def test_a_write_without_exempt_paths_sets_the_default_ones():
     with client() as vault:
         vault.write("sys/quotas/config", {"enable_rate_limit_response_headers": True})
         assert "sys/unseal" in vault.data("sys/quotas/config")["rate_limit_exempt_paths"]

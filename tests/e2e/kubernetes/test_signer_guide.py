@@ -57,15 +57,17 @@ class Machine:
         }
         return re.sub("|".join(map(re.escape, places)), lambda found: places[found[0]], text)
 
-    def shell(self, script):
+    def shell(self, script, warnings=()):
+        """Run commands, which must cause the given warnings of the server and no others."""
         variables = self.vault.variables() | {"KUBECONFIG": str(self.plane.kubeconfig)}
         done = follow(self.localized(script), variables)
-        assert "WARNING" not in done.stderr
+        assert done.stderr.count("WARNING") == len(warnings), done.stderr
+        assert all(warning in done.stderr for warning in warnings)
         return done.stdout
 
-    def follow(self, section):
+    def follow(self, section, warnings=()):
         self.unread.discard(section)
-        return self.shell("".join(blocks(section, "sh")))
+        return self.shell("".join(blocks(section, "sh")), warnings)
 
     def flags(self, section):
         return self.localized(blocks(section, "text")[0]).split()
@@ -178,7 +180,7 @@ def test_an_emergency_ends_all_tokens_and_the_stolen_credentials(machine):
     stolen = {f"{kind}_id": (files / f"signer-{kind}-id").read_text().strip() for kind in ("role", "secret")}
     thief = node.request("PUT", "auth/approle/login", stolen)[1]["auth"]["client_token"]
 
-    machine.follow("Revoke all tokens in an emergency")
+    machine.follow("Revoke all tokens in an emergency", warnings=["tokens keep the name of this policy"])
 
     machine.plane.wait_for("create", "token", "default")
     machine.wait_rejected(machine.tokens["new"])

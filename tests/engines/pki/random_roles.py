@@ -71,6 +71,9 @@ def _difference(ours: Result, theirs: Result) -> str:
 
 def _reason(peer: Server, asked: Case, ours: Result, theirs: Result) -> str:
     if isinstance(theirs, str):
+        if re.fullmatch(r"email address \S*@\S*@\S* not allowed by this role", theirs):
+            without = asked._replace(fields=asked.fields | {"exclude_cn_from_sans": True})
+            return "text as address" if _theirs(peer, without) == ours else UNEXPLAINED
         return _reason_of_their_rejection(peer, asked, theirs)
     if isinstance(ours, set):
         return "punycode" if all(_has_capital_punycode(asked, value) for _, value in ours ^ theirs) else UNEXPLAINED

@@ -238,8 +238,9 @@ def test_an_account_with_few_connections_rotates():
         assert not vault.write(ROOT.path).warnings
 
 
-def test_it_fails_without_the_lock(started, monkeypatch):
-    monkeypatch.setattr("conclave.sdk.rotation.locked", lambda *_: nullcontext())
+def test_it_fails_without_the_locks(started, monkeypatch):
+    for module in ("conclave.sdk.rotation", "conclave.engines.database.rotation"):  # of the record, and of the login
+        monkeypatch.setattr(f"{module}.locked", lambda *_: nullcontext())
 
     with pytest.raises(AssertionError, match="overlap"):
         check(started(Redis), ROTATE, faults=["overlap before", "overlap after"])

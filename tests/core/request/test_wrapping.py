@@ -64,6 +64,17 @@ def test_a_response_is_unwrapped_once_with_its_own_token_or_another(*, is_own: b
         assert isinstance(second, InvalidRequest)
 
 
+@pytest.mark.parametrize("verb", ["unwrap", "rewrap"])
+def test_a_wrapping_token_ends_when_another_token_takes_its_response(verb):
+    with client() as vault:
+        wrapped = wrap_info_of(vault.write("sys/wrapping/wrap", {"a": 1}, wrap_ttl_seconds=60))
+        assert wrapped.accessor in data_of(vault.list("auth/token/accessors"))["keys"]
+
+        assert isinstance(vault.write(f"sys/wrapping/{verb}", {"token": wrapped.token}), Response)
+
+        assert wrapped.accessor not in data_of(vault.list("auth/token/accessors"))["keys"]
+
+
 def test_the_creation_path_keeps_the_spelling_of_its_client() -> None:
     with client() as vault:
         vault.write("sys/auth/approle", {"type": "approle"})

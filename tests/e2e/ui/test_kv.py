@@ -363,7 +363,7 @@ def test_two_folders_are_compared_and_a_key_is_copied_across(site, page):
     button(page, "Compare").click()
     expect(page.get_by_text("Missing keys 1")).to_be_visible()
     assert faults_of(page) == []
-    link(page, "B").click()
+    link(page, "Value B").click()
     expect(page.get_by_text("missing left")).to_be_visible()
     assert faults_of(page) == []
 

@@ -39,9 +39,11 @@ def test_a_conflict_is_resolved_and_the_policy_is_deleted(site, page):
     mine = RULES + 'path "nothing/x" { capabilities = ["list"] }'
     page.get_by_label("Rules").fill(mine)
     expect(page.get_by_role("button", name="Line 5")).to_be_visible()
+    page.get_by_role("button", name="Preview").click()  # Saving would show it only if other tests left batch tokens.
+    expect(page.get_by_role("button", name="Save this change")).to_be_visible()
     site.write(path, policy="# theirs\n")
 
-    page.get_by_role("button", name="Save").click()
+    page.get_by_role("button", name="Save this change").click()
 
     expect(page.get_by_role("alert")).to_contain_text("-# theirs")
     assert faults_of(page) == []

@@ -30,7 +30,8 @@ async def test_a_handshake_without_a_ticket_is_acknowledged_at_once(tmp_path):
     *_, plain = connected(tmp_path, Mock(asyncio.Protocol))
 
     calls = plain.get_extra_info.return_value.setsockopt.call_args_list
-    assert [each.args for each in calls] == [(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)]
+    has_ticket = plain.write.__self__.pending  # OpenSSL 4.0 sends one, which carries the acknowledgement.
+    assert [each.args for each in calls] == ([] if has_ticket else [(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)])
 
 
 @on_loop

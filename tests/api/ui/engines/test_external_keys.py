@@ -5,6 +5,8 @@ import pytest
 from tests.support.ui import links_of, text_of
 from tests.support.ui_engines import rule, values_of
 
+pytestmark = pytest.mark.servers
+
 CONFIGS = "sys/external-keys/configs"
 
 

@@ -6,6 +6,8 @@ import ssl
 from contextlib import suppress
 from unittest.mock import Mock
 
+from OpenSSL import SSL
+
 from conclave.api.sockets import tls_transport
 from tests.api.sockets.test_client_certificates import caller, listener
 from tests.support.fakes import on_loop, until
@@ -30,7 +32,8 @@ async def test_a_handshake_without_a_ticket_is_acknowledged_at_once(tmp_path):
     *_, plain = connected(tmp_path, Mock(asyncio.Protocol))
 
     calls = plain.get_extra_info.return_value.setsockopt.call_args_list
-    has_ticket = plain.write.__self__.pending  # OpenSSL 4.0 sends one, which carries the acknowledgement.
+    has_ticket = SSL.OPENSSL_VERSION_NUMBER < 0x40100000  # OpenSSL 4.0 sends one, which carries the acknowledgement.
+    assert bool(plain.write.__self__.pending) == has_ticket
     assert [each.args for each in calls] == ([] if has_ticket else [(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)])
 
 

@@ -210,8 +210,8 @@ def test_a_merge_needs_a_grant_of_its_path_but_no_sudo(vault, policy, expected):
     assert ("own" not in vault.list("identity/entity/name")) == expected
 
 
-def entity_rule(condition=""):
-    return f'path "identity/entity/name/*" {{\n capabilities = ["update"]\n {condition}\n}}\n'
+def entity_rule(condition="", name="*"):
+    return f'path "identity/entity/name/{name}" {{\n capabilities = ["update"]\n {condition}\n}}\n'
 
 
 @pytest.mark.parametrize(("is_source", "by_orphan"), [(True, False), (False, False), (True, True)])
@@ -223,6 +223,8 @@ def entity_rule(condition=""):
         (MERGE + entity_rule('allowed_parameters = { policies = ["admin"] }'), False),
         (MERGE + entity_rule('denied_parameters = { policies = ["admin"] }'), False),
         (MERGE + rule("identity/entity/name/entity_*", "update"), False),
+        (MERGE + rule("identity/entity/name/0*", "update"), False),
+        (MERGE + entity_rule() + entity_rule("denied_parameters = { policies = [] }", "entity_*"), False),
         (rule("identity/entity/merge", "update", "sudo"), True),
         (MERGE + entity_rule(), True),
         (MERGE + rule("identity/entity/id/*", "update"), True),

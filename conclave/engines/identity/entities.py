@@ -312,8 +312,13 @@ def _check_own_merge(ctx: RequestContext, merged: list[Entity]) -> None:
     policies = {name for each in merged for name in each.policies}
     policies.update(name for each in merged for group in store.groups_of(each.id) for name in group.policies)
     fields: dict[str, Any] = {"policies": [*policies, "any-other-policy"]}
-    writes = {f"/id/{ANY_ENTITY}": fields, f"/name/{ANY_ENTITY}": fields, "": {**fields, "id": ANY_ENTITY}}
-    if not any(permits(ctx, f"identity/entity{end}", Operation.UPDATE, sent) for end, sent in writes.items()):
+
+    def may_write(entity_id: str, name: str) -> bool:
+        writes = {f"/id/{entity_id}": fields, f"/name/{name}": fields, "": {**fields, "id": entity_id}}
+        return any(permits(ctx, f"identity/entity{end}", Operation.UPDATE, sent) for end, sent in writes.items())
+
+    # A rule for all entities may have exceptions. Two are tried: the policy `default` lets a token only read its own.
+    if not (may_write(ANY_ENTITY, ANY_ENTITY) and any(may_write(each.id, each.name) for each in merged[:2])):
         raise permission_denied(OWN_MERGE)
 
 

@@ -17,7 +17,7 @@ PROTOCOL: Final = 8
 5   commit 98a0df56 (0.2.0)
 6   commit 955d98d3 (0.3.0)
 7   commit afa8ed49 (0.4.0)
-8   0.5.0
+8   commit 1c2238c6 (0.5.0)
 """
 ONCE_UPGRADED: Final = "once every node of the cluster is upgraded, and `conclave operator upgrade finish` has run"
 """The end of a message about a feature that waits."""

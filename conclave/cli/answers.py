@@ -35,15 +35,20 @@ def ask(call: Call, method: str, path: str, fields: dict[str, Any]) -> dict[str,
 def show_answer(call: Call, answer: Mapping[str, Any], columns: Sequence[str] = (), rows: Rows = ()) -> bool:
     """Print an answer as JSON or YAML, or its rows as CSV. For a table, print only what it lacks, and return False."""
     is_csv = call.flags.text("format").lower() == "csv"
-    incomplete = answer.get("incomplete") or []
-    if not is_csv and show_document(call, record(**{"incomplete": incomplete, **answer})):
+    if not is_csv and show_document(call, record(**{"incomplete": answer.get("incomplete") or [], **answer})):
         return True
-    lines = "".join(f"Incomplete: {printable(each)}\n" for each in incomplete)
-    if lines:
+    if lines := "".join(f"{each}\n" for each in remarks(answer)):
         (call.warn if is_csv else call.out)(lines)
     if is_csv:
         call.out(csv_lines([columns, *_cells(columns, rows)]), end="")
     return is_csv
+
+
+def remarks(answer: Mapping[str, Any]) -> list[str]:
+    """Return a line for each gap of an answer, and one line for all its caveats."""
+    caveats = answer.get("caveats") or []
+    lines = [f"Incomplete: {each}" for each in answer.get("incomplete") or () if each not in caveats]
+    return [printable(each) for each in (*lines, *([f"Note: {' '.join(caveats)}"] if caveats else ()))]
 
 
 def rows_table(columns: Sequence[str], rows: Rows) -> str:

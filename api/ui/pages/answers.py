@@ -34,6 +34,16 @@ class Answer(NamedTuple):
     def status(self) -> int:
         return 400 if self.error else 200
 
+    @property
+    def gaps(self) -> list[str]:
+        """What the answer lacks, and its reader can do something about."""
+        return [each for each in self.data.get("incomplete", ()) if each not in self.data.get("caveats", ())]
+
+    @property
+    def notes(self) -> list[str]:
+        """What was checked, and the limits that every such answer has."""
+        return [*self.data.get("checked", ()), *self.data.get("caveats", ())]
+
 
 async def ask(ctx: PageContext, path: str, fields: Mapping[str, Any]) -> Answer:
     try:
@@ -58,14 +68,14 @@ async def csv_file(answer: Answer, name: str) -> tuple[str, str]:
         InvalidRequest: the question was rejected, or its answer has no such list.
     """
     rows = answer.data.get(name)
-    if name == "incomplete" or not isinstance(rows, list):
+    if not isinstance(rows, list) or name in ("incomplete", "caveats", "checked"):
         raise InvalidRequest(answer.error or "there is no such list to download")
     columns = sorted(rows[0], key=lambda each: each not in _FIRST_COLUMNS) if rows else []
     pieces = [csv_lines([columns])]
     for start in range(0, len(rows), ROWS_MAX):
         pieces.append(csv_lines([_cell(row.get(each)) for each in columns] for row in rows[start : start + ROWS_MAX]))
         await asyncio.sleep(0)  # Other requests run between the pieces.
-    filename = f"incomplete-{name}.csv" if answer.data["incomplete"] else f"{name}.csv"
+    filename = f"incomplete-{name}.csv" if answer.gaps else f"{name}.csv"
     return filename, "".join(pieces)
 
 

@@ -29,7 +29,7 @@ async def usage(reader: Reader, name: str) -> dict[str, Any]:
     if not rows and reader.policy(name) is None and not reader.incomplete:
         raise InvalidRequest(f'there is no policy "{name}", and nothing names it')
     rows.sort(key=lambda row: (row["kind"], row["name"]))
-    return {"incomplete": reader.incomplete, "name": name, "summary": _summary(counts), "holders": rows}
+    return {**reader.remarks, "name": name, "summary": _summary(counts), "holders": rows}
 
 
 async def holders_with(reader: Reader, name: str) -> AsyncIterator[Holder]:
@@ -37,7 +37,7 @@ async def holders_with(reader: Reader, name: str) -> AsyncIterator[Holder]:
     async for holder in holders(reader):
         if any(each == name for each, _ in holder.grants):
             if holder.caveat:
-                reader.note(holder.caveat)
+                reader.caveat(holder.caveat)
             yield holder
 
 

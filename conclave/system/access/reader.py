@@ -31,11 +31,11 @@ BATCH_TOKENS: Final = "Batch tokens have no record, so they are not listed. They
 class Reader:
     """One namespace, during one request. Get it from `open`."""
 
-    def __init__(self, ctx: RequestContext, notes: set[str]) -> None:
+    def __init__(self, ctx: RequestContext, notes: dict[str, bool]) -> None:
         self.ctx = ctx
         self.view = ctx.view
         self.identities = Identities.of(ctx.view)
-        self._notes = notes
+        self._notes = notes  # each sentence, and whether it is a caveat
         self._policies: dict[str, Policy | None] = {}
         self._reached: dict[str, list[GroupHead]] = {}
         self._is_readable: dict[str, bool] = {}  # by the ids of groups
@@ -43,7 +43,7 @@ class Reader:
     @classmethod
     async def open(cls, ctx: RequestContext) -> "Reader":
         """Return the reader of a request's namespace."""
-        return await cls(ctx, set()).at(ctx.view)
+        return await cls(ctx, {}).at(ctx.view)
 
     async def at(self, view: StateView) -> "Reader":
         """Return the reader of another namespace. Both share `incomplete`."""
@@ -59,7 +59,7 @@ class Reader:
             if view.namespace.is_within(self.ctx.token_record.namespace_id):
                 yield await self.at(view)
             else:
-                self.note("Namespaces above that of your token can grant access, too. They are left out.")
+                self.caveat("Namespaces above that of your token can grant access, too. They are left out.")
 
     async def downwards(self) -> AsyncIterator["Reader"]:
         """Yield itself and the namespaces below, where its tokens can create tokens and leases."""
@@ -78,9 +78,18 @@ class Reader:
         """What the answer lacks so far, in sentences."""
         return sorted(self._notes)
 
+    @property
+    def remarks(self) -> dict[str, list[str]]:
+        """The fields `incomplete` and `caveats` of a response. The first includes the second."""
+        return {"incomplete": self.incomplete, "caveats": [each for each in self.incomplete if self._notes[each]]}
+
     def note(self, sentence: str) -> None:
-        """Add to `incomplete`."""
-        self._notes.add(sentence)
+        """Add a gap that the client can close, such as a missing permission. Clients show it as a warning."""
+        self._notes[sentence] = False
+
+    def caveat(self, sentence: str) -> None:
+        """Add a limit that every such answer has, whatever the client does. Clients show it quietly."""
+        self._notes[sentence] = True
 
     def may(self, kind: str, path: str, operation: Operation = Operation.READ, **fields: str) -> bool:
         """Tell whether the client may send a request. If not, note that records of this kind ("groups") are left out."""
@@ -133,7 +142,7 @@ class Reader:
         if not self.may("tokens", "auth/token/accessors/", Operation.LIST):
             return
         if any(until_ns > self.view.now_ns for until_ns in read_bounds(self.view).until_ns.values()):
-            self.note(BATCH_TOKENS)
+            self.caveat(BATCH_TOKENS)
         storage, tokens = self.view.area(AREA_TOKENS), Tokens(self.view)
         for directory in ACCESSOR_DIRECTORIES:
             async for name in names_in(storage, directory):

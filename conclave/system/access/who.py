@@ -27,7 +27,7 @@ async def who_can(reader: Reader, request: Resolved, limit: int) -> Raw:
         async for holder in holders(there):
             found = judge.decide(holder)
             if holder.caveat and _may_grant(judge, holder, request):
-                reader.note(holder.caveat)
+                reader.caveat(holder.caveat)
             if result_of(found) != "deny":
                 key = f"{_ORDER.index(holder.kind)}{holder.name}\0{there.view.namespace.path}\0{holder.path}"
                 heappush(order, (key, len(rows)))
@@ -38,7 +38,7 @@ async def who_can(reader: Reader, request: Resolved, limit: int) -> Raw:
     text = bytearray(b'{"holders":[')
     async for position in cooperatively(range(count), _SORTED_AT_ONCE):
         text += b"," * bool(position) + rows[heappop(order)[1]]
-    others = {"incomplete": reader.incomplete, "path": request.path, "operation": request.operation.value}
+    others = {**reader.remarks, "path": request.path, "operation": request.operation.value}
     text += b"]," + json_text(others).removeprefix(b"{")
     return Raw(text)
 

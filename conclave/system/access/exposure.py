@@ -5,7 +5,6 @@ Whatever the client may not check counts as still good. The audit search has alr
 
 import inspect
 import re
-import shlex
 from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Any, Final
 
@@ -25,6 +24,7 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation
 from conclave.sdk.engine.reports import Certificates
 from conclave.sdk.errors import NotFound, RequestError
+from conclave.system.access.people import command_in
 from conclave.system.access.reader import PIECE, Reader, run_handler
 from conclave.system.audit_search.members import is_logged_as
 
@@ -50,12 +50,6 @@ class Left(Struct, frozen=True):
     path: str
     detail: str
     command: str = ""
-
-
-def command_in(view: StateView, name: str, *arguments: str) -> str:
-    """Return a command for a shell."""
-    namespace = [f"-namespace={view.namespace.path}"] if view.namespace.id else []
-    return f"conclave {name} {shlex.join([*namespace, *arguments])}"
 
 
 class Exposure:

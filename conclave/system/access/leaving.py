@@ -12,8 +12,8 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import MountContext, Response, Step
 from conclave.sdk.errors import InvalidRequest
 from conclave.system.access import revocation
-from conclave.system.access.logins import Logins
-from conclave.system.access.people import Person, find_person, note_former_entities, people_named
+from conclave.system.access.namesakes import note_namesakes
+from conclave.system.access.people import Person, find_person
 from conclave.system.access.reader import BATCH_TOKENS, PIECE, Reader
 from conclave.system.access.remaining import refreshed, remaining
 from conclave.system.access.revocation import CHANGED_AT_ONCE, Action
@@ -46,7 +46,6 @@ async def revoke(
         reader = await refreshed(node, reader)
     actions += [each async for each in revocation.endings(reader, person)]
     await _note_other_logins(reader, person)
-    await note_former_entities(reader, person)
     last: list[Action] = []
     if is_dry:
         async for action in cooperatively(actions, PIECE):
@@ -65,15 +64,17 @@ async def revoke(
         core_context(step).keep_response_out_of_log()  # It can be larger than an entry.
         about = {"name": person.name, "dry_run": is_dry, "is_self": own is not None}
         shown = [each.shown() for each in actions]
-        return Response({"incomplete": _incomplete(reader, actions), **about, "actions": shown, "remaining": left})
+        return Response({**_remarks(reader, actions), **about, "actions": shown, "remaining": left})
 
     return conclude
 
 
-def _incomplete(reader: Reader, actions: list[Action]) -> list[str]:
+def _remarks(reader: Reader, actions: list[Action]) -> dict[str, list[str]]:
     results = {(each.kind, each.status) for each in actions}
-    notes = [each for each in reader.incomplete if each != BATCH_TOKENS]  # They fail, or the logs have them.
-    return [text for result, text in _NOT_DONE.items() if result in results] + notes
+    # Batch tokens fail, or the logs have them.
+    remarks = {kind: [each for each in notes if each != BATCH_TOKENS] for kind, notes in reader.remarks.items()}
+    remarks["incomplete"][:0] = [text for result, text in _NOT_DONE.items() if result in results]
+    return remarks
 
 
 async def _perform(ctx: RequestContext, actions: list[Action]) -> None:
@@ -82,22 +83,12 @@ async def _perform(ctx: RequestContext, actions: list[Action]) -> None:
 
 
 async def _note_other_logins(reader: Reader, person: Person) -> None:
-    """Name the logins that may be the same person's. An equal name is no proof, so they are not blocked."""
-    known = {(each.mount.accessor, each.name) for each in person.logins}
-    covered = {accessor for accessor, _ in known}
-    async for there in reader.downwards():
-        logins = await Logins.read(there)
-        for name in {person.name, *(each.name for each in person.logins)}:
-            for other in await people_named(there, logins, name):
-                is_open = not (other.entity and other.entity.is_disabled)
-                for login in other.logins:
-                    covered.add(login.mount.accessor)
-                    if is_open and login.is_usable and (login.mount.accessor, login.name) not in known:
-                        place = f" in {there.view.namespace.path}" if there is not reader else ""
-                        reader.note(f"{login.spelling}{place} is not blocked. If it is the same person, revoke it too.")
+    others = await note_namesakes(reader, person, "access revoke", "is not blocked")
+    covered = {each.mount.accessor for each in (*person.logins, *others)}
     if any(each.kind == "user" for each in person.logins):
         for mount in reader.view.router.auth_mounts.values():
             if mount.type in _FOR_PEOPLE and mount.accessor not in covered and reader.may("auth methods", "sys/auth"):
-                reader.note(
-                    f"A first login at {mount.path} is not blocked. Close the person's account at its provider."
+                reader.caveat(
+                    f"A first login at {mount.path} is not blocked, nor one under another name. "
+                    "Close the person's account at its provider."
                 )

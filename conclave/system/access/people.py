@@ -1,5 +1,6 @@
 """A person or an application: its logins, its entity, its tokens and its leases, found by a name that people know."""
 
+import shlex
 from collections.abc import AsyncIterator, Iterable
 from typing import Final
 
@@ -40,6 +41,12 @@ def display_name(view: StateView, entity: Entity) -> str:
         if (mount := view.router.auth_mounts.get(alias.mount_accessor)) and (name := name_of(mount, alias)):
             return name
     return entity.name
+
+
+def command_in(view: StateView, name: str, *arguments: str) -> str:
+    """Return a command for a shell."""
+    namespace = [f"-namespace={view.namespace.path}"] if view.namespace.id else []
+    return f"conclave {name} {shlex.join([*namespace, *arguments])}"
 
 
 def person_of(reader: Reader, logins: Logins, entity: Entity) -> Person:
@@ -105,22 +112,6 @@ async def _with_former_login(reader: Reader, logins: Logins, name: str) -> Async
             person = person_of(reader, logins, entity)
             if any(name.lower() in (each.name.lower(), each.spelling.lower()) for each in person.logins):
                 yield person
-
-
-async def note_former_entities(reader: Reader, person: Person) -> None:
-    """Name the entities of an AppRole's earlier role ids. One may belong to a deleted namesake, so they do not count."""
-    roles = {(each.mount.accessor, each.name): each for each in person.logins if each.mount.type == "approle"}
-    if not roles:
-        return
-    async for entity_id in reader.ids("entity", "entities"):
-        entity = reader.entity(entity_id)
-        if entity is None or entity.is_disabled or entity.id in person.entity_ids:
-            continue
-        for alias in reader.identities.aliases_of(entity):
-            if role := roles.get((alias.mount_accessor, (alias.metadata or {}).get("role_name", ""))):
-                reader.note(
-                    f"Tokens from another role id of {role.spelling} are left out. Repeat this with the name {entity.id}."
-                )
 
 
 def _spelling(person: Person, asked: str) -> str:

@@ -11,7 +11,8 @@ from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
 from conclave.system.access.holders import holders_of, sources_of
 from conclave.system.access.logins import Login
-from conclave.system.access.people import Person, leases_held, note_former_entities, tokens_of
+from conclave.system.access.namesakes import note_namesakes
+from conclave.system.access.people import Person, leases_held, tokens_of
 from conclave.system.access.reader import PIECE, Reader
 
 
@@ -19,8 +20,8 @@ async def described(reader: Reader, person: Person) -> dict[str, Any]:
     """Return the data of the response."""
     entity, holders = person.entity, await holders_of(reader, person)
     for caveat in filter(None, (each.caveat for each in holders)):
-        reader.note(caveat)
-    await note_former_entities(reader, person)
+        reader.caveat(caveat)
+    await note_namesakes(reader, person, "access show", "is left out")
     sources = sources_of(grant for each in holders for grant in each.grants)
     records, tokens = [each async for each in tokens_of(reader, person)], []
     async for record in cooperatively(records, PIECE):
@@ -35,7 +36,7 @@ async def described(reader: Reader, person: Person) -> dict[str, Any]:
     direct = set(reader.identities.direct_group_ids(entity.id)) if entity else set()
     groups = sorted(holders[0].groups, key=lambda each: each.name)
     return {
-        "incomplete": reader.incomplete,
+        **reader.remarks,
         "name": person.name,
         "entity_id": entity.id if entity else "",
         "entity_name": entity.name if entity else "",

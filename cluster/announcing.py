@@ -52,5 +52,5 @@ def conditions_of(announce: Announce) -> tuple[Condition, ...]:
     if announce.conditions:
         return announce.conditions
     if announce.is_corrupt:
-        return (Check.STATE.failing("the state is corrupt"),)
-    return (Check.SNAPSHOTS.failing("scheduled snapshots fail"),) if announce.snapshots.is_failing else ()
+        return (Condition.of(Check.STATE, "the state is corrupt"),)
+    return (Condition.of(Check.SNAPSHOTS, "scheduled snapshots fail"),) if announce.snapshots.is_failing else ()

@@ -291,10 +291,6 @@ class InmemStorage(Storage, frozen=True):
     takes_joins: ClassVar[bool] = True
 
 
-JOINING_STORAGES: Final = frozenset(kind.name for kind in Storage.__subclasses__() if kind.takes_joins)
-"""For those who know only a storage's name."""
-
-
 class ListenerTelemetry(Struct, frozen=True):
     """`telemetry` of a listener."""
 

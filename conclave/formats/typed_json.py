@@ -1,13 +1,14 @@
 """JSON as dataclasses, with the standard library alone: the client in one file has no msgspec.
 
-Pure. A type is a dataclass, `list[T]`, `dict[str, T]`, `dict[int, T]`, `T | None`, `str`, `int`, `bool`, `Any` or `Raw`.
-Errors never quote the text.
+Pure. A type is a dataclass, `list[T]`, `tuple[T, ...]`, `dict[str, T]`, `dict[int, T]`, `T | None`, `str`, `int`, `float`,
+`bool`, `datetime`, `Any` or `Raw`. A field's metadata can have its `name` in JSON. Errors never quote the text.
 """
 
 import json
 import re
 from collections.abc import Iterator
 from dataclasses import MISSING, Field, fields, is_dataclass
+from datetime import datetime
 from types import UnionType
 from typing import Any, Final, NoReturn, TypeAlias, TypeVar, cast, get_args, get_origin
 
@@ -28,7 +29,7 @@ def _reject(_text: str = "") -> NoReturn:
 _VALUES: Final = json.JSONDecoder(parse_constant=_reject)
 _ENDS: Final = json.JSONDecoder(parse_int=len, parse_float=len, parse_constant=_reject)  # converts no number
 _NOT_SPACE: Final = re.compile(r"[^ \t\r\n]")
-_NOUNS: Final = {str: "a string", int: "a whole number", bool: "true or false"}
+_NOUNS: Final = {str: "a string", int: "a whole number", float: "a number", bool: "true or false"}
 
 
 def decode(text: str | bytes, as_type: type[T], *, is_strict: bool = False) -> T:
@@ -62,10 +63,23 @@ def members(record: Any) -> dict[str, Any]:
     """Return the fields of a dataclass without None, and without defaults if the class sets `omits_defaults`."""
     omits_defaults = getattr(record, "omits_defaults", False)
     return {
-        field.name: value
+        _name(field): value
         for field in fields(record)
         if (value := getattr(record, field.name)) != (_default(field) if omits_defaults else None)
     }
+
+
+def plain(value: Any) -> Any:
+    """Return a value as `json` would read it. Unlike `encode`, this keeps all fields."""
+    if is_dataclass(value):
+        return {_name(field): plain(getattr(value, field.name)) for field in fields(value)}
+    if isinstance(value, list | tuple):
+        return list(map(plain, value))
+    return value.isoformat().replace("+00:00", "Z") if isinstance(value, datetime) else value
+
+
+def _name(field: Field[Any]) -> str:
+    return str(field.metadata.get("name", field.name))
 
 
 def _default(field: Field[Any]) -> Any:
@@ -89,16 +103,21 @@ class _Reader:
         first, origin, inner = self.peek(), get_origin(kind), get_args(kind)
         if origin is UnionType:
             return self.read(Any if first == "n" else inner[0], name)
-        if origin is list:
-            return [self.read(inner[0], f"an item of {name}") for _ in self._items("[]", name)]
+        if origin in (list, tuple):
+            return origin(self.read(inner[0], f"an item of {name}") for _ in self._items("[]", name))
         if origin is dict:
             return {inner[0](self._key()): self.read(inner[1], f"an entry of {name}") for _ in self._items("{}", name)}
         if is_dataclass(kind):
             return self._record(kind, name)
+        return datetime.fromisoformat(self._scalar(str, name)) if kind is datetime else self._scalar(kind, name)
+
+    def _scalar(self, kind: Any, name: str) -> Any:
         start = self._position
         value, self._position = (_ENDS if kind is Raw else _VALUES).raw_decode(self._text, start)
         if kind is Raw:
             return self._text[start : self._position].encode()
+        if kind is float and type(value) is int:
+            return float(value)
         if kind is not Any and type(value) is not kind:
             raise Mismatch(f"{name} must be {_NOUNS[kind]}")
         if kind is str:
@@ -106,16 +125,16 @@ class _Reader:
         return value
 
     def _record(self, kind: Any, name: str) -> Any:
-        declared, values = {field.name: field for field in fields(kind)}, {}
+        declared, values = {_name(field): field for field in fields(kind)}, {}
         for _ in self._items("{}", name):
             if (key := self._key()) in declared:
-                values[key] = self.read(declared[key].type, f'"{key}"')
+                values[declared[key].name] = self.read(declared[key].type, f'"{key}"')
             elif self._is_strict:
                 raise Mismatch(f"{name} has an unknown field")
             else:
                 self.read(Raw, name)
         for key, field in declared.items():
-            if key not in values and _default(field) is MISSING:
+            if field.name not in values and _default(field) is MISSING:
                 raise Mismatch(f'{name} lacks "{key}"')
         return kind(**values)
 

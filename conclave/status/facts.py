@@ -1,24 +1,29 @@
 """What is known about a cluster, as far as the API tells it to a token."""
 
 import datetime as dt
+import json
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from dataclasses import dataclass, field, replace
+from typing import Any, Final, NamedTuple
 
-from msgspec import Struct, convert, field, structs
-
-from conclave.config.schema import JOINING_STORAGES
+from conclave.formats import typed_json
 from conclave.status.problems import Problem
 
+JOINING_STORAGES: Final = ("raft", "inmem")
+"""Those whose nodes become members by joining, and have votes."""
 
-class SavedSnapshots(Struct, frozen=True):
+
+@dataclass(frozen=True)
+class SavedSnapshots:
     """The snapshots of one member."""
 
     last_downloaded: dt.datetime | None = None
     last_scheduled: dt.datetime | None = None
-    interval_seconds: float = field(default=0.0, name="interval")
+    interval_seconds: float = field(default=0.0, metadata={"name": "interval"})
 
 
-class Condition(Struct, frozen=True):
+@dataclass(frozen=True)
+class Condition:
     """A check that fails on a node."""
 
     name: str
@@ -30,18 +35,19 @@ class Condition(Struct, frozen=True):
         return self.severity != "warning"
 
 
-class Member(Struct, frozen=True):
+@dataclass(frozen=True)
+class Member:
     """One entry of `sys/storage/raft/members`."""
 
     node_id: str
     api_address: str = ""
-    is_leader: bool = field(default=False, name="leader")
-    is_voter: bool = field(default=True, name="voter")
-    is_sealed: bool | None = field(default=False, name="sealed")
-    is_reachable: bool = field(default=True, name="reachable")
+    is_leader: bool = field(default=False, metadata={"name": "leader"})
+    is_voter: bool = field(default=True, metadata={"name": "voter"})
+    is_sealed: bool | None = field(default=False, metadata={"name": "sealed"})
+    is_reachable: bool = field(default=True, metadata={"name": "reachable"})
     last_contact_ms: int | None = 0
     lag: int = 0
-    is_lagging: bool = field(default=False, name="lagging")
+    is_lagging: bool = field(default=False, metadata={"name": "lagging"})
     version: str = ""
     snapshots: SavedSnapshots = SavedSnapshots()
     conditions: tuple[Condition, ...] = ()
@@ -65,7 +71,8 @@ class Member(Struct, frozen=True):
         return release_of(self.version)
 
 
-class Archive(Struct, frozen=True):
+@dataclass(frozen=True)
+class Archive:
     """One of the `archives` of `sys/storage/raft/members`."""
 
     name: str
@@ -74,7 +81,8 @@ class Archive(Struct, frozen=True):
     reason: str = ""
 
 
-class Replication(Struct, frozen=True):
+@dataclass(frozen=True)
+class Replication:
     """The response of `sys/replication/dr/status`; only the mode if the leader does not respond."""
 
     mode: str = "disabled"
@@ -101,7 +109,8 @@ class Requests(NamedTuple):
     milliseconds: float
 
 
-class Status(Struct, frozen=True):
+@dataclass(frozen=True)
+class Status:
     """The state of a cluster.
 
     Attributes:
@@ -111,6 +120,7 @@ class Status(Struct, frozen=True):
         has_votes: False on storages other than Raft, where one unsealed node is enough.
         seal_warnings: problems of an automatic seal.
         address: of this node, for commands.
+        failed_devices: the audit devices of this node, or else of the leader, by node id.
         reported: problems that need no judging: those of the active node's work, and of the client's own requests.
         unchecked: what could not be checked, and why.
     """
@@ -137,16 +147,14 @@ class Status(Struct, frozen=True):
     is_initialized: bool = True
     is_sealed: bool = False
     has_paused_jobs: bool = False
-    failed_devices: dict[str, list[str]] = {}  # the audit devices of this node, or else of the leader, by node id
+    failed_devices: dict[str, list[str]] = field(default_factory=dict)
     reported: tuple[Problem, ...] = ()
     unchecked: str = ""
 
     def with_details(self, data: Mapping[str, Any]) -> "Status":
         """Add the response of `sys/cluster-status`, or that of `sys/storage/raft/members`, which is a part of it."""
-        details = convert(data, Status)
-        return structs.replace(
-            self, **{name: getattr(details, name) for name in data if name in self.__struct_fields__}
-        )
+        details = vars(typed_json.decode(json.dumps(data), Status))
+        return replace(self, **{name: details[name] for name in data if name in details})
 
     @property
     def accepts_sessions(self) -> bool:
@@ -196,7 +204,7 @@ class Status(Struct, frozen=True):
 def status_of(seal: Mapping[str, Any], health: Mapping[str, Any], leader: Mapping[str, Any]) -> Status:
     """Combine the responses that need no token: `sys/seal-status`, `sys/health` and `sys/leader`."""
     is_leader = leader.get("is_self", not health.get("standby"))
-    conditions = convert(health.get("conditions", ()), tuple[Condition, ...])
+    conditions = typed_json.decode(json.dumps(health.get("conditions", ())), tuple[Condition, ...])
     repeated = ("pause_jobs ", *(each.message for each in conditions))
     return Status(
         # The listener may hide the leader's address.

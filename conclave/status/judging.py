@@ -1,12 +1,12 @@
 """Decides which faults and notices a cluster has. Unknown facts cause none, and one cause gives one fault."""
 
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from typing import Any, Final
 
-from msgspec import structs, to_builtins
-
-from conclave.cluster.health import Check, Kind
+from conclave.cluster.checks import Check, Kind
 from conclave.formats.durations import format_duration
+from conclave.formats.typed_json import plain
 from conclave.status.facts import Condition, Member, Replication, Status
 from conclave.status.problems import Problem
 
@@ -63,16 +63,16 @@ def verdict_of(status: Status, now_seconds: float) -> dict[str, Any]:
         "faults": faults,
         "notices": [each.document() for each in problems if not each.is_fault],
         "unchecked": status.unchecked,
-        "members": [to_builtins(each) | {"state": each.state} for each in status.members],
-        "archives": to_builtins(list(status.archives)),
-        "replication": to_builtins(status.replication),
+        "members": [plain(each) | {"state": each.state} for each in status.members],
+        "archives": plain(status.archives),
+        "replication": plain(status.replication),
     }
 
 
 def _completed(problem: Problem, status: Status) -> Problem:
     failed = status.failed_devices if problem.check in (Check.AUDIT, Check.AUDIT_DEVICE) else {}
     devices = "".join(f". Failing on {node}: {', '.join(failed[node])}" for node in problem.nodes if node in failed)
-    return structs.replace(problem, cause=problem.cause + devices, address=problem.address or status.address)
+    return replace(problem, cause=problem.cause + devices, address=problem.address or status.address)
 
 
 def _explains(cause: Problem, effect: Problem) -> bool:
@@ -86,7 +86,7 @@ def _merged(problems: Iterable[Problem]) -> list[Problem]:
         key = (each.name, each.cause, each.can_wait) if each.nodes and each.check.kind is Kind.NODE else each
         if (first := merged.setdefault(key, each)) != each:
             nodes = first.nodes + each.nodes
-            merged[key] = structs.replace(first, nodes=nodes, title=f"Nodes {', '.join(nodes)} report {each.name}")
+            merged[key] = replace(first, nodes=nodes, title=f"Nodes {', '.join(nodes)} report {each.name}")
     return list(merged.values())
 
 
@@ -131,7 +131,7 @@ def _of_condition(condition: Condition, node: str) -> Problem:
 
 
 def _about(member: Member, problem: Problem, *, can_wait: bool) -> Problem:
-    return structs.replace(problem, nodes=(member.node_id,), address=member.api_address, can_wait=can_wait)
+    return replace(problem, nodes=(member.node_id,), address=member.api_address, can_wait=can_wait)
 
 
 def _may_be_restarting(member: Member, status: Status) -> bool:

@@ -2,17 +2,17 @@
 
 import re
 import shlex
+from dataclasses import dataclass
 from typing import Any, Final
 
-from msgspec import Struct
-
-from conclave.cluster.health import ALTERNATIVES, Check, Kind, page_named
+from conclave.cluster.checks import ALTERNATIVES, Check, Kind, page_named
 
 _CHECKS: Final = {check.label: check for check in Check}
 _EMPTY_FLAG: Final = re.compile(r"-\w+=")
 
 
-class Problem(Struct, frozen=True):
+@dataclass(frozen=True)
+class Problem:
     """One occurrence of a row of the table.
 
     Attributes:

@@ -3,13 +3,13 @@
 import pytest
 
 from conclave.cluster.features import PROTOCOL
-from conclave.cluster.health import Check, Health, LeaderWatch, Severity
+from conclave.cluster.health import Check, Condition, Health, LeaderWatch, Severity
 from conclave.cluster.succession import HEALTHY_SECONDS_MIN, PAUSE_SECONDS_MAX, HandOver, rank_of
 from conclave.cluster.transport.frames import Announce
 
 
 def rank(*checks, is_sealed=False, protocol=PROTOCOL):
-    conditions = tuple(check.failing("why") for check in checks)
+    conditions = tuple(Condition.of(check, "why") for check in checks)
     return rank_of(Announce("n", "", "", "", "", is_sealed, 0, 0, 0, protocol=protocol, conditions=conditions))
 
 

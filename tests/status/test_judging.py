@@ -4,7 +4,8 @@ import shlex
 
 import pytest
 
-from conclave.status.facts import Archive, Condition, Member, Replication, Status
+from conclave.config.schema import Storage
+from conclave.status.facts import JOINING_STORAGES, Archive, Condition, Member, Replication, Status
 from conclave.status.judging import GRACE_SECONDS, verdict_of
 from conclave.status.problems import Problem
 
@@ -77,3 +78,16 @@ def test_names_in_a_command_are_quoted():
     problem = Problem("webhook", "", "", namespace="a b", subject="it's {at} $HOME=")
 
     assert shlex.split(problem.command) == ["conclave", "read", "-namespace=a b", "it's {at} $HOME="]
+
+
+def test_the_storages_with_votes_are_those_of_the_configuration():
+    assert set(JOINING_STORAGES) == {kind.name for kind in Storage.__subclasses__() if kind.takes_joins}
+
+
+def test_a_member_is_shown_with_the_names_and_values_of_the_api():
+    snapshots = {"last_downloaded": "2027-01-01T10:00:00Z", "last_scheduled": None, "interval": 60}
+    member = {"node_id": "a", "leader": True, "sealed": None, "snapshots": snapshots}
+
+    (shown,) = verdict_of(Status().with_details({"members": [member | {"of_a_newer_version": 1}]}), 0)["members"]
+
+    assert {name: shown[name] for name in member} == member

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from conclave.cluster.health import ALTERNATIVES, NODE_CHECKS, Check, Kind, page_named
+from conclave.cluster.checks import ALTERNATIVES, NODE_CHECKS, Check, Kind, page_named
 
 ROOT = Path(__file__).parents[2]
 INDEX = ROOT / "docs/guides/operate/troubleshooting.md"

@@ -6,9 +6,8 @@ import shlex
 import time
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any, Final
-
-from msgspec import convert, structs
 
 from conclave.cli.command import Call
 from conclave.cli.output import show_document, show_field
@@ -16,7 +15,7 @@ from conclave.cli.table import table
 from conclave.client.api import Client
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, Rejected, ServerError
 from conclave.client.settings import Settings
-from conclave.cluster.health import Check
+from conclave.cluster.checks import Check
 from conclave.status.facts import Replication, Status, status_of
 from conclave.status.judging import problems_of, verdict_of
 from conclave.status.problems import Problem
@@ -36,8 +35,8 @@ def show_cluster(call: Call) -> int:
     if settings.show:  # Only this request needs a policy.
         client.fetch("GET", "sys/cluster-status")
     status, now_seconds = _read(client.without_approvals())
-    status = structs.replace(status, address=settings.address)
-    verdict = json.loads(json.dumps(verdict_of(status, now_seconds)))  # with lists instead of tuples
+    status = replace(status, address=settings.address)
+    verdict = verdict_of(status, now_seconds)
     if field := call.flags.text("field"):
         show_field(call, verdict.get(field), missing=f'Field "{field}" not present in the status', names=verdict)
     elif not show_document(call, verdict):
@@ -63,17 +62,16 @@ def _read(client: Client) -> tuple[Status, float]:
     status = _with_details(client, status_of(seal, health, leader))
     if status.has_leader and status.replication.is_secondary and not status.replication.state:
         with suppress(ServerError):  # This needs no token.
-            replication = convert(_data(client, "sys/replication/dr/status"), Replication)
-            status = structs.replace(status, replication=replication)
+            status = status.with_details({"replication": _data(client, "sys/replication/dr/status")})
     return status, health.get("server_time_utc") or time.time()
 
 
 def _with_details(client: Client, status: Status) -> Status:
     if status.is_sealed or status.is_removed or not status.has_leader:
-        return structs.replace(status, unchecked=f"{_CLUSTER}: this node cannot check tokens now")
+        return replace(status, unchecked=f"{_CLUSTER}: this node cannot check tokens now")
     if not client.settings.token:
         problem = Problem(Check.TOKEN.label, "No token", "Log in to check the whole cluster.", can_wait=True)
-        return structs.replace(status, reported=(problem,), unchecked=f"{_CLUSTER}: that needs a token")
+        return replace(status, reported=(problem,), unchecked=f"{_CLUSTER}: that needs a token")
     try:
         return status.with_details(_data(client, "sys/cluster-status"))
     except ServerError as error:
@@ -85,8 +83,8 @@ def _with_details(client: Client, status: Status) -> Status:
     if code == 403:
         can_wait = "invalid token" not in cause or status.replication.is_secondary  # Nobody can log in there.
         problem = Problem(Check.TOKEN.label, "Your token was rejected", cause, can_wait=can_wait)
-        status = structs.replace(status, reported=(problem,))
-    return structs.replace(status, unchecked=f"{_CLUSTER}: {reason}")
+        status = replace(status, reported=(problem,))
+    return replace(status, unchecked=f"{_CLUSTER}: {reason}")
 
 
 def _data(client: Client, path: str) -> dict[str, Any]:

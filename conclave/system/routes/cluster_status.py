@@ -6,7 +6,7 @@ Only the active node knows all of them, so a standby asks it. If that fails, the
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from msgspec import json, structs, to_builtins
@@ -73,7 +73,7 @@ class ClusterStatusOperations:
         if failing := node.audit_broker.failing:  # A condition is public, so it names none.
             facts["failed_devices"] = {node.node_id: [each.path for each in failing]}
         health = {"conditions": seal.get("conditions", ()), "replication_dr_mode": node.role.mode.value}
-        status = structs.replace(status_of(seal, health, {"ha_enabled": info.is_ha}), address=info.api_address)
+        status = replace(status_of(seal, health, {"ha_enabled": info.is_ha}), address=info.api_address)
         return Response(facts | verdict_of(status.with_details(facts), node.store.wall_ns() / 1e9))
 
     async def _facts(self) -> dict[str, Any]:

@@ -1,9 +1,9 @@
 """The warnings of the cluster page."""
 
 import datetime as dt
+from dataclasses import replace
 
 import pytest
-from msgspec import structs
 
 from conclave.status.facts import Archive, Condition, Member, Replication, SavedSnapshots, Status
 from conclave.status.judging import problems_of
@@ -17,8 +17,8 @@ ARCHIVE_WARNING = {"a": {"conditions": [Condition("archive", "warning", "x")]}}
 def cluster(names="abc", snapshots=RECENT, changes=None, **facts):
     """Return a healthy cluster that `a` leads, with changes to members by name."""
     members = [Member(name, is_leader=name == "a", version="2.7.2+conclave.1.0") for name in names]
-    members[0] = structs.replace(members[0], snapshots=snapshots)
-    changed = tuple(structs.replace(each, **(changes or {}).get(each.node_id, {})) for each in members)
+    members[0] = replace(members[0], snapshots=snapshots)
+    changed = tuple(replace(each, **(changes or {}).get(each.node_id, {})) for each in members)
     return Status(members=changed, **{"has_audit_device": True} | facts)
 
 

@@ -22,7 +22,6 @@ NEED_THE_PACKAGE = {
     "cli.commands.login",  # the clouds' methods
     "cli.commands.setup",
     "cli.commands.snapshot",  # inspect and verify
-    "cli.commands.status",  # -cluster
     "cli.commands.take_over",  # -config
     "client.connection",  # the requests of the Kubernetes plugins
     "migration.kv.inputs",  # very large files

@@ -2,15 +2,15 @@
 
 import asyncio
 from collections.abc import Collection
+from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
-from msgspec import structs
 
 from conclave.api.ui import navigation, session
 from conclave.api.ui.client import ApiClient, encode_json
 from conclave.sdk.errors import NotFound, PermissionDenied, TooManyRequests, Unavailable
-from conclave.status.facts import Replication, Requests, Status, status_of
+from conclave.status.facts import Requests, Status, status_of
 
 MEMBERS_PATH: Final = "sys/storage/raft/members"
 RIGHTS: Final = {
@@ -42,7 +42,7 @@ async def public_status(api: ApiClient) -> Status:
     status = status_of(seal, health, await _try_read(api, "sys/leader") or {})
     is_replicated = status.has_leader and status.replication.mode in ("primary", "secondary")
     if is_replicated and (found := await _try_read(api, "sys/replication/dr/status")):
-        return structs.replace(status, replication=msgspec.json.decode(encode_json(found), type=Replication))
+        return status.with_details({"replication": msgspec.json.decode(encode_json(found))})
     return status
 
 
@@ -60,7 +60,7 @@ async def with_details(api: ApiClient, status: Status, rights: Collection[str]) 
         return await read("status") or await read("members") or {}
 
     listed, metrics, devices = await asyncio.gather(details(), read("metrics"), read("audit"))
-    return structs.replace(
+    return replace(
         status.with_details(msgspec.json.decode(encode_json(listed))),
         address=status.leader_address,
         replication=status.replication,  # with the lag of a primary

@@ -6,8 +6,8 @@ from conclave.api.ui.addresses import UNSEAL_PATH, own_address
 from conclave.api.ui.client import ApiClient
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.mounts import Mount
-from conclave.config.schema import JOINING_STORAGES
 from conclave.core.routing.mounts import SYSTEM_PATH
+from conclave.status.facts import JOINING_STORAGES
 
 INIT_PATH: Final = "sys/init"
 JOIN_PATH: Final = "sys/storage/raft/join"

@@ -1,0 +1,133 @@
+"""The table of all faults and notices. Pure, and without libraries, because conclave.pyz has it."""
+
+from enum import Enum, IntEnum, auto, unique
+from typing import Final
+
+
+class Severity(IntEnum):
+    """The effect of a condition. Of two members, the one with the lower severity leads. Sent: the numbers never change."""
+
+    WARNING = 0  # none: the node is healthy
+    DEGRADED = 1  # it is unhealthy, and serves what it safely can
+    UNAVAILABLE = 2  # it cannot serve clients
+    FAILED = 3  # as the leader, it could not keep the cluster's data, or would harm it
+
+
+class Kind(Enum):
+    """Who finds a row of the table, and whether it needs a repair."""
+
+    NODE = auto()  # a fault that a node reports about itself, in `sys/health` and in the metrics
+    CLUSTER = auto()  # a fault that the package `status` finds
+    NOTICE = auto()  # likewise, but no fault
+
+
+def page_named(name: str) -> str:
+    """Return the path of a guide; it is an emergency unless the name has a directory."""
+    return f"docs/guides/{name}.md" if "/" in name else f"docs/guides/emergencies/{name}.md"
+
+
+_LOG: Final = "journalctl -u conclave -n 50"
+_STATUS: Final = "conclave status {at}"
+_CLOCK: Final = "conclave read {at} sys/clock"
+_READ: Final = "conclave read {at} {within} {subject}"
+_REPLICATION: Final = "conclave operator replication status {at}"
+_UPGRADE: Final = "conclave operator upgrade status {at}"
+_ARCHIVE: Final = "conclave backup status {at} -name={subject}"
+_LEASES: Final = "conclave read {at} {within} sys/leases type=irrevocable"
+_OVERDUE: Final = "conclave report {at} {within} -kind=expired-secret -kind=overdue-secret"
+
+
+@unique
+class Check(Enum):
+    """The table of conditions. The worst come first.
+
+    Attributes:
+        label: its name in responses and metrics.
+        severity: the effect of its failure.
+        page: its remedy in the manual.
+        command: the next step, which must do no harm whatever the cause. `Problem.command` fills in the names.
+        alerts: the alert rules that lead to its page.
+    """
+
+    STORE = "store", Severity.FAILED, Kind.NODE, "store-unavailable", _LOG, "StoreUnavailable"
+    LOG = "log", Severity.FAILED, Kind.NODE, "node-unhealthy", _LOG, "NodeUnhealthy"
+    STATE = "state", Severity.FAILED, Kind.NODE, "state-corrupt", _LOG
+    STATE_AGREEMENT = "state_agreement", Severity.FAILED, Kind.NODE, "state-corrupt", _LOG
+    CLOCK = "clock", Severity.FAILED, Kind.NODE, "clock-wrong", _CLOCK
+    AUDIT = "audit", Severity.UNAVAILABLE, Kind.NODE, "audit-fails", _LOG, "AuditFailure"
+    NO_RESPONSE = "no_response", Severity.UNAVAILABLE, Kind.CLUSTER, "node-lost", _LOG
+    NO_LEADER = "no_leader", Severity.UNAVAILABLE, Kind.CLUSTER, "no-leader", _LOG, "NoActiveNode"
+    REMOVED = "removed", Severity.UNAVAILABLE, Kind.CLUSTER, "node-lost", _LOG
+    UNINITIALIZED = "uninitialized", Severity.UNAVAILABLE, Kind.CLUSTER, "cannot-join", _LOG
+    OLD_VERSION = "old_version", Severity.UNAVAILABLE, Kind.CLUSTER, "node-lost", _UPGRADE
+    UNREACHABLE = "unreachable", Severity.UNAVAILABLE, Kind.CLUSTER, "node-lost", _STATUS, "MemberDown"
+    SEALED = "sealed", Severity.UNAVAILABLE, Kind.CLUSTER, "sealed", "conclave operator unseal {at}", "Sealed"
+    AUTHORITY = "authority", Severity.DEGRADED, Kind.NODE, "node-unhealthy", _LOG
+    CLUSTER_PORT = "cluster_port", Severity.DEGRADED, Kind.NODE, "node-unhealthy", _LOG
+    DATA_DISK = "data_disk", Severity.DEGRADED, Kind.NODE, "node-unhealthy", "df -h"
+    FILE_DESCRIPTORS = "file_descriptors", Severity.DEGRADED, Kind.NODE, "node-unhealthy", _LOG
+    LEADER_CONNECTION = "leader_connection", Severity.DEGRADED, Kind.NODE, "no-leader", _LOG
+    LAGGING = "lagging", Severity.DEGRADED, Kind.CLUSTER, "node-unhealthy", _STATUS, "MemberUnhealthy"
+    ARCHIVE = "archive", Severity.WARNING, Kind.NODE, "backup-fails", _ARCHIVE, "ArchiveFailing ArchivePaused"
+    AUDIT_DEVICE = "audit_device", Severity.WARNING, Kind.NODE, "audit-fails", _LOG, "AuditCheckpointsFail"
+    CERTIFICATE = "certificate", Severity.WARNING, Kind.NODE, "node-unhealthy", _LOG, "CertificateExpires"
+    CLUSTER_TIME = "cluster_time", Severity.WARNING, Kind.NODE, "clock-wrong", _CLOCK
+    CONNECTIONS = "connections", Severity.WARNING, Kind.NODE, "slow", _LOG
+    DISK_SPACE = "disk_space", Severity.WARNING, Kind.NODE, "node-unhealthy", "df -h", "DiskFills"
+    JOIN = "join", Severity.WARNING, Kind.NODE, "cannot-join", _LOG
+    LOST_WRITES = "lost_writes", Severity.WARNING, Kind.NODE, "restore", "conclave read {at} sys/take-over"
+    OVERLOAD = "overload", Severity.WARNING, Kind.NODE, "slow", _LOG, "SlowCommits WorkerRestarts"
+    OWNERSHIP = "ownership", Severity.WARNING, Kind.NODE, "replication-fails", _REPLICATION
+    REPLICATION = (
+        "replication",
+        Severity.WARNING,
+        Kind.NODE,
+        "replication-fails",
+        _REPLICATION,
+        "ReplicationFailing ReplicationMismatch",
+    )
+    SNAPSHOTS = "snapshots", Severity.WARNING, Kind.NODE, "backup-fails", _LOG
+    STORE_COMPACTION = "store_compaction", Severity.WARNING, Kind.NODE, "store-unavailable", _LOG
+    BEHIND = "behind", Severity.WARNING, Kind.CLUSTER, "replication-fails", _REPLICATION, "ReplicationLag"
+    ELECTIONS = "elections", Severity.WARNING, Kind.CLUSTER, "slow", _LOG, "FrequentElections"
+    LEASES = "leases", Severity.WARNING, Kind.CLUSTER, "external-system-fails", _LEASES, "IrrevocableLeases"
+    OLD_ARCHIVE = "old_archive", Severity.WARNING, Kind.CLUSTER, "backup-fails", _ARCHIVE, "ArchiveStale"
+    OLD_SNAPSHOT = "old_snapshot", Severity.WARNING, Kind.CLUSTER, "backup-fails", _LOG, "SnapshotOverdue"
+    OVERDUE = "overdue", Severity.WARNING, Kind.CLUSTER, "secrets-overdue", _OVERDUE, "SecretsOverdue"
+    PROVIDER = "provider", Severity.WARNING, Kind.CLUSTER, "external-system-fails", _READ, "ProviderUnhealthy"
+    ROTATION = "rotation", Severity.WARNING, Kind.CLUSTER, "external-system-fails", _READ, "RotationFails"
+    SEAL = "seal", Severity.WARNING, Kind.CLUSTER, "sealed", _LOG
+    TOKEN = "token", Severity.WARNING, Kind.CLUSTER, "locked-out", "conclave login {at}"
+    WEBHOOK = "webhook", Severity.WARNING, Kind.CLUSTER, "webhook-fails", _READ, "WebhookBehind WebhookMissedEvents"
+    OTHER = "other", Severity.WARNING, Kind.CLUSTER, "node-unhealthy", _STATUS, "NodeWarning"
+    NEW_KEYS = "new_keys", Severity.WARNING, Kind.NOTICE, "operate/leak", "conclave read {at} sys/rotate/all"
+    UPGRADE = "upgrade", Severity.WARNING, Kind.NOTICE, "operate/upgrades", _UPGRADE
+    VERSIONS = "versions", Severity.WARNING, Kind.NOTICE, "operate/upgrades", ""
+    PAUSED_JOBS = "paused_jobs", Severity.WARNING, Kind.NOTICE, "operate/snapshots", ""
+    IN_MEMORY = "in_memory", Severity.WARNING, Kind.NOTICE, "operate/health", ""
+    NO_TOLERANCE = "no_tolerance", Severity.WARNING, Kind.NOTICE, "operate/health", ""
+    NO_SNAPSHOT = "no_snapshot", Severity.WARNING, Kind.NOTICE, "operate/backups", ""
+    NO_AUDIT = "no_audit", Severity.WARNING, Kind.NOTICE, "operate/audit", ""
+
+    def __init__(self, label: str, severity: Severity, kind: Kind, page: str, command: str, alerts: str = "") -> None:
+        self.label = label
+        self.severity = severity
+        self.kind = kind
+        self.page = page_named(page)
+        self.command = command
+        self.alerts = tuple(f"Conclave{name}" for name in alerts.split())
+
+
+NODE_CHECKS: Final = tuple(check for check in Check if check.kind is Kind.NODE)
+_MAJORITY_LOST: Final = ("half or more of the Raft voters are gone for good", "majority-lost")
+_ALL_LOST: Final = ("the cluster is gone for good, and you have backups", "restore")
+_PRIMARY_LOST: Final = ("the primary is gone for good, and you have a secondary", "promote")
+ALTERNATIVES: Final = {
+    Check.NO_RESPONSE: (_PRIMARY_LOST, _ALL_LOST, _MAJORITY_LOST),
+    Check.NO_LEADER: (_PRIMARY_LOST, _ALL_LOST, _MAJORITY_LOST),
+    Check.UNINITIALIZED: (_ALL_LOST,),
+    Check.JOIN: (_ALL_LOST,),
+    Check.BEHIND: (_PRIMARY_LOST,),
+    Check.REPLICATION: (_PRIMARY_LOST,),
+}
+"""No node can know whether another will return. So these pages are offered with their case, and without a command."""

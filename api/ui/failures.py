@@ -1,5 +1,6 @@
 """The page of a request that has failed. After a POST it keeps the typed fields, so that the person can try again."""
 
+from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from starlette.responses import Response
@@ -102,6 +103,8 @@ async def _denial_page(ctx: PageContext, denied: Denied) -> Response:
 
 async def _no_mount_page(ctx: PageContext) -> Response:
     """Respond alike whether the mount is hidden or missing: this depends only on the path and the token's policies."""
+    with suppress(RequestError):  # The audit log gets the same denial as from the command line.
+        await ctx.api.read(f"sys/internal/ui/mounts/{ctx.path}")
     wanted = Denied("list" if ctx.path.endswith("/") else "read", ctx.path, ctx.namespace)
     why = await _why(ctx, wanted)
     if why is not None and why.found["allowed"]:  # then the token would see the mount

@@ -61,6 +61,8 @@ _OPERATIONS: Final = {each: (each.value, each.is_listing) for each in Operation}
 _WRITES: Final = frozenset({Operation.CREATE, Operation.UPDATE, Operation.PATCH})
 _ACCESSOR: Final = re.compile(r"[\w.-]{24,}")
 _ROOT_NAMESPACE: Final = {"id": ROOT_NAME}
+_NOBODY: Final = {"token_type": "default"}
+_SECOND_FACTOR: Final = "sys/mfa/validate"
 
 
 class Style(Hashers, frozen=True, eq=False):
@@ -194,7 +196,7 @@ class Subject(Struct, frozen=True):
     version: str = RUNNING_VERSION  # of the mount's engine
     ahead_ns: int = 0  # the cluster's time minus the wall clock, when the token was created
     works: Works = Works.IN_ROOT  # `Declaration.works`
-    session: dict[Style, ShownToken] | None = None  # `Session.shown` of a permitted token
+    session: dict[Style, ShownToken] | None = None  # `Session.shown`, unless the token counts its uses
     identity_policies: tuple[str, ...] = ()
     sources: frozenset[Source] = frozenset()  # of the rules that permit the request
     shown: dict[tuple[Style, bool], Shown] = {}  # the common parts already computed, by device and by outcome
@@ -235,13 +237,15 @@ def response_record(
         None, of.mount_point, of.mount_type, of.mount_accessor, of.mount_running_version, of.mount_class
     )
     record = _Record(_time(now_ns), "response", shown.auth, shown.request, response)
+    if not subject.is_authenticated and (of.mount_class == "auth" or of.path == _SECOND_FACTOR):
+        record.auth = _NOBODY  # A login may carry the token of the machine's previous user.
     clear = () if subject.mount is None else subject.clear_keys
     if subject.mount is not None and subject.mount.audit_non_hmac_response_keys:
         clear = (*clear, *subject.mount.audit_non_hmac_response_keys)
     if isinstance(outcome, Response):
         if outcome.auth is not None and outcome.auth.mfa_requirement is None:
             response.auth = _given_auth(outcome.auth, style)
-            if subject.token is None:  # after a login: the new identity
+            if not subject.is_authenticated:  # after a login: the new identity
                 record.auth = response.auth
         if outcome.lease is not None:
             response.secret = {"lease_id": outcome.lease.lease_id} if outcome.lease.lease_id else {}
@@ -288,6 +292,7 @@ def _is_nothing(outcome: RequestError) -> bool:
 
 _OF_OUR_WORDS: Final = (PermissionDenied, Sealed, TooManyRequests, UnsupportedOperation)
 """Rejections whose messages contain only data that the record shows anyway. `Unavailable` may quote an external system."""
+_DENIED: Final = "permission denied"
 _WRAP_CLEAR: Final = frozenset({"creation_path", "creation_time"})
 
 
@@ -298,6 +303,8 @@ def _error_text(error: RequestError) -> str:
 def _legible_error(error: RequestError, style: Style) -> str:
     """Return a readable reason for a rejection; other messages may quote the client's data."""
     text = _error_text(error)
+    if isinstance(error, PermissionDenied) and _DENIED not in text:  # Searches and alerts match these words.
+        return _DENIED if text.startswith("preflight ") else f"{_DENIED}: {text}"
     if not error.messages or isinstance(error, _OF_OUR_WORDS):
         return text
     hashed = style.hide(text)
@@ -319,7 +326,8 @@ def _shown(subject: Subject, style: Style, hashed: Hashed | None = None, *, is_a
     elif token.sources is not subject.sources or token.operation is not subject.operation:
         auth = Raw(bytes(token.auth)[: token.fixed_bytes] + _end_of_auth(subject, is_allowed=True))
         token = msgspec.structs.replace(token, auth=auth, sources=subject.sources, operation=subject.operation)
-        _keep(session, style, token)
+        if subject.is_authenticated:  # The look-up of a mount comes between two reads by the same rule.
+            _keep(session, style, token)
     request = _request(subject, style, token, hashed)
     shown = Shown(token.auth, request if style.is_jsonx else Raw(encode(request)), request)
     subject.shown[style, is_allowed] = shown
@@ -376,7 +384,7 @@ def _token(subject: Subject, style: Style, *, is_allowed: bool) -> ShownToken:
 def _auth(subject: Subject, text: str, accessor: str | None, *, is_allowed: bool) -> _Auth | dict[str, Any]:
     token = subject.token
     if token is None:
-        return {"token_type": "default"}
+        return _NOBODY
     auth = _Auth(
         text,
         accessor,
@@ -390,7 +398,8 @@ def _auth(subject: Subject, text: str, accessor: str | None, *, is_allowed: bool
     if token.creator_ids and token.parent and token.namespace_id and not token.entity_id:
         auth.creator_entity_id = token.creator_ids[-1]
     if token.num_uses:  # the current use was already subtracted, and is shown as remaining
-        auth.remaining_uses = 1 if token.num_uses == USES_SPENT else token.num_uses + is_allowed
+        is_counted = is_allowed and subject.is_authenticated
+        auth.remaining_uses = 1 if token.num_uses == USES_SPENT else token.num_uses + is_counted
     auth.token_type = token.type
     auth.token_ttl = token.ttl_seconds or None
     auth.token_issue_time = datetime.fromtimestamp((token.created_ns - subject.ahead_ns) // NANOSECONDS, UTC)

@@ -263,20 +263,27 @@ class Authorizer:
         return None if session is None else session.record
 
     def rejected_subject(self, plan: Plan, request: Request, view: StateView) -> Subject:
-        return self.subject(plan, request, view, None, self.known_token(plan, request, view))
+        return self.subject(plan, request, view, None, None)
 
     def subject(
         self, plan: Plan, request: Request, view: StateView, authorized: Authorized | None, token: TokenRecord | None
     ) -> Subject:
-        """Return the data of a request for the audit log, in addition to the request itself."""
+        """Return the data of a request for the audit log. It has any valid token, even if the route needs none.
+
+        `token` is the authorized record after its use; None if `view` is too old to tell a create from an update.
+        """
         operation, location, declared = request.operation, plan.location, plan.declaration or _NO_ROUTE
-        if operation is _UPDATE and token is not None and self._exists(plan, request, view, token) is False:
-            operation = Operation.CREATE
+        grant = shown = None
         if authorized is not None:
-            grant: Grant | None = authorized.grant
+            grant = authorized.grant
             shown = authorized.session.shown if token is authorized.session.record else None
-        else:
-            grant, shown = grant_of(view, token) if token is not None and token.entity_id else None, None
+        elif (session := _session_of(request, view)) is not None:
+            token, grant = session.record, grant_of(view, session.record)
+            shown = None if token.num_uses else session.shown
+        if token is None:
+            token = None if authorized is None else authorized.record
+        elif operation is _UPDATE and plan.is_authenticated and self._exists(plan, request, view, token) is False:
+            operation = Operation.CREATE
         return Subject(
             request,
             operation,

@@ -55,3 +55,25 @@ def test_a_session_outlasts_a_rotation_of_the_keyring_and_of_the_root_key(site, 
     site.write("sys/rotate/root")
 
     assert admin.get("sys/account").url.path == "/ui/sys/account"
+
+
+def test_a_refused_page_of_a_secret_leaves_a_denial_that_names_the_person(tmp_path):
+    with running_site(tmp_path) as site, Person(site.address) as stranger, Person(site.address) as neighbour:
+        site.write("sys/audit/file", type="file", options={"file_path": str(tmp_path / "audit.log")})
+        site.write("secret/data/shop/db", data={"a": "b"})
+        stranger.sign_in(site.token())
+        neighbour.sign_in(site.token('path "secret/data/other" { capabilities = ["read"] }'))
+
+        for visitor in (stranger, neighbour):
+            visitor.get("secret/shop/db")
+            visitor.get("secret/shop/")
+
+    records = [json.loads(line) for line in (tmp_path / "audit.log").read_text().splitlines()]
+    denials = [each for each in records if each["type"] == "response" and "permission denied" in each.get("error", "")]
+    assert all(each["auth"]["accessor"] for each in denials)
+    assert [each["request"]["path"].rstrip("/") for each in denials] == [
+        "sys/internal/ui/mounts/secret/shop/db",
+        "sys/internal/ui/mounts/secret/shop",
+        "secret/data/shop/db",
+        "secret/metadata/shop",
+    ]

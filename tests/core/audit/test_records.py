@@ -162,7 +162,7 @@ def test_clients_are_told_apart_as_by_a_real_server(changes: dict[str, Any], cli
 
 
 def test_the_response_of_a_login_is_recorded_with_who_logged_in() -> None:
-    login = Subject(Request("id", Operation.UPDATE, "auth/userpass/login/u"), Operation.UPDATE)
+    login = Subject(Request("id", Operation.UPDATE, "auth/userpass/login/u"), Operation.UPDATE, is_authenticated=False)
     given = auth_of(token_record(meta={"username": "u"}, num_uses=3), "hvs.new", 60)
 
     record = shown(response_record(login, 1, STYLE, Response(auth=given)))

@@ -418,7 +418,7 @@ def test_the_audit_log_gets_the_route_and_the_policies_of_a_request(vault, autho
     assert (permitted.token, permitted.is_authenticated, permitted.ahead_ns) == (found.record, True, 0)
     assert {each.policy for each in permitted.sources} == {policy}
     assert permitted.session is found.session.shown
-    assert rejected == structs.replace(permitted, session=None, sources=frozenset())
+    assert rejected == structs.replace(permitted, sources=frozenset())
 
 
 def test_the_audit_log_reuses_nothing_about_a_token_whose_uses_change(vault, authorizer):
@@ -433,7 +433,7 @@ def test_the_audit_log_names_a_token_that_has_left_its_namespace(vault, authoriz
 
     subject = authorizer.rejected_subject(*planned(vault, token))
 
-    assert (subject.token, subject.policies) == (find_token(reading(vault), token), ())
+    assert subject.token == find_token(reading(vault), token)
 
 
 @pytest.mark.parametrize(

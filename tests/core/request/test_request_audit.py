@@ -10,7 +10,7 @@ import pytest
 
 from conclave.core.audit.devices import DeviceFailed
 from conclave.core.audit.file_device import FileDevice
-from conclave.sdk.engine import Response
+from conclave.sdk.engine import Auth, Response
 from conclave.sdk.errors import InternalError, InvalidRequest, PermissionDenied, RequestError
 from conclave.system.lifecycle import UnsafeOptions
 from tests.clients import INVALID_TOKEN
@@ -180,3 +180,114 @@ async def test_a_request_that_was_rejected_is_forgotten_at_once(path: str) -> No
             assert is_there() is None
         finally:
             gc.enable()
+
+
+# -- whom a record names --
+
+
+async def logged_in(fake: FakeVault, name: str, **settings: object) -> Auth:
+    await fake.write("sys/auth/userpass", {"type": "userpass"})
+    await fake.write(f"auth/userpass/users/{name}", {"password": "first", **settings})
+    response = await fake.write(f"auth/userpass/login/{name}", {"password": "first"}, token="")
+    assert isinstance(response, Response)
+    assert response.auth is not None
+    return response.auth
+
+
+def owners(records: list[dict[str, Any]]) -> list[tuple[str | None, str | None, bool]]:
+    return [(it["auth"].get("display_name"), it["auth"].get("entity_id"), "accessor" in it["auth"]) for it in records]
+
+
+@pytest.mark.parametrize(
+    ("path", "options"),
+    [
+        ("sys/internal/ui/mounts/secret/a", {}),
+        ("sys/internal/ui/mounts/nowhere/a", {}),
+        ("sys/internal/ui/mounts", {}),
+        ("identity/oidc/.well-known/keys", {}),
+        ("nowhere/a", {}),
+        ("secret/data/a", {"namespace": "nowhere/"}),
+        ("sys/internal/ui/mounts/secret/a", {"namespace": "team/"}),
+        ("sys/audit", {"namespace": "team/"}),
+    ],
+)
+@on_real_loop
+async def test_both_records_name_the_owner_of_a_valid_token(tmp_path: Path, path: str, options: dict[str, Any]) -> None:
+    async with started_vault() as fake:
+        await fake.write("sys/namespaces/team", {})
+        bob = await logged_in(fake, "bob")
+        await (log := Log(tmp_path)).enable(fake)
+
+        await fake.read(path, token=bob.client_token, **options)
+
+        assert owners(log.news()) == [("userpass-bob", bob.entity_id, True)] * 2
+
+
+@pytest.mark.parametrize("path", ["sys/internal/ui/mounts/secret/a", "secret/data/a"])
+@on_real_loop
+async def test_a_token_of_a_disabled_entity_is_named(tmp_path: Path, path: str) -> None:
+    async with started_vault() as fake:
+        bob = await logged_in(fake, "bob")
+        await fake.write(f"identity/entity/id/{bob.entity_id}", {"disabled": True})
+        await (log := Log(tmp_path)).enable(fake)
+
+        await fake.read(path, token=bob.client_token)
+
+        assert owners(log.news()) == [("userpass-bob", bob.entity_id, True)] * 2
+
+
+@on_real_loop
+async def test_a_refused_lookup_of_a_mount_is_logged_as_denied_and_spends_no_use(tmp_path: Path) -> None:
+    async with started_vault() as fake:
+        bob = await logged_in(fake, "bob", token_num_uses=2)
+        await (log := Log(tmp_path)).enable(fake)
+
+        outcomes = [await fake.read("sys/internal/ui/mounts/secret/a", token=bob.client_token) for _ in range(3)]
+
+        assert isinstance(outcomes[-1], PermissionDenied)
+        assert outcomes[-1].messages[0].startswith("preflight capability check returned 403")
+        last = log.news()[-1]
+        assert (last["error"], last["auth"]["remaining_uses"]) == ("permission denied", 2)
+
+
+@on_real_loop
+async def test_a_lookup_of_a_mount_shows_no_policy_of_the_reads_around_it(tmp_path: Path) -> None:
+    async with started_vault() as fake:
+        bob = await logged_in(fake, "bob")
+        await (log := Log(tmp_path)).enable(fake)
+
+        for path in ("sys/internal/ui/mounts/cubbyhole", "cubbyhole/a") * 2:
+            await fake.read(path, token=bob.client_token)
+
+        has_policies = ["granting_policies" in each["auth"]["policy_results"] for each in log.news()[::2]]
+        assert has_policies == [False, True, False, True]
+
+
+@pytest.mark.parametrize(
+    ("password", "wrap_seconds", "name"), [("first", 0, "eve"), ("first", 60, None), ("x", 0, None)]
+)
+@on_real_loop
+async def test_the_response_of_a_login_never_names_the_token_that_it_carried(
+    tmp_path: Path, password: str, wrap_seconds: int, name: str | None
+) -> None:
+    async with started_vault() as fake:
+        bob, _ = await logged_in(fake, "bob"), await logged_in(fake, "eve")
+        await (log := Log(tmp_path)).enable(fake)
+
+        fields = {"password": password}
+        await fake.write("auth/userpass/login/eve", fields, token=bob.client_token, wrap_ttl_seconds=wrap_seconds)
+
+        request, response = log.news()
+        assert request["auth"]["entity_id"] == bob.entity_id  # as in Vault
+        assert response["auth"].get("metadata", {}).get("username") == name
+        assert response["auth"].get("entity_id") != bob.entity_id
+
+
+@on_real_loop
+async def test_the_request_that_enables_the_first_device_is_named(tmp_path: Path) -> None:
+    async with started_vault() as fake:
+        await (log := Log(tmp_path)).enable(fake)
+
+        last = msgspec.json.decode(log.path.read_bytes().splitlines()[-1])
+
+        assert (last["request"]["path"], last["auth"]["policies"]) == ("sys/audit/file", ["root"])

@@ -13,12 +13,19 @@ from typing import Any, Final
 
 import msgspec
 
-from tests.e2e.upgrade import contents, contents_6, contents_7, contents_8, contents_9
+from tests.e2e.upgrade import contents, contents_6, contents_7, contents_8, contents_9, contents_10
 from tests.e2e.upgrade.released import HERE, PROGRAM, QUESTIONS, SNAPSHOT, Pack, ask, cluster_in, extract
 from tests.support.harness import Cluster
 
 PACKAGES: Final = ("conclave", "api", "cli", "cluster", "core", "engines", "methods", "storage", "system")
-CONTENTS: Final = {1: contents.fill, 6: contents_6.fill, 7: contents_7.fill, 8: contents_8.fill, 9: contents_9.fill}
+CONTENTS: Final = {
+    1: contents.fill,
+    6: contents_6.fill,
+    7: contents_7.fill,
+    8: contents_8.fill,
+    9: contents_9.fill,
+    10: contents_10.fill,
+}
 """By the first format that has them."""
 FLUSH_SECONDS: Final = 65
 """Until the nodes have stored what they collect in memory: client counts, read times and audit checkpoints."""

@@ -20,7 +20,7 @@ NAMES: Final = ("a", "b", "c")
 SNAPSHOT: Final = "saved.snap"
 QUESTIONS: Final = "questions.json"
 PROGRAM: Final = "program"
-PROTOCOLS: Final = {"format-1": 0, "format-6": 3, "format-7": 5, "format-8": 6, "format-9": 7}
+PROTOCOLS: Final = {"format-1": 0, "format-6": 3, "format-7": 5, "format-8": 6, "format-9": 7, "format-10": 8}
 PASSING: Final = frozenset(
     {
         "request_id",
@@ -49,8 +49,10 @@ class Pack(Struct):
 
 
 def packs() -> list[Path]:
-    """Return the packed releases, one for each storage format."""
-    return sorted(HERE.glob("format-*.tar.xz"))
+    """Return the packed releases, one for each storage format, oldest first."""
+    return sorted(
+        HERE.glob("format-*.tar.xz"), key=lambda each: int(each.name.removeprefix("format-").partition(".")[0])
+    )
 
 
 def older_packs() -> list[Path]:

@@ -182,8 +182,8 @@ class Server:
         BUDGET.resize(process_cache_bytes(config, processes))
         self.metrics.cache_limit_bytes.set(BUDGET.limit_bytes * processes)
 
-    async def start(self) -> None:
-        """Start every part; if one fails, stop those before it.
+    async def start(self, *, is_invited: bool = False) -> None:
+        """Start every part; if one fails, stop those before it. An invited node joins only the cluster of `retry_join`.
 
         Raises:
             StartFailed: an address is in use, a certificate cannot be read, the data is corrupt.
@@ -194,6 +194,7 @@ class Server:
                 self._stop_traces = traces.start(self.config.traces, self._node_id, self.vault)
             managed = await self._prepare_certificate(self.config)  # first, because retry_join may name its ca.pem
             targets = self._join_targets()
+            self.lifecycle.inviters = targets if is_invited else []  # before any listener is open
             require_free_addresses(self.config, self.where)
             await self.listeners.prepare()
             if self._pool is not None:

@@ -32,6 +32,7 @@ from conclave.server.dev import DevFailed
 from conclave.server.options import DevOptions, Options, StartFailed
 from conclave.server.process import Action, Signals, show
 from conclave.server.reloading import Reloader
+from conclave.server.settings import is_invited
 from conclave.server.sockets import node_addresses
 from conclave.telemetry import logs, prometheus
 from conclave.telemetry.log_files import Rotation
@@ -133,7 +134,7 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: "
     loop.set_task_factory(server.vault.slow_log.new_task)
     manager = Notifier(os.environ, lambda: server.lifecycle.condition)
     with _pid_file(config.pid_file):
-        await server.start()
+        await server.start(is_invited=is_invited(options.config_paths))
         following = loop.create_task(manager.follow(), name="service manager")
         releasing = loop.create_task(release_memory(server.vault.pipeline.caches.forget_unused), name="memory")
         try:

@@ -1,8 +1,13 @@
 """Converts the configuration to the settings of the server's parts. `sockets.py` does this for addresses and listeners."""
 
+import contextlib
+import json
 import math
+import os
 import socket
+from collections.abc import Iterable
 from pathlib import Path
+from typing import Final
 
 import conclave
 from conclave import revision
@@ -15,6 +20,9 @@ from conclave.core.routing.mounts import LockoutSettings
 from conclave.system.backup.schedule import Schedule
 from conclave.system.lifecycle import NodeInfo
 from conclave.system.routes.provided import Diagnostics
+
+SETUP_STATE: Final = "setup.state"
+"""The record of `conclave setup`, beside the configuration."""
 
 
 def node_settings(config: ServerConfig) -> NodeSettings:
@@ -44,6 +52,20 @@ def declared_devices(config: ServerConfig) -> list[AuditDevice]:
         )
         for device in config.audit
     ]
+
+
+def is_invited(config_paths: Iterable[str]) -> bool:
+    """Tell whether `setup -join` has written this configuration, so that its `retry_join` names the inviting cluster.
+
+    An unreadable record, as under systemd, counts as an invitation, because `setup` writes `retry_join` only for one.
+    """
+    for path in map(Path, config_paths):
+        file = (path if path.is_dir() else path.parent) / SETUP_STATE
+        with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
+            if not os.access(file, os.F_OK) or json.loads(file.read_bytes())["admission"] is None:
+                continue
+        return True
+    return False
 
 
 def node_info(config: ServerConfig, where: Addresses, node_id: str) -> NodeInfo:

@@ -4,7 +4,7 @@ import selectors
 import socket
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -18,7 +18,7 @@ from conclave.client.invitations import Invitation, port_proof
 from conclave.client.pinning import anonymous, by_fingerprint, fetch_ca
 from conclave.client.settings import Settings
 
-__all__ = ["Admission", "Invitation", "accept"]
+__all__ = ["Admission", "Invitation", "accept", "cluster_ids"]
 
 CONNECT_SECONDS_MAX: Final = 5.0
 ACCEPT_SECONDS_MAX: Final = 30.0
@@ -33,7 +33,7 @@ class Admission(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         api_addresses: URLs of the other members.
-        node_id: of a member at the invited address, which this machine replaces; else "".
+        node_id: of a member at the invited address, which this machine replaces; or a free one, if the usual one is taken.
         ca_pem: "" if the members' CA is one of the system's.
         certificate_pem: "" if the cluster has its operator's own certificates.
         seal_files: the content of public files, by setting.
@@ -66,6 +66,16 @@ def accept(invitation: Invitation, key: ec.EllipticCurvePrivateKey, ca_pem: str 
     for url in data["required_addresses"]:
         _check_port(url)
     return msgspec.convert(data | {"ca_pem": data["ca_pem"] or ca_pem}, Admission)
+
+
+def cluster_ids(members: Sequence[str], fingerprint: str, ca_pem: str) -> Iterator[str]:
+    """Yield the cluster's id from each member that is unsealed, and has a certificate from the expected CA."""
+    for url in members:
+        settings = Settings(url, timeout_seconds=CONNECT_SECONDS_MAX)
+        with suppress(ServerError, KeyError):
+            yield anonymous(settings, _trusted(settings, fingerprint, ca_pem)).fetch("GET", "sys/seal-status")[
+                "cluster_id"
+            ]
 
 
 def _ask_members(invitation: Invitation, public_key: str, ca_pem: str) -> dict[str, Any]:

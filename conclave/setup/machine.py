@@ -20,6 +20,7 @@ from typing import Any, Final
 from typing_extensions import override
 
 from conclave.client.errors import CommandError
+from conclave.server.settings import SETUP_STATE
 from conclave.storage.environment import lock_directory
 from conclave.storage.errors import InUse
 
@@ -50,7 +51,7 @@ class Machine(ABC):
         self.tls = config / "tls"
         self.config_file = config / "conclave.hcl"
         self.seal_file = config / "seal.hcl"
-        self.progress_file = config / "setup.state"
+        self.progress_file = config / SETUP_STATE
         self.audit_log = logs / "audit.log"
 
     def lock(self) -> int:

@@ -32,6 +32,7 @@ class Progress(Struct):
         root_token: until it is revoked.
         invitation: the digest of the one that brought `admission`.
         key_pem: the key that an invitation is bound to, until the node is a member.
+        admission: the server looks for it, too; see `is_invited` in `server/settings.py`.
     """
 
     stage: Stage = Stage.EMPTY
@@ -60,7 +61,9 @@ class Progress(Struct):
         except FileNotFoundError:
             return Progress()
         except ValueError:
-            raise CommandError(f"{file} is damaged, so setup cannot continue. The server does not need it.") from None
+            raise CommandError(
+                f"{file} is damaged, so setup cannot continue. A member's server does not need it."
+            ) from None
 
     def save(self, file: Path) -> None:
         for leftover in file.parent.glob(f"{file.name}.*.incomplete"):

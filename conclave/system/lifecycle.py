@@ -63,7 +63,7 @@ from conclave.storage.barrier.seal import (
 from conclave.storage.errors import Corrupt, InvalidSealConfig, StorageError
 from conclave.system.join.discovery import PeerDiscovery
 from conclave.system.join.joiner import Joiner
-from conclave.system.join.requests import JoinTarget
+from conclave.system.join.requests import JoinTarget, has_cluster
 from conclave.system.seals.choice import Seals
 from conclave.system.unseal.ceremonies import (
     NewToken,
@@ -92,6 +92,10 @@ BEING_INITIALIZED: Final = "this node is being initialized; try again"
 NOT_FOUNDED: Final = (
     "an initialization, restore or migration was interrupted, and this node has no data; "
     "stop it, wipe its data directory, and do that again"
+)
+INVITED: Final = (
+    "this node was invited, and only joins the cluster in its retry_join blocks; "
+    "to use it for another cluster or a restore, remove these blocks and restart it"
 )
 TOO_OLD: Final = "invalid answer given: this node has an older version than the cluster; upgrade it, then join again"
 NO_PUBLIC_KEY: Final = (
@@ -167,6 +171,9 @@ class Lifecycle:
         node: this node's data for clients and peers.
         unsafe_options: the additional operations that the configuration allows.
         seals: the automatic seals of the configuration.
+
+    Attributes:
+        inviters: members of the cluster that has invited this node. If there are any, it takes no other cluster's data.
     """
 
     def __init__(
@@ -178,6 +185,7 @@ class Lifecycle:
     ) -> None:
         self.vault = vault
         self.node = node
+        self.inviters: Sequence[JoinTarget] = ()
         self.autopilot = AutopilotRules()
         self.unsafe_options = unsafe_options or UnsafeOptions()
         self.seals = seals or Seals()
@@ -384,10 +392,12 @@ class Lifecycle:
         """Check that this node may found a cluster.
 
         Raises:
-            InvalidRequest: it has one, or is founding or joining one.
+            InvalidRequest: it has one, is founding or joining one, or was invited to one.
         """
         if self.is_initialized or self._is_initializing:
             raise InvalidRequest(NOT_FOUNDED if self._is_half_founded else ALREADY_INITIALIZED)
+        if self.inviters:
+            raise InvalidRequest(INVITED)
 
     @contextlib.contextmanager
     def founding(self) -> Iterator[None]:
@@ -616,15 +626,29 @@ class Lifecycle:
         """Contact a cluster in order to join it. A member that misses others exchanges addresses; else nothing happens.
 
         Raises:
+            InvalidRequest: another cluster has invited this node.
             InternalError: the cluster did not respond, and no further attempts were requested.
             RequestError: likewise, if a node with an automatic seal could not become a member.
         """
         if self.vault.replica.node_state is NodeState.DETACHED:
-            await self._joiner.begin(target, is_voter=is_voter, keep_trying=keep_trying)
+            targets = await self._inviters_with(target.leader_api_address) if self.inviters else [target]
+            await self._joiner.begin(targets, is_voter=is_voter, keep_trying=keep_trying)
             if not keep_trying:
                 await self._unsealer.join_now()
         else:
             await self._discovery.begin(target, keep_trying=keep_trying)
+
+    async def _inviters_with(self, address: str) -> Sequence[JoinTarget]:
+        """Return the nodes through which an invited node joins, if a client names this one. The client's CA is not trusted.
+
+        Only a cluster's own CA shows that a further address is a member's; an operator's CA also signs for other servers.
+        """
+        named = structs.replace(self.inviters[0], leader_api_address=address.rstrip("/"))
+        if any(each.leader_api_address == named.leader_api_address for each in self.inviters):
+            return self.inviters
+        if self.node.is_tls_managed and address.startswith("https://") and await has_cluster(named):
+            return [named, *self.inviters]
+        raise InvalidRequest(INVITED)
 
     def retry_join(self, targets: Sequence[JoinTarget], *, is_voter: bool = True) -> None:
         """Contact these nodes repeatedly: to join, until one responds; as a member, whenever it misses others."""

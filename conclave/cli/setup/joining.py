@@ -1,5 +1,6 @@
 """Sets up an invited node. Its key is stored before the invitation is sent, so a repeat can send the invitation again."""
 
+from contextlib import suppress
 from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
@@ -9,12 +10,13 @@ from conclave.cli import reading
 from conclave.cli.setup import answers
 from conclave.cli.setup.founding import abandon
 from conclave.cli.setup.node import Node
-from conclave.client.errors import UsageError
+from conclave.client.errors import CommandError, UsageError
 from conclave.crypto.server_certificates import key_pem, new_key
 from conclave.formats.pem import certificates
+from conclave.formats.text import TextError
 from conclave.setup import seal_files
 from conclave.setup.files import File
-from conclave.setup.invitation import Admission, Invitation, accept
+from conclave.setup.invitation import Admission, Invitation, accept, cluster_ids
 from conclave.setup.progress import digest
 
 
@@ -63,6 +65,21 @@ def take_invitation(node: Node) -> str:
     if call.flags.text("address") and answers.address_of(call.flags.text("address")) != (progress.host, progress.port):
         raise UsageError(f"The invitation is for {progress.address}, not for this -address.")
     return text
+
+
+def is_in_other_cluster(node: Node, invitation_file: str) -> bool:
+    """Compare an unsealed node's cluster with the one that has invited it: in this file, or else in an earlier run."""
+    admission, status = node.progress.admission, node.status()
+    assert admission is not None, "only an invited node is compared"
+    members, fingerprint = admission.api_addresses, ""
+    with suppress(CommandError, TextError):  # A used invitation may have been deleted.
+        if invitation_file:
+            invitation = Invitation.parse(reading.document(invitation_file, node.call.stdin))
+            members, fingerprint = invitation.members, invitation.fingerprint
+    if found := set(cluster_ids(members, fingerprint, admission.ca_pem)):
+        return status.get("cluster_id") not in found
+    node.call.warn("Warning: no inviting member responds, so it is not checked that this node is in their cluster.")
+    return status.get("cluster_name") != admission.cluster_name
 
 
 def _accept(node: Node, text: str, ca_pem: str) -> None:

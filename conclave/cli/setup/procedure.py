@@ -31,7 +31,7 @@ def run(call: Call) -> None:
         elif _has_cluster(node):
             _compare_flags(node)
             node.start()
-            _finish(node)
+            _finish(node, call.flags.text("invitation-file"))
         elif call.flags.boolean("join"):
             joining.join(node)
             _finish(node)
@@ -93,7 +93,7 @@ def _how_to_empty(node: Node) -> str:
     return f"To give up its data, stop the server, move the content of {node.machine.data} away, and repeat this."
 
 
-def _finish(node: Node) -> None:
+def _finish(node: Node, invitation_file: str = "") -> None:
     if node.status().get("removed_from_cluster"):
         raise CommandError(
             "This node was removed from its cluster. It can join again only without its data, and with a new invitation."
@@ -101,6 +101,9 @@ def _finish(node: Node) -> None:
     progress = node.progress
     unseal_command = node.command("operator unseal")
     is_unsealed = node.unseal()
+    is_joining = progress.admission and (progress.key_pem or node.call.flags.boolean("join"))
+    if is_unsealed and is_joining and joining.is_in_other_cluster(node, invitation_file):
+        raise CommandError(f"This node is in another cluster than the one that has invited it.\n{_how_to_empty(node)}")
     if progress.root_token:
         if not is_unsealed:
             raise CommandError(f"There is no administrator yet. Run `{unseal_command}`, and repeat this command.")

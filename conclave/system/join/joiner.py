@@ -90,15 +90,15 @@ class Joiner:
         """Whether this node keeps trying to reach a cluster."""
         return self._retrying is not None and not self._retrying.done()
 
-    async def begin(self, target: JoinTarget, *, is_voter: bool, keep_trying: bool) -> None:
+    async def begin(self, targets: Sequence[JoinTarget], *, is_voter: bool, keep_trying: bool) -> None:
         """Contact a cluster; see `Lifecycle.begin_join`."""
         try:
-            await self._contact([target], is_voter=is_voter)
+            await self._contact(targets, is_voter=is_voter)
         except JoinFailed as error:
             self._failed(str(error))
             if not keep_trying:
                 raise InternalError(f"{NO_CHALLENGE}: {str(error)[:REASON_CHARACTERS_MAX]}") from error
-            self.retry([target], is_voter=is_voter)
+            self.retry(targets, is_voter=is_voter)
         if keep_trying:
             self.on_contacted()
 

@@ -4,11 +4,13 @@ import json
 import os
 import subprocess
 import sys
+from functools import partial
 from itertools import pairwise
 
 import pytest
 
 from conclave.setup.machine import Directory
+from tests.support.harness.clients import wait_until
 from tests.support.harness.ports import free_ports
 
 PASSWORD = "correct hörse battery"
@@ -54,6 +56,13 @@ class Box:
 
     def member_count(self):
         return len(json.loads(self.run("operator", "raft", "list-peers", "-format=json"))["data"]["config"]["servers"])
+
+    def restart(self):
+        """Restart the server without `setup`, as systemd does."""
+        self.machine.stop()
+        self.machine.start()
+        ask = partial(subprocess.run, [*CONCLAVE, "status"], capture_output=True, check=False, **self.options)
+        wait_until(lambda: b"Sealed" in ask().stdout, "the server", 60, 0.2)
 
     def kill_after(self, step, *words):
         command = [*CONCLAVE, *self.setup_words, *words]

@@ -6,6 +6,9 @@ A release empties the table.
 
 from typing import Final
 
-from tests.repo.stored_types.rules import Change
+from tests.repo.stored_types.rules import Change, Harmless
 
-CHANGES: Final[dict[str, Change]] = {}
+CHANGES: Final[dict[str, Change]] = {
+    "core.audit.search.query:Row.first_ns": Harmless("only sent; without it, a group counts as its last request"),
+    "core.audit.search.query:Row.versions": Harmless("only sent; without it, a group has only its highest version"),
+}

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Hashable, Iterable
 from enum import Enum, StrEnum
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from msgspec import Struct, structs
 
@@ -38,7 +38,7 @@ class Grouping(Enum):
 
     NONE = "none"  # a request
     CREATED = "created"  # a request that returned a credential
-    READS = "reads"  # the successful reads of a path, and in kv also the writes
+    READS = "reads"  # a path's successful reads with a version, those without one, or its writes
     REQUESTS = "requests"  # the served requests with the same entity, policies, operation and path
     PEOPLE = "people"  # the requests of one login of an entity
 
@@ -77,6 +77,10 @@ class Row(Struct, kw_only=True, omit_defaults=True, gc=False):
     handle: str = ""  # its accessor or serial number, as logged
     node: str = ""
     count: int = 1
+    first_ns: int = 0  # of a group's first request; 0 if that is `time_ns`, or from release 0.5.0
+    versions: tuple[int, ...] = ()  # of a group, sorted: the lowest `Row.VERSIONS_MAX`
+
+    VERSIONS_MAX: ClassVar = 64
 
     @property
     def characters(self) -> int:
@@ -129,7 +133,10 @@ class Rows:
         is_same = known.request_id == row.request_id
         last = max(known, row, key=lambda each: (_RANKS[each.outcome] if is_same else 0, each.time_ns))
         count = max(known.count, row.count) if is_same or is_copy else known.count + row.count
-        self._rows[key] = structs.replace(last, count=count, version=max(known.version, row.version))
+        first_ns = min(known.first_ns or known.time_ns, row.first_ns or row.time_ns) if count > 1 else 0
+        versions = sorted({*known.versions, known.version, *row.versions, row.version} - {0})
+        lowest, highest = tuple(versions[: Row.VERSIONS_MAX]), max(known.version, row.version)
+        self._rows[key] = structs.replace(last, count=count, version=highest, first_ns=first_ns, versions=lowest)
 
     def found(self, incomplete: Iterable[str]) -> Found:
         self._trim()
@@ -149,8 +156,8 @@ class Rows:
 def _key(grouping: Grouping, row: Row) -> Hashable:
     match grouping:
         case Grouping.READS:
-            operations = ("read", "create", "update", "patch") if row.mount_type in ("kv", "generic") else ("read",)
-            return (row.namespace, row.path) if row.operation in operations and row.outcome in SUCCESSES else None
+            is_use = row.operation in ("read", "create", "update", "patch") and row.outcome in SUCCESSES
+            return (row.namespace, row.path, row.operation == "read", row.version > 0) if is_use else None
         case Grouping.REQUESTS:
             key = row.entity_id, row.policies, row.token_namespace_id, row.namespace, row.operation, row.path
             return key if row.outcome in (*SUCCESSES, Outcome.NOT_FOUND) else None

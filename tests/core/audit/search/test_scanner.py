@@ -134,6 +134,7 @@ def test_a_group_counts_a_request_once_although_two_devices_have_it(tmp_path, gr
     (row,) = search_devices(Task(Query(policy="shop", grouping=grouping), "n", files, math.inf)).rows
 
     assert (row.count, row.version, row.time_ns) == (3, 3, 3 * 10**9)
+    assert (row.versions, row.first_ns) == ((1, 2, 3), 10**9)
 
 
 def test_created_credentials_have_their_handles():

@@ -77,7 +77,7 @@ def test_a_script_is_warned_only_of_deleted_users_and_of_policies_that_logins_ge
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("path", "words"), [("two/a", "two/data/a"), ("tow/data/a", "Nothing is mounted")])
+@pytest.mark.parametrize(("path", "words"), [("two/a", "two/data/a"), ("tow/data/a", "Did you mean the mount 'two/'")])
 def test_an_expected_denial_fails_at_a_mistaken_path(served, path, words):
     run = served("policy", "test", "-", stdin=f"policy default\ndeny read {path}\n")
 

@@ -177,7 +177,7 @@ def test(call: Call) -> int:
     rules = _content(call, call.argument(0), text)
     policies: list[str] = []
     documents: list[str] = []
-    failures = checks = 0
+    failures = checks = unchecked = 0
     for number, line in enumerate(rules.splitlines(), 1):
         words = line.partition("#")[0].split()
         match words:
@@ -192,6 +192,7 @@ def test(call: Call) -> int:
                 request = {"operation": operation, "path": path, "policies": policies, "document": "\n".join(documents)}
                 with doing(f"Error checking line {number}"):
                     found = _explained(call, request)
+                skipped = found.get("incomplete") or ()
                 # A mistaken "deny" passes whatever the policy says. Other lines need no mount, only the API path.
                 if (mistakes := found.get("mistakes")) and (expected == "deny" or not path.endswith(found["path"])):
                     failures += 1
@@ -199,13 +200,19 @@ def test(call: Call) -> int:
                 elif _result(found) != expected:
                     failures += 1
                     call.out(f"line {number}: expected {expected}: {operation} {path}\n  {found['reason']}")
+                elif skipped:
+                    unchecked += 1
+                    call.out(f"line {number}: not checked: {expected} {operation} {path}")
+                for sentence in skipped:
+                    call.out(f"  {printable(sentence)}")
             case _:
                 raise CommandError(
                     f'{call.argument(0)}:{number}: expected "allow", "deny", "approval", "policy" or "file"'
                 )
     if not checks:
         raise CommandError(f'{call.argument(0)}: nothing was tested; no line starts with "allow" or "deny"')
-    call.out(f"{checks - failures} of {checks} results are as expected")
+    rest = f"; {unchecked} not checked" if unchecked else ""
+    call.out(f"{checks - failures - unchecked} of {checks} results are as expected{rest}")
     return EXIT_OK if not failures else EXIT_LOCAL
 
 

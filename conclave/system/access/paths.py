@@ -1,7 +1,6 @@
 """The request that a question means. People spell a kv path as for `kv get`, and a misspelt path must not look safe."""
 
 import re
-from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
@@ -73,21 +72,6 @@ def absence(ctx: RequestContext, request: Resolved) -> str:
         if exists and permits(ctx, path, Operation.READ, {}) and exists() is False:
             return f"There is no secret at {path!r} now. If it is a folder, this leaves out the secrets in it."
     return ""
-
-
-def lacks_only_mount(request: Resolved, rule_paths: Iterable[str]) -> bool:
-    """Tell whether nothing is mounted at a path, but a rule spells the mount alike. Rules start at the root namespace."""
-    view, namespace = request.view, request.view.namespace.path
-    path = request.whole_path.removeprefix(namespace)
-    if view.is_sealed or view.router.locate(path).mount:
-        return False
-    start = namespace + "/".join(path.split("/")[: 2 if path.startswith("auth/") else 1]) + "/"
-    alike = (each.removeprefix(namespace) for each in rule_paths if each.startswith(start))
-    unmounted = [each for each in alike if view.router.locate(each).mount is None]
-    if kv_mounts := {found[1] for each in unmounted if (found := re.match("(.+?/)(?:meta)?data/", each))}:
-        relatives = (path.removeprefix(each) for each in kv_mounts if path.startswith(each))
-        return any(not _is_name_of_secret(each, request.operation) for each in relatives)
-    return bool(unmounted)
 
 
 def _is_name_of_secret(relative: str, requested: Operation) -> bool:

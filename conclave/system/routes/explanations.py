@@ -32,7 +32,8 @@ from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.system.access.decisions import denial, query_for, rank_of
 from conclave.system.access.holders import Holder, login_holder
 from conclave.system.access.logins import Logins
-from conclave.system.access.paths import Resolved, lacks_only_mount, resolve
+from conclave.system.access.mistakes import likely_mistake, skipped_templates
+from conclave.system.access.paths import Resolved, resolve
 from conclave.system.access.people import Person, find_person, person_of
 from conclave.system.access.reader import Reader, context_in
 from conclave.system.routes.access import Access
@@ -95,7 +96,8 @@ class ExplainOperations:
             return question.respond(query, owner, denial(reason))
         if sum(len(policy.rules) for policy in acl_inputs.policies) > RULES_AT_ONCE_MAX:
             return question.respond_later(query, owner)
-        return question.respond(query, owner, explain(query))
+        found, skipped = question.explain(query)
+        return question.respond(query, owner, found, incomplete=skipped)
 
 
 class _Question(Struct, frozen=True):
@@ -109,24 +111,26 @@ class _Question(Struct, frozen=True):
         return query_for(there, self.request, inputs.policies, filled.get, self.body.parameters)
 
     async def respond_later(self, query: Query, owner: Namespace) -> Response:
-        return self.respond(query, owner, await self.ctx.in_thread(partial(explain, query)))
+        found, skipped = await self.ctx.in_thread(partial(self.explain, query))
+        return self.respond(query, owner, found, incomplete=skipped)
+
+    def explain(self, query: Query) -> tuple[Explanation, list[str]]:
+        found, has_no_client = explain(query), self.body.policies is not None or self.body.document
+        return found, skipped_templates(query, found) if has_no_client else []
 
     def respond(self, query: Query, owner: Namespace, found: Explanation, **more: object) -> Response:
         names = [policy.name for policy in query.policies]
         unknown = sorted({name.lower() for name in self.body.policies or ()}.difference(names))
-        mistakes = list(filter(None, (self.request.correction, self.request.problem)))
+        mistakes = list(filter(None, [likely_mistake(self.request, query.policies, owner.path)]))
         mistakes += [f"There is no such policy: {name!r}." for name in unknown]
-        for mistake in mistakes:
-            self.ctx.warn(mistake)
-        rules = (rule for policy in query.policies for rule in policy.rules)
-        rule_paths = (owner.path + rule.path for rule in rules if "deny" not in rule.capabilities)
-        if self.request.problem and lacks_only_mount(self.request, rule_paths):
-            mistakes.remove(self.request.problem)  # A test server need not have the mount.
+        for warning in filter(None, (*mistakes, self.request.problem)):
+            self.ctx.warn(warning)
         if self.request.correction and found.is_allowed:
             self.ctx.warn("Only that API path is allowed. An application that requests the path as you typed it fails.")
         return Response(
             {
                 "allowed": found.is_allowed,
+                "caveats": [],
                 "deciding_rules": msgspec.to_builtins(found.deciding),
                 "grant": found.grant,
                 "incomplete": [],
@@ -162,7 +166,7 @@ async def _explain_person(question: _Question) -> Response:
     reason = found.reason + (f", for {label}" if label else "")
     if reader.incomplete and not found.is_allowed:
         reason += "; policies that are left out may allow it"
-    return question.respond(query, ctx.view.namespace, found, reason=reason, login=label, incomplete=reader.incomplete)
+    return question.respond(query, ctx.view.namespace, found, reason=reason, login=label, **reader.remarks)
 
 
 async def _person(reader: Reader, body: Explain) -> Person:
@@ -186,7 +190,7 @@ async def _inputs_of(reader: Reader, person: Person) -> AsyncIterator[tuple[str,
     for login in (each for each in person.logins if each.is_usable):
         holder = login_holder(reader, login)
         if holder.caveat:
-            reader.note(holder.caveat)
+            reader.caveat(holder.caveat)
         seen.add(names := tuple(sorted({*holder.policies, *rights.policies})))
         load = partial(acl_inputs_of, view, names, entity_id)
         yield login.spelling, load if entity_id else partial(_at_first_login, holder)

@@ -19,6 +19,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 import msgspec
 from msgspec import Raw, Struct
 
+from conclave.core.audit import bounds
 from conclave.core.audit.hashing import Hashers, hidden
 from conclave.core.audit.jsonx import Converted, as_jsonx
 from conclave.core.policy.permissions import Source, granting
@@ -199,6 +200,7 @@ class Subject(Struct, frozen=True):
     session: dict[Style, ShownToken] | None = None  # `Session.shown`, unless the token counts its uses
     identity_policies: tuple[str, ...] = ()
     sources: frozenset[Source] = frozenset()  # of the rules that permit the request
+    is_stranger: bool = False  # The client has no token that it may use, so `bounds.py` applies.
     shown: dict[tuple[Style, bool], Shown] = {}  # the common parts already computed, by device and by outcome
 
 
@@ -224,6 +226,8 @@ def request_record(
     record = _Record(_time(now_ns), "request", shown.auth, shown.request)
     if error is not None:
         record.error = _legible_error(error, style)
+        if subject.is_stranger:
+            bounds.cut_texts(record)
     return as_jsonx(record) if style.is_jsonx else encode(record)
 
 
@@ -259,10 +263,14 @@ def response_record(
         if outcome.wrap_info is not None:
             response.wrap_info = hidden(msgspec.to_builtins(outcome.wrap_info), style, _WRAP_CLEAR)
         if outcome.warnings:
-            response.warnings = [_warning(each, style) for each in outcome.warnings]
+            warnings = [_warning(each, style) for each in outcome.warnings]
+            response.warnings = bounds.first_texts(warnings) if subject.is_stranger else warnings
     elif not _is_nothing(outcome):
         response.data = hidden(dict(outcome.data), style, clear) | {"error": style.hide(_error_text(outcome))}
         record.error = _legible_error(outcome, style)
+    if subject.is_stranger:
+        bounds.cut_texts(record)
+        response.data = bounds.fitting(response.data)
     return as_jsonx(record) if style.is_jsonx else encode(record)
 
 
@@ -449,7 +457,9 @@ def _request(subject: Subject, style: Style, token: ShownToken, hashed: Hashed |
         request.remote_address,
         request.remote_port,
     )
-    if request.body or request.query:
+    if subject.is_stranger and bounds.is_too_large(request.body):
+        shown.data = {bounds.OMITTED: len(request.body)}
+    elif request.body or request.query:
         clear = mount.audit_non_hmac_request_keys if mount is not None else ()
         shown.data = hashed if hashed is not None and not clear else hidden(request_data(request), style, clear) or None
     if access := request.snapshot:
@@ -464,6 +474,10 @@ def _request(subject: Subject, style: Style, token: ShownToken, hashed: Hashed |
         for name in sorted(headers):
             header = headers[name]
             shown.headers[name] = hidden(header.values, style) if header.is_hashed else header.values
+    if subject.is_stranger:
+        bounds.cut_texts(shown)
+        shown.data = bounds.fitting(shown.data)
+        shown.headers = shown.headers and {name: bounds.first_texts(each) for name, each in shown.headers.items()}
     return shown
 
 

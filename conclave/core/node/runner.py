@@ -14,6 +14,7 @@ from conclave.core.audit.large_records import is_large_response
 from conclave.core.context.plans import Plan
 from conclave.core.local_node import LocalNode
 from conclave.core.node.forwarding import NO_LEADER
+from conclave.core.request.authorization import is_stranger
 from conclave.core.request.outcomes import Done, Outcome
 from conclave.core.request.request_audit import RequestAudit
 from conclave.core.request.slow_log import Place, SlowLog
@@ -50,12 +51,12 @@ class Runner:
         if (observer := self._node.pipeline.observer) is not None and not observer.is_running(request):
             observer.run(partial(self.run, step, stopped=stopped), request, done)
             return
-        if request.body and self.broker.has_to_hash(request):
-            self._node.spawn(self._hash_first(partial(self.run, step, request), request, done, stopped))
-            return
         began = self.slow_log.now()
         try:
-            step(request, done)
+            if request.body and self.broker.has_to_hash(request) and not is_stranger(request, self._node.reading()):
+                self._node.spawn(self._hash_first(partial(self.run, step, request), request, done, stopped))
+            else:
+                step(request, done)
         except (Exception, SystemExit) as error:  # noqa: BLE001  # The server goes on, even after a plugin's sys.exit.
             done(self.error_of(error, request.id))
         self.slow_log.ended(request, began)

@@ -299,7 +299,17 @@ class Authorizer:
             shown,
             () if grant is None else grant.rights.policies,
             frozenset() if authorized is None else authorized.permissions.sources,
+            authorized is None and is_stranger(request, view),
         )
+
+
+def is_stranger(request: Request, view: StateView) -> bool:
+    """Tell whether a request lacks a valid token that its client may use."""
+    with contextlib.suppress(PermissionDenied):
+        if (session := _session_of(request, view)) is not None:
+            _usable_grant(request, view, session.record)
+            return False
+    return True
 
 
 def _session_of(request: Request, view: StateView) -> Session | None:

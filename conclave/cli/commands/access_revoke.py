@@ -2,14 +2,15 @@
 
 from typing import Any, Final
 
-from conclave.cli.answers import LIST_FORMAT, ask, rows_table, show_answer
+from conclave.cli.answers import LIST_FORMAT, ask, remarks, rows_table, show_answer
 from conclave.cli.command import YES, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import EXIT_OK, CommandError, ServerError
+from conclave.formats.text import printable
 
 _ACTIONS: Final = ("kind", "name", "detail", "status")
 _REMAINING: Final = ("kind", "path", "detail", "command")
-_NOTHING: Final = "Nothing else was found that they may still hold."
+_NOTHING: Final = "Nothing else was found in what was checked."
 _OWN: Final = "WARNING! This locks you out: it is about your own login, and ends the token that you are using."
 
 
@@ -19,6 +20,7 @@ _OWN: Final = "WARNING! This locks you out: it is about your own login, and ends
     YES,
     Flag("dry-run", "Only show what would be blocked and revoked.", Kind.BOOLEAN),
     Flag("allow-self", "Go on even if you lock yourself out.", Kind.BOOLEAN),
+    Flag("replaced", 'Leave out the "not checked" rows at this path, which may end in *. Repeatable.', Kind.STRINGS),
     arguments=(1, 1),
     own_formats=("csv",),
     has_trailing_flags=True,
@@ -43,18 +45,21 @@ def revoke(call: Call) -> int:
     if answer["is_self"] and not allows_self:
         raise CommandError("Nothing is changed. To lock yourself out, add -allow-self.")
     if answer["actions"]:
-        call.confirm([*(f"Incomplete: {each}" for each in answer["incomplete"]), *_actions(answer).splitlines()])
-    answer = _ask(call, allow_self=allows_self)
+        call.confirm([*remarks(answer), *_actions(answer).splitlines()])
+    replaced = call.flags.strings("replaced")  # An older server rejects the field.
+    answer = _ask(call, allow_self=allows_self, **({"replaced": replaced} if replaced else {}))
     if not show_answer(call, answer, _REMAINING, left := answer["remaining"]):
         call.out(_actions(answer) + "\n")
-        nothing = "Nothing else was found, but this answer is incomplete." if answer["incomplete"] else _NOTHING
+        has_gaps = set(answer["incomplete"]).difference(answer.get("caveats", ()))
+        nothing = "Nothing else was found, but this answer is incomplete." if has_gaps else _NOTHING
         call.out(f"They may still hold:\n\n{rows_table(_REMAINING, left)}" if left else nothing)
+        call.out("\n".join(["", *map(printable, answer.get("checked", ()))]))
     if any(each["status"] != "done" for each in answer["actions"]):
         raise ServerError("Not everything was revoked.")
     return EXIT_OK
 
 
-def _ask(call: Call, **fields: bool) -> dict[str, Any]:
+def _ask(call: Call, **fields: object) -> dict[str, Any]:
     with doing("Error revoking access"):
         return ask(call, "POST", "sys/access/revoke", {"name": call.argument(0), **fields})
 

@@ -1,15 +1,16 @@
 """Which of the credentials that somebody got from a mount are still good, and the command that replaces or ends each.
 
-Whatever the client may not check counts as still good. The audit search has already shown it the path.
+A credential counts as good unless its end is certain. The audit search has already shown the client each path.
 """
 
 import inspect
 import re
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator
 from typing import Any, Final
 
 from msgspec import Struct, json
 
+from conclave.core.audit.search.periods import to_second
 from conclave.core.audit.search.query import Row
 from conclave.core.context.equivalents import permits
 from conclave.core.context.own_reads import OwnRead
@@ -26,21 +27,46 @@ from conclave.sdk.engine.reports import Certificates
 from conclave.sdk.errors import NotFound, RequestError
 from conclave.system.access.people import command_in
 from conclave.system.access.reader import PIECE, Reader, run_handler
+from conclave.system.access.values import leaves, parts_of, secrets_in
 from conclave.system.audit_search.members import is_logged_as
 
+NOT_CHECKED: Final = "not checked"
+_GONE: Final = "it is moved or deleted; replace it where it is used"
+_WITHOUT_VALUES: Final = re.compile(r"config$|(?:(?:detailed-)?metadata|subkeys|(?:un)?delete|destroy|rotate)/")
 _STATIC: Final = {"database": ("static-creds", "static-roles"), "ldap": ("static-cred", "static-role")}
 """By engine: the folders of a static role's password, and of the role."""
+_REWRAP: Final = "rotate the key, and rewrap its data"
 _BY_HAND: Final = (
-    ("aws", r"(?:creds|sts)/.+", 36, "if it is a session, it outlives its lease; revoke the role's sessions in IAM"),
-    ("aws", r"static-creds/.+", None, "unless the key was rotated since, delete the static role and write it again"),
-    ("gcp", r"token/.+|.+/token", 12, "an access token cannot be revoked"),
-    ("identity", r"oidc/client/.+", None, "to replace its secret, delete the client and write it again"),
-    ("identity", r"oidc/token/.+", 0, "an identity token verifies until it expires"),
-    ("kubernetes", r"creds/.+", 0, "the token of an existing service account outlives its lease"),
-    ("ssh", r"(?:sign|issue)/.+", 0, "an SSH certificate works until it expires, or hosts list it in RevokedKeys"),
-    ("transit", r"backup/.+|export/(?!public-key/|certificate-chain/).+", None, "rotate the key, and rewrap its data"),
+    (
+        "aws",
+        r"\w+ (?:creds|sts)/.+",
+        36,
+        "if it is a session, it outlives its lease; revoke the role's sessions in IAM",
+    ),
+    (
+        "aws",
+        r"read static-creds/.+",
+        None,
+        "unless the key was rotated since, delete the static role and write it again",
+    ),
+    ("gcp", r"\w+ (?:token/.+|.+/token)", 12, "an access token cannot be revoked"),
+    ("identity", r"read oidc/client/.+", None, "to replace its secret, delete the client and write it again"),
+    ("identity", r"read oidc/token/.+", 0, "an identity token verifies until it expires"),
+    ("identity", r"write mfa/method/totp/admin-generate", None, "destroy the TOTP seeds that they made for others"),
+    ("kubernetes", r"\w+ creds/.+", 0, "the token of an existing service account outlives its lease"),
+    ("kubernetes-signer", r"write sign", 0, "a signed token verifies until it expires"),
+    ("pki", r"write (?:.+/exported|config/ca|keys/import|.+/import/bundle)", None, "replace the CA that has this key"),
+    ("pki", r"write (?:.+/)?new-eab", None, "delete the binding key, or revoke the ACME account that has used it"),
+    ("ssh", r"\w+ (?:sign|issue)/.+", 0, "an SSH certificate works until it expires, or hosts list it in RevokedKeys"),
+    ("ssh", r"write (?:config/ca|issuers/import.*)", None, "if they supplied the private key, replace the CA"),
+    ("system", r"read raw/.+", None, "replace the secrets in this record"),
+    ("system", r"write events/webhooks/[^/]+(?:/rotate)?", None, "rotate the webhook's signing secret"),
+    ("totp", r"write keys/.+", None, "replace the seed, also where its codes are accepted"),
+    ("transit", r"read (?:backup|(?:byok-)?export(?!/public-key/|/certificate-chain/))/.+", None, _REWRAP),
+    ("transit", r"write (?:keys/.+/import(?:_version)?|restore(?:/.+)?)", None, _REWRAP),
+    ("transit", r"write (?:datakey/plaintext|derive-key)/.+", None, "encrypt the data again with a new data key"),
 )
-"""What no command ends: the engine, the path, the most hours that it lasts (0: the mount's; None: any), and advice."""
+"""What no command ends: the engine, the request, the most hours that it lasts (0: the mount's; None: any), and advice."""
 
 
 class Left(Struct, frozen=True):
@@ -51,72 +77,110 @@ class Left(Struct, frozen=True):
     detail: str
     command: str = ""
 
+    @property
+    def is_unchecked(self) -> bool:
+        return self.detail.partition("; ")[2].startswith(NOT_CHECKED)
+
+
+def without_mount(row: Row) -> Left | None:
+    """Return what may remain of a response whose mount is no longer at its path. The log does not say where that ended."""
+    paths = [row.path[each.end() :] for each in re.finditer("/", row.path)]
+    engine, folder = row.mount_type, _STATIC.get(row.mount_type, ("role-id",))[0]
+    is_secret = engine in ("kv", "generic") and not (paths and _WITHOUT_VALUES.match(paths[0]))
+    lasts = any(hours is None for path in paths for hours, _ in _by_hand(engine, row, path))
+    if is_secret or lasts or folder in row.path.split("/") or row.created in ("secret-id", "certificate"):
+        detail = _unchecked("its mount is moved or removed; replace it where it is used")
+        return Left("secret" if is_secret else "credential", row.namespace + row.path, _got(row, detail))
+    return None
+
 
 class Exposure:
-    """One mount. `written` has the times of the last writes to unversioned secrets, by their whole paths."""
+    """One mount."""
 
-    def __init__(self, reader: Reader, mount: Mount, written: Mapping[str, int]) -> None:
+    def __init__(self, reader: Reader, mount: Mount) -> None:
         self._reader = reader
         self._view = reader.view
         self._mount = mount
-        self._written = written
         self._spellings = is_logged_as(reader.view.root)
 
     async def left(self, rows: list[Row]) -> AsyncIterator[Left]:
         """Yield what remains of these responses."""
+        secrets: dict[str, list[Row]] = {}
         secret_ids: dict[str, dict[str, Row]] = {}
         certificates: dict[str, Row] = {}
+        engine = self._mount.engine_key
         async for row in cooperatively(rows, PIECE):
             path = row.path.removeprefix(self._mount.path)
             if row.created == "secret-id":
                 secret_ids.setdefault(path.rpartition("/")[0], {})[row.handle] = row
-            elif row.created == "certificate" and self._mount.engine_key == "pki":
+            elif row.created == "certificate" and engine == "pki":
                 certificates[row.handle or row.request_id] = row
-            elif secret := await self._secret(row, path):
-                yield secret
+            elif engine == "kv" or (engine == "kv-v2" and not _WITHOUT_VALUES.match(path)):
+                # A path from before an upgrade has no "data/".
+                secrets.setdefault(path if engine == "kv" else path.removeprefix("data/"), []).append(row)
+            elif password := await self._of_role(row, path):
+                yield password
             for each in self._others(row, path):
                 yield each
+        async for name, uses in cooperatively(secrets.items(), 1):
+            detail, command = await (self._unversioned(name) if engine == "kv" else self._versioned(name, uses))
+            if detail:
+                yield self._left("secret", uses[0], detail, *((command, self._mount.path + name) if command else ()))
         for role, by_handle in secret_ids.items():
             async for each in self._secret_ids(role, by_handle):
                 yield each
         async for each in self._certificates(certificates):
             yield each
 
-    async def _secret(self, row: Row, path: str) -> Left | None:
+    async def _of_role(self, row: Row, path: str) -> Left | None:
         engine, (folder, _, name) = self._mount.engine_key, path.partition("/")
-        if engine == "kv-v2" and folder not in ("config", "metadata", "subkeys"):
-            return await self._versioned(row, name if folder == "data" else path)  # or from before an upgrade
-        if engine == "kv" and self._written.get(row.namespace + row.path, 0) < row.time_ns:
-            exists = await self._ask(path) is not None
-            return self._left("secret", row, "no later write is logged", "kv edit", row.path) if exists else None
         if engine in _STATIC and folder == _STATIC[engine][0]:
             role = await self._ask(f"{_STATIC[engine][1]}/{name}")
             if role is None:
-                return self._left("credential", row, "the role is deleted; change the account's password")
-            if not _is_after(role.get("last_vault_rotation"), row):
+                return self._left("credential", row, _unchecked("the role is deleted; change the account's password"))
+            if not _is_after(role.get("last_vault_rotation"), row.time_ns):
                 rotation = f"{self._mount.path}rotate-role/{name}"
                 return self._left("secret", row, "the password of a static role", "write", "-f", rotation)
+        if engine == "approle" and path.endswith("/role-id"):
+            role = await self._ask(path.removesuffix("/role-id"))
+            if role is not None and not role.get("bind_secret_id"):
+                return self._left("credential", row, _unchecked("the role needs no secret id; give it a new role id"))
         return None
 
-    async def _versioned(self, row: Row, name: str) -> Left | None:
-        """A patch or a rollback keeps values in a new version, so the values decide if the client may read them."""
+    async def _unversioned(self, name: str) -> tuple[str, str]:
+        """Return a row's detail and command."""
+        if await self._ask(name) is None:
+            return _unchecked(_GONE), ""
+        return _unchecked("kv version 1 keeps no earlier values; replace each value"), "kv edit"
+
+    async def _versioned(self, name: str, uses: list[Row]) -> tuple[str, str]:
+        """Return a row's detail and command; no detail if each value that they saw is replaced."""
         if (metadata := await self._ask(f"metadata/{name}")) is None:
-            return None
-        path, versions = self._mount.path + name, metadata.get("versions", {})
-        earlier = [int(number) for number, each in versions.items() if not _is_after(each["created_time"], row)]
-        logged = row.version if row.operation == "read" else 0  # A write's row has that of an earlier read.
-        seen = min(logged or NEVER_NS, max(earlier, default=0))
+            return _unchecked(_GONE), ""
+        if not metadata:
+            return NOT_CHECKED, "kv edit"
+        versions = {int(number): each for number, each in metadata["versions"].items()}
+        seen = {number for row in uses for number in _seen(row, metadata["created_time"], versions)}
         if (current := await self._ask(f"data/{name}")) is None or (current and current["data"] is None):
-            can_return = str(seen) in versions and not versions[str(seen)]["destroyed"]
-            advice = f"deleted, but version {seen} can come back; change it where it is used, and destroy it"
-            return self._left("secret", row, advice) if can_return else None
-        if not metadata or seen == metadata["current_version"]:
-            command = "kv rotate" if metadata.get("generate") else "kv edit"
-            return self._left("secret", row, "unchanged" if metadata else "not checked", command, path)
-        before = await self._ask(f"data/{name}", version=seen) if seen and current else None
-        values = list(((before or {}).get("data") or {}).values())
-        kept = sorted(key for key, value in current.get("data", {}).items() if value in values)
-        return self._left("secret", row, f"unchanged keys: {', '.join(kept)}", "kv edit", path) if kept else None
+            last = max((each for each in seen & versions.keys() if not versions[each]["destroyed"]), default=0)
+            advice = f"deleted, but version {last} can come back; change it where it is used, and destroy it"
+            return advice if last else _unchecked(_GONE), ""
+        if metadata["current_version"] in seen:
+            return "unchanged", "kv rotate" if metadata.get("generate") else "kv edit"
+        # The log does not say which version a wrapped read asked for.
+        wrapped_ns = max((row.time_ns for row in uses if row.operation == "read" and not row.version), default=0)
+        perhaps = {number for number, each in versions.items() if not _is_after(each["created_time"], wrapped_ns)}
+        known, is_whole = set[str](), bool(current)
+        async for number in cooperatively(seen | perhaps, 1):
+            before = await self._ask(f"data/{name}", version=number) if number in versions else None
+            known |= secrets_in(data := (before or {}).get("data"))
+            is_whole &= data is not None or number not in seen
+        data = current.get("data", {})
+        if kept := sorted(key for key in data if not known.isdisjoint(leaves(data[key]))):
+            return f"unchanged keys: {', '.join(kept)}", "kv edit"
+        if kept := sorted(key for key in data if not known.isdisjoint(parts_of(data[key]))):
+            return _unchecked(f"a part of {', '.join(kept)} is unchanged; replace it if it is secret"), "kv edit"
+        return "" if is_whole else _unchecked("a version that they saw cannot be read; replace each value"), "kv edit"
 
     def _others(self, row: Row, path: str) -> Iterator[Left]:
         if row.created == "lease" and leases_of(self._view).lookup(row.handle):
@@ -124,10 +188,11 @@ class Exposure:
         if row.created == "token" and not row.handle and self._may_last(row) and _accepts_batch_token(self._view, row):
             detail = "a batch token; if it is an orphan, it works until it expires. The command ends ALL batch tokens"
             yield Left("token", row.namespace + row.path, detail, "conclave operator rotate -revoke-batch-tokens")
-        for engine, pattern, hours, advice in _BY_HAND:
-            fits = engine == self._mount.engine_key and re.fullmatch(pattern, path)
-            if fits and (hours is None or self._may_last(row, hours)):
-                yield self._left("certificate" if engine == "ssh" else "credential", row, advice)
+        for hours, advice in _by_hand(self._mount.engine_key, row, path):
+            if hours is None:
+                yield self._left("credential", row, _unchecked(advice))
+            elif self._may_last(row, hours):
+                yield self._left("certificate" if self._mount.engine_key == "ssh" else "credential", row, advice)
 
     async def _secret_ids(self, role: str, rows: dict[str, Row]) -> AsyncIterator[Left]:
         show = command_in(self._view, "access show", self._mount.path + role)
@@ -158,8 +223,8 @@ class Exposure:
             yield self._left("certificate", row, "its serial number is unknown; it may be valid until it expires")
 
     def _left(self, kind: str, row: Row, detail: str, *command: str) -> Left:
-        detail = f"got {rfc3339(row.time_ns - row.time_ns % NANOSECONDS)}; {detail}"
-        return Left(kind, row.namespace + row.path, detail, command_in(self._view, *command) if command else "")
+        words = command_in(self._view, *command) if command else ""
+        return Left(kind, row.namespace + row.path, _got(row, detail), words)
 
     def _may_last(self, row: Row, hours: int = 0) -> bool:
         seconds = hours * 3600 or self._reader.ctx.for_mount(self._mount).mount.max_lease_ttl_seconds
@@ -189,8 +254,45 @@ class Exposure:
         return {}
 
 
-def _is_after(time: str | None, row: Row) -> bool:
-    return time is not None and parse_rfc3339(time) > row.time_ns
+def _seen(row: Row, created: str, versions: dict[int, dict[str, Any]]) -> set[int]:
+    """Return the versions of a secret that a group of requests has read or written; 0 stands for some that are gone."""
+    first_ns = row.first_ns or row.time_ns
+    seen = {*row.versions, row.version} - {0}
+    if len(row.versions) == Row.VERSIONS_MAX:
+        seen |= {0, *(each for each in versions if row.versions[-1] < each < row.version)}
+    if not (row.version and row.operation == "read"):  # Only the time tells.
+        first, last = (
+            max(
+                (number for number, each in versions.items() if not _is_after(each["created_time"], time_ns)), default=0
+            )
+            for time_ns in (first_ns, row.time_ns)
+        )
+        seen |= {first, *(each for each in versions if first <= each <= last)}
+    if _is_after(created, first_ns):  # The secret was created again, so its numbers have a new meaning.
+        return {
+            0,
+            *(each for each in seen & versions.keys() if not _is_after(versions[each]["created_time"], row.time_ns)),
+        }
+    return seen
+
+
+def _by_hand(engine: str, row: Row, path: str) -> list[tuple[int | None, str]]:
+    request = f"{'read' if row.operation == 'read' else 'write'} {path}"
+    return [
+        (hours, advice) for key, pattern, hours, advice in _BY_HAND if key == engine and re.fullmatch(pattern, request)
+    ]
+
+
+def _got(row: Row, detail: str) -> str:
+    return f"got {to_second(row.time_ns)}; {detail}"
+
+
+def _unchecked(advice: str) -> str:
+    return f"{NOT_CHECKED}: {advice}. Then name its path in -replaced"
+
+
+def _is_after(time: str | None, time_ns: int) -> bool:
+    return time is not None and parse_rfc3339(time) > time_ns
 
 
 def _accepts_batch_token(view: StateView, row: Row) -> bool:

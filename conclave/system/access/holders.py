@@ -105,7 +105,7 @@ def login_holder(reader: Reader, login: Login, base: Holder | None = None) -> Ho
     if login.has_provider:
         caveat = (
             f"Only the provider behind {reader.view.namespace.path}{login.mount.path} knows who can log in, "
-            "and with which roles and groups. People are shown as far as their last login tells."
+            "and with which roles and groups. A login may get more policies than are shown, so no denial is certain."
         )
     return Holder(reader, login.kind, login.name, login.path, login.grants + grants, entity, groups, login, (), caveat)
 

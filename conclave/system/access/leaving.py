@@ -1,5 +1,6 @@
 """The order of `sys/access/revoke`: block a person, end what they hold, and list what remains."""
 
+import re
 from functools import partial
 from typing import Final
 
@@ -11,14 +12,16 @@ from conclave.core.local_node import LocalNode
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import MountContext, Response, Step
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.names import without_realm
 from conclave.system.access import revocation
 from conclave.system.access.namesakes import note_namesakes
-from conclave.system.access.people import Person, find_person
+from conclave.system.access.people import Person, command_in, find_person
 from conclave.system.access.reader import BATCH_TOKENS, PIECE, Reader
 from conclave.system.access.remaining import refreshed, remaining
 from conclave.system.access.revocation import CHANGED_AT_ONCE, Action
 
 _FOR_PEOPLE: Final = frozenset({"github", "ldap", "oidc", "okta", "radius"})
+_CHECKED: Final = "Checked in this namespace and below: their tokens and leases, and logins with a similar name."
 _NOT_DONE: Final = {
     ("login", "refused"): "The logins stay open: your token may not disable the entity, or needs an approval for that.",
     ("secret-id", "refused"): "Secret ids stay: your token may not destroy them, or needs an approval.",
@@ -29,7 +32,14 @@ _NOT_DONE: Final = {
 
 
 async def revoke(
-    node: LocalNode, jobs: JobRunner, ctx: RequestContext, name: str, *, is_dry: bool, allows_self: bool
+    node: LocalNode,
+    jobs: JobRunner,
+    ctx: RequestContext,
+    name: str,
+    replaced: list[str],
+    *,
+    is_dry: bool,
+    allows_self: bool,
 ) -> Step:
     """Return the last step; raises `InvalidRequest` before any change if the name is not that of one person."""
     reader = await Reader.open(ctx)
@@ -47,6 +57,7 @@ async def revoke(
     actions += [each async for each in revocation.endings(reader, person)]
     await _note_other_logins(reader, person)
     last: list[Action] = []
+    checked = [_CHECKED]
     if is_dry:
         async for action in cooperatively(actions, PIECE):
             action.status = "planned" if action.is_permitted(ctx) else "refused"
@@ -57,12 +68,13 @@ async def revoke(
             (last if ends_client else first).append(action)  # Each step needs the client's token.
         await _perform(ctx, first)
         await revocation.await_leases(jobs, actions)
-        left = [structs.asdict(each) for each in await remaining(node, reader, person)]
+        rows, searched = await remaining(node, reader, person, replaced)
+        left, checked = list(map(structs.asdict, rows)), checked + searched
 
     def conclude(step: MountContext) -> Response:
         revocation.perform(last, core_context(step))
         core_context(step).keep_response_out_of_log()  # It can be larger than an entry.
-        about = {"name": person.name, "dry_run": is_dry, "is_self": own is not None}
+        about = {"name": person.name, "dry_run": is_dry, "is_self": own is not None, "checked": checked}
         shown = [each.shown() for each in actions]
         return Response({**_remarks(reader, actions), **about, "actions": shown, "remaining": left})
 
@@ -84,6 +96,12 @@ async def _perform(ctx: RequestContext, actions: list[Action]) -> None:
 
 async def _note_other_logins(reader: Reader, person: Person) -> None:
     others = await note_namesakes(reader, person, "access revoke", "is not blocked")
+    names = {each.name for each in person.logins} | {without_realm(person.name)}
+    shown = {re.sub("[^a-z0-9-]", "-", f"token-{each.lower()}") for each in names}  # as the token method spells them
+    async for token in reader.tokens():
+        if token.display_name.lower() in shown and not revocation.login_token(reader.view, token, person.entity_ids):
+            command = command_in(reader.view, "token revoke", "-accessor", token.accessor)
+            reader.note(f"A token named {token.display_name} stays. If it was made for them, run `{command}`.")
     covered = {each.mount.accessor for each in (*person.logins, *others)}
     if any(each.kind == "user" for each in person.logins):
         for mount in reader.view.router.auth_mounts.values():

@@ -1,7 +1,8 @@
 """A person or an application: its logins, its entity, its tokens and its leases, found by a name that people know."""
 
+import re
 import shlex
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -15,11 +16,23 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.listing import all_paths
-from conclave.sdk.names import GENERATED_NAME
+from conclave.sdk.names import GENERATED_NAME, without_realm
 from conclave.system.access.logins import Login, Logins, name_of
 from conclave.system.access.reader import PIECE, Reader
 
 SPELLINGS_SHOWN_MAX: Final = 20
+_NAME_KEY: Final = re.compile(r"e?mail|upn|login|uid|(preferred_)?user_?name", re.IGNORECASE)
+_SHARED_KEYS: Final = (
+    "role",
+    "cert_name",
+    "org",
+    "service_account_namespace",
+    "team",
+    "group",
+    "department",
+    "manager",
+)
+"""Their values in metadata belong to many people."""
 
 
 class Person(Struct, frozen=True):
@@ -33,6 +46,11 @@ class Person(Struct, frozen=True):
     def entity_ids(self) -> set[str]:
         """The ids that its tokens and audit records can have."""
         return {self.entity.id, *self.entity.merged_entity_ids} if self.entity else set()
+
+    @property
+    def spelling(self) -> str:
+        """A name that finds it: that of a login, or else its entity's id."""
+        return next((each.spelling for each in self.logins if each.is_usable), self.entity.id if self.entity else "")
 
 
 def display_name(view: StateView, entity: Entity) -> str:
@@ -64,13 +82,16 @@ async def find_person(reader: Reader, name: str) -> Person:
     """
     if not name.strip():
         raise InvalidRequest("missing name")
-    return only_person(await find_people(reader, name.strip()), name)
+    found, bare = await find_people(reader, name.strip()), _bare(name.rpartition("/")[2])
+    near = [] if found else [each.spelling async for each in everybody(reader) if bare in names_of(reader, each)[0]]
+    return only_person(found, name, near)
 
 
-def only_person(found: list[Person], name: str) -> Person:
+def only_person(found: list[Person], name: str, near: Sequence[str] = ()) -> Person:
     """Return the one result of `find_people`; raises `InvalidRequest` for none, or several."""
     if not found:
-        raise InvalidRequest(f"there is no user, role or entity named {name!r} that your token may read")
+        hint = f"; did you mean {' or '.join(sorted(near[:SPELLINGS_SHOWN_MAX]))}?" if near else ""
+        raise InvalidRequest(f"there is no user, role or entity named {name!r} that your token may read{hint}")
     if len(found) > 1:
         spellings = sorted(_spelling(each, name.strip()) for each in found[:SPELLINGS_SHOWN_MAX])
         raise InvalidRequest(f"the name {name!r} is ambiguous; use one of: {', '.join(spellings)}")
@@ -112,6 +133,40 @@ async def _with_former_login(reader: Reader, logins: Logins, name: str) -> Async
             person = person_of(reader, logins, entity)
             if any(name.lower() in (each.name.lower(), each.spelling.lower()) for each in person.logins):
                 yield person
+
+
+async def everybody(reader: Reader) -> AsyncIterator[Person]:
+    """Yield each user and AppRole, even if the client may not list entities; then the other entities."""
+    logins, seen = await Logins.read(reader), set[str]()
+    async for login in cooperatively(logins, PIECE):
+        if (alias := logins.alias_of(login)) and (entity := reader.entity(alias.entity_id)):
+            if entity.id not in seen:
+                seen.add(entity.id)
+                yield person_of(reader, logins, entity)
+        elif login.alias_name:
+            yield Person(login.name, None, [login])
+    async for entity_id in reader.ids("entity", "entities"):
+        if entity_id not in seen and (entity := reader.entity(entity_id)):
+            yield person_of(reader, logins, entity)
+
+
+def names_of(reader: Reader, person: Person) -> tuple[set[str], set[str]]:
+    """Return a person's names, and the other values of their metadata. Two of the latter may be just a shared team."""
+    names, others = {person.name, *(each.name for each in person.logins)}, set[str]()
+    metadata = [each.alias_metadata for each in person.logins]
+    if entity := person.entity:
+        metadata.append(entity.metadata)
+        for alias in reader.identities.aliases_of(entity):
+            metadata += [alias.metadata, alias.custom_metadata]
+    for key, value in (item for each in metadata if each for item in each.items() if item[0] not in _SHARED_KEYS):
+        (names if _NAME_KEY.fullmatch(key) else others).add(value)
+    return set(map(_bare, names)) - {""}, set(map(_bare, others))
+
+
+def _bare(name: str) -> str:
+    r"""Return "alice" for `Alice@example.com`, `CORP\alice` and `uid=alice,dc=example`."""
+    first = re.match(r"\w+=([^,]+)", name)
+    return without_realm(first[1] if first else name).casefold()
 
 
 def _spelling(person: Person, asked: str) -> str:

@@ -7,18 +7,27 @@ from typing import Final
 
 from msgspec import structs
 
+from conclave.core.audit.search.periods import to_second
 from conclave.core.audit.search.query import ROWS_MAX, Grouping, Query, Row
 from conclave.core.context.targets import located
 from conclave.core.local_node import LocalNode
 from conclave.sdk.cooperative import cooperatively
-from conclave.system.access.exposure import Exposure, Left
+from conclave.system.access.exposure import Exposure, Left, without_mount
 from conclave.system.access.people import Person, command_in, tokens_of
 from conclave.system.access.reader import PIECE, Reader
 from conclave.system.access.revocation import login_token
 from conclave.system.audit_search.members import search_cluster
 
 SEARCH_SECONDS_MAX: Final = 25
-"""A second search gets half as much. Vault's clients give up after a minute."""
+"""Vault's clients give up after a minute."""
+_CHECKED: Final = (
+    "Checked in the audit logs {}: kv secrets, static roles, leases, tokens, secret ids, role ids, certificates, "
+    "and keys or seeds that they exported or imported."
+)
+_LIMITS: Final = (
+    "Not covered: copies of a value at other paths; what others gave them; passwords that they set outside kv; "
+    "what they did with a secret id, a root token or key shares; and engines of plugins."
+)
 
 
 async def refreshed(node: LocalNode, reader: Reader) -> Reader:
@@ -26,56 +35,65 @@ async def refreshed(node: LocalNode, reader: Reader) -> Reader:
     return await reader.at(node.reading().above(reader.view.namespace.id))
 
 
-async def remaining(node: LocalNode, reader: Reader, person: Person) -> list[Left]:
-    """Return what is still valid or unchanged."""
+async def remaining(
+    node: LocalNode, reader: Reader, person: Person, replaced: list[str]
+) -> tuple[list[Left], list[str]]:
+    """Return what is still valid or unchanged, and sentences about what was checked.
+
+    Args:
+        replaced: the paths of rows that cannot be checked, and that the client has dealt with. A last "*" matches any rest.
+    """
     if person.entity is None:
-        return []
+        return [], ["They have no entity that your token may read, so the audit logs were not searched."]
     if not person.logins:
         reader.note("This entity has no login, so none is blocked. The person may log in under another name.")
-    rows, written = await _search(node, reader, person)
+    rows, checked = await _search(node, reader, person)
     reader = await refreshed(node, reader)
-    readers = {each.view.namespace.id: each async for each in reader.downwards()}
     left = [each async for each in _orphans(reader, person)]
     if left or any(row.path == "auth/token/create-orphan" for row in rows):
         reader.note("This leaves out what their orphan tokens read. Count all that their policies allow as known.")
-    by_mount = defaultdict[tuple[str, str], list[Row]](list)
+    paths, folders = set(replaced), tuple(each[:-1] for each in replaced if each.endswith("*"))
+    async for each in _exposed(reader, rows):
+        if each.is_unchecked and (each.path in paths or each.path.startswith(folders)):
+            checked.append("Rows that could not be checked are left out where you named them as replaced.")
+        else:
+            left.append(each)
+    return list(dict.fromkeys(left)), list(dict.fromkeys(checked))
+
+
+async def _search(node: LocalNode, reader: Reader, person: Person) -> tuple[list[Row], list[str]]:
+    """Return what a person got, and what the search has covered."""
+    query = Query(who=tuple(sorted(person.entity_ids)), limit=ROWS_MAX)
+    seconds = min(SEARCH_SECONDS_MAX, reader.ctx.request.seconds_max / 3)
+    queries = (structs.replace(query, grouping=each) for each in (Grouping.READS, Grouping.CREATED))
+    reads, created = await asyncio.gather(*(search_cluster(node, reader.ctx, each, seconds) for each in queries))
+    for sentence in reads.incomplete + created.incomplete:
+        reader.note(sentence)
+    if reads.incomplete and not (reads.first_ns or reads.rows):
+        return created.rows, [_LIMITS]
+    period = (
+        f"from {to_second(reads.first_ns) if reads.first_ns else 'their start'} to {to_second(reader.view.wall_ns)}"
+    )
+    return reads.rows + created.rows, [_CHECKED.format(period), _LIMITS]
+
+
+async def _exposed(reader: Reader, rows: list[Row]) -> AsyncIterator[Left]:
+    readers = {each.view.namespace.id: each async for each in reader.downwards()}
+    by_mount, lost = defaultdict[tuple[str, str], list[Row]](list), dict[str, Left]()
     async for row in cooperatively(rows, PIECE):
         view, location = located(reader.view.root, row.namespace + row.path)
-        if location.mount is None:
-            reader.note("They used mounts that are moved, removed or sealed now. See `conclave audit search -who`.")
-        elif view.namespace.id in readers:
+        if view.namespace.id not in readers:
+            continue
+        if location.mount and row.mount_type in ("", location.mount.type):
             by_mount[view.namespace.id, location.mount.path].append(row)
+        elif (left := without_mount(row)) and lost.setdefault(left.path, left) is left:
+            yield left
     for (namespace_id, path), found in sorted(by_mount.items()):
         there = readers[namespace_id]
         if mount := there.view.router.locate(path).mount:
             await there.view.load_engines([mount])
-            left += [each async for each in Exposure(there, mount, written).left(found)]
-    return list(dict.fromkeys(left))
-
-
-async def _search(node: LocalNode, reader: Reader, person: Person) -> tuple[list[Row], dict[str, int]]:
-    """Return what a person got, and the times of the last writes to those secrets that store no time."""
-    who, written = tuple(sorted(person.entity_ids)), dict[str, int]()
-    seconds = min(SEARCH_SECONDS_MAX, reader.ctx.request.seconds_max / 3)
-
-    async def found(query: Query, seconds: float) -> list[Row]:
-        result = await search_cluster(node, reader.ctx, structs.replace(query, limit=ROWS_MAX), seconds)
-        for sentence in result.incomplete:
-            reader.note(sentence)
-        return result.rows
-
-    searches = (found(Query(who=who, grouping=each), seconds) for each in (Grouping.READS, Grouping.CREATED))
-    reads, created = await asyncio.gather(*searches)
-    if paths := [row.namespace + row.path async for row in cooperatively(reads, PIECE) if _is_v1(reader, row)]:
-        query = Query(paths=tuple(paths), operations=("create", "update"), grouping=Grouping.REQUESTS)
-        writes = reversed(await found(query, seconds / 2))
-        written = {row.namespace + row.path: row.time_ns for row in writes if row.entity_id not in who}
-    return reads + created, written
-
-
-def _is_v1(reader: Reader, row: Row) -> bool:
-    mount = located(reader.view.root, row.namespace + row.path)[1].mount
-    return mount is not None and mount.engine_key == "kv"
+            async for each in Exposure(there, mount).left(found):
+                yield each
 
 
 async def _orphans(reader: Reader, person: Person) -> AsyncIterator[Left]:

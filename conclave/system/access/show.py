@@ -1,5 +1,6 @@
 """The response of `sys/access/show`: a person's logins, groups, policies, tokens and leases."""
 
+from collections.abc import Iterable
 from typing import Any
 
 from msgspec import Raw
@@ -10,9 +11,9 @@ from conclave.core.tokens.store import TokenRecord
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
 from conclave.system.access.holders import holders_of, sources_of
-from conclave.system.access.logins import Login
+from conclave.system.access.logins import Login, Logins
 from conclave.system.access.namesakes import note_namesakes
-from conclave.system.access.people import Person, leases_held, tokens_of
+from conclave.system.access.people import SPELLINGS_SHOWN_MAX, Person, leases_held, tokens_of
 from conclave.system.access.reader import PIECE, Reader
 
 
@@ -22,6 +23,7 @@ async def described(reader: Reader, person: Person) -> dict[str, Any]:
     for caveat in filter(None, (each.caveat for each in holders)):
         reader.caveat(caveat)
     await note_namesakes(reader, person, "access show", "is left out")
+    await _note_directory_groups(reader, person)
     sources = sources_of(grant for each in holders for grant in each.grants)
     records, tokens = [each async for each in tokens_of(reader, person)], []
     async for record in cooperatively(records, PIECE):
@@ -49,6 +51,18 @@ async def described(reader: Reader, person: Person) -> dict[str, Any]:
         "tokens": tokens,
         "leases": leases,
     }
+
+
+async def _note_directory_groups(reader: Reader, person: Person) -> None:
+    """Only a token shows the policies that a login got from the groups of its auth method."""
+    mounts = {each.mount.path for each in person.logins if each.kind == "user" and each.has_provider}
+    logins: Iterable[Login] = await Logins.read(reader) if mounts else ()
+    groups = [each.spelling for each in logins if each.kind == "directory group" and each.mount.path in mounts]
+    if groups:
+        reader.note(
+            f"This leaves out the policies from {', '.join(groups[:SPELLINGS_SHOWN_MAX])} or other groups of the "
+            "directory, because their members are not stored. Give policies to external groups instead."
+        )
 
 
 def _login(login: Login) -> dict[str, Any]:

@@ -21,6 +21,12 @@ class RevokeAccess(Struct):
         bool, Meta(description="Only list the planned `actions`; change nothing, and do not search for credentials.")
     ] = False
     allow_self: Annotated[bool, Meta(description="Go on even if this ends the client's own token.")] = False
+    replaced: Annotated[
+        list[str],
+        Meta(
+            description='Paths of "not checked" rows that you have dealt with, to leave out. A last `*` matches any rest.'
+        ),
+    ] = []
 
 
 @dataclass
@@ -38,4 +44,6 @@ class AccessRevocationOperations:
 
         if unknown := sorted(ctx.request.parameters().keys() - set(body.__struct_fields__)):
             raise InvalidRequest(f"unknown field {unknown[0]!r}")  # A misspelt `dry_run` must not revoke.
-        return await revoke(self.node, self.jobs, ctx, body.name, is_dry=body.dry_run, allows_self=body.allow_self)
+        return await revoke(
+            self.node, self.jobs, ctx, body.name, body.replaced, is_dry=body.dry_run, allows_self=body.allow_self
+        )

@@ -243,6 +243,7 @@ def test_a_revocation_is_previewed_and_then_lists_what_remains(site, admin, ada)
     assert site.status("GET", ada.secret, token=ada.client_token) == 200
 
     done = admin.submit(preview.url, "revoke")
+    assert "Not covered: copies" in text_of(done)
 
     assert "Planned" in text_of(preview)
     assert "What they may still hold" not in text_of(preview)

@@ -28,7 +28,7 @@ def test_the_commands_on_the_page_block_and_unblock(tmp_path):
         assert "locks you out" in follow(own, variables, exit_code=1).stderr
         assert node.request("GET", "auth/token/lookup-self", None, token)[0] == 200
 
-        follow(commands_of("guides/auth/leaving.md"), variables)
+        assert "Not covered: copies" in follow(commands_of("guides/auth/leaving.md"), variables).stdout
 
         assert node.request("GET", "auth/token/lookup-self", None, token)[0] == 403
         assert node.request(*login)[0] == 200
@@ -94,8 +94,9 @@ def test_each_credential_fails_or_is_listed_with_a_command_that_ends_it(tmp_path
                 {name for name, it in accounts.items() if database.ask("SELECT 1", (it["username"], it["password"]))},
             )
 
-        def remaining():
-            return json.loads(follow("conclave access revoke dave -yes -format=json", variables).stdout)["remaining"]
+        def remaining(flags=""):
+            command = f"conclave access revoke dave -yes -format=json {flags}"
+            return json.loads(follow(command, variables).stdout)["remaining"]
 
         assert working() == (set(tokens), set(accounts))
         leader = cluster.leader()
@@ -115,4 +116,4 @@ def test_each_credential_fails_or_is_listed_with_a_command_that_ends_it(tmp_path
         logins = ({"role_id": "web", "secret_id": each} for each in (secret_id, others))
         assert [node.request("PUT", "auth/approle/login", each)[0] for each in logins] == [400, 200]
         assert cluster.get(node, f"pki/cert/{serial}")["revocation_time"]
-        assert [each["path"] for each in remaining()] == ["ssh/issue/r"]
+        assert [each["path"] for each in remaining("-replaced=kv/b")] == ["ssh/issue/r"]

@@ -211,6 +211,8 @@ def test_a_secret_is_listed_while_it_has_a_value_that_they_saw(audited, dave):
     left = {each["path"]: each["detail"].partition("; ")[2] for each in revoke(audited)["remaining"]}
 
     assert left.pop("secret/data/deleted").startswith("deleted, but version 1 can come back")
+    assert left.pop("secret/data/removed").startswith("not checked")
+    assert left.pop("secret/data/again").startswith("not checked")
     assert left == {"secret/data/same": "unchanged", "secret/data/patched": "unchanged keys: b"}
 
 
@@ -245,9 +247,9 @@ def test_in_a_namespace_only_an_administrator_of_the_root_gets_the_log(audited):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("engine", "folder"), [("kv-v2", "secret/data/"), ("kv", "secret/")])
-def test_a_secret_that_they_wrote_is_listed_until_another_replaces_it(audited, dave, engine, folder):
-    audited.mount(engine, "secret")
+def test_a_secret_that_they_wrote_is_listed_until_another_replaces_it(audited, dave):
+    audited.mount("kv-v2", "secret")
+    folder = "secret/data/"
     for name in "new", "edited", "replaced":
         dave.write(folder + name, {"data": {"a": "1"}})
     dave.read(folder + "edited")

@@ -2,7 +2,9 @@
 
 import pytest
 
+from conclave.sdk.errors import InvalidRequest
 from conclave.testing.server import Server
+from tests.support.approval_team import child
 from tests.system.access.test_leaving import ALL, DENY, add_user, log_in, revoke, works
 
 
@@ -74,3 +76,31 @@ def test_a_hidden_entity_is_not_named(vault):
     answer = show(vault.with_policy(f'{ALL}path "identity/entity/id/{entity_id}" {{ {DENY} }}'), "dave")
     assert "example.com" not in str(answer)
     assert "leaves out entities" in str(gaps(answer))
+
+
+@pytest.mark.parametrize("ask", [show, revoke])
+def test_a_short_name_gets_a_suggestion_and_no_guess(vault, ask):
+    add_login(vault, "eve@example.com")
+    with pytest.raises(InvalidRequest, match=r"did you mean oidc/eve@example\.com\?"):
+        ask(vault, "eve")
+
+
+def test_a_token_that_was_made_for_them_is_named(vault):
+    token = child(vault, display_name="Dave")
+    child(log_in(vault), display_name="dave")
+    (gap,) = gaps(revoke(vault, dry_run=True))
+    assert token.read("auth/token/lookup-self").data["accessor"] in gap
+
+
+def test_single_sign_on_is_a_caveat_and_no_gap(vault):
+    add_login(vault, "eve@example.com")
+    for answer in show(vault, "eve@example.com"), revoke(vault, dry_run=True):
+        assert answer["incomplete"] == answer["caveats"] != []
+
+
+def test_the_policies_of_directory_groups_are_said_to_be_missing(vault):
+    vault.enable_auth("ldap")
+    vault.write("auth/ldap/users/eve", {"policies": "own"})
+    assert gaps(show(vault, "eve")) == []
+    vault.write("auth/ldap/groups/ops", {"policies": "operate"})
+    assert "policies from ldap/ops" in gaps(show(vault, "eve"))[0]

@@ -1,0 +1,46 @@
+"""The comparison of a secret's values."""
+
+import pytest
+
+from conclave.system.access.values import parts_of, secrets_in
+
+TOKEN = "x7Kq92LmPz04Rt5Vw8Yb"
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("postgres://app:pw@db1/shop", "postgres://app:pw@db2/shop"),
+        ("postgres://app:p%40w@db1/shop", "p@w"),
+        ("redis://:a/b@db1", "redis://:a/b@db2"),
+        ("app:pw@tcp(db1)/shop", "app:pw@tcp(db2)/shop"),
+        ("app/pw@db1", "app/pw@db2"),
+        ("app:pw", "shop:pw"),
+        ("host=db1 password=pw", "host=db2 password=pw"),
+        ('{"host": "db1", "api_key": "pw"}', '{"host": "db2", "api_key": "pw"}'),
+        (f"https://a.example/hook/{TOKEN}", f"https://b.example/hook/{TOKEN}"),
+        ("pw", "Bearer pw"),
+        ({"db": {"host": "db1", "password": "pw"}}, {"other": ["db2", "pw"]}),
+        (1234, "1234"),
+    ],
+)
+def test_a_kept_password_is_found(before, after):
+    assert secrets_in(before) & parts_of(after)
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (
+            "postgres://app:old@prod-cluster-0123456789.example:5432/shop",
+            "postgres://app:new@prod-cluster-0123456789.example:5432/shop",
+        ),
+        ("postgres://app@db1", "postgres://app@db2"),
+        ("host=db password=old", "host=db password=new"),
+        ("db1:5432", "db2:5432"),
+        ("pw-1", "pw-10"),
+        ({"password": "old", "tls": True, "note": ""}, {"password": "new", "tls": True, "note": ""}),
+    ],
+)
+def test_a_replaced_password_is_not_found(before, after):
+    assert not secrets_in(before) & parts_of(after)

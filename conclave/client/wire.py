@@ -1,4 +1,4 @@
-"""Writes a small HTTP/1.1 request in one piece, and reads its whole response with llhttp.
+"""Writes a small HTTP/1.1 request in one piece, and reads its whole response.
 
 `http.client` sends the head and the body separately, and parses headers as e-mail. That doubles the CPU time of a
 call, which matters to the Kubernetes plugins.
@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Final
 from urllib.parse import urlsplit
 
-from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
+from conclave.formats.network.responses import FIELDS_BYTES_MAX, InvalidResponse, ResponseParser
 
 _RECEIVE_BYTES: Final = 16 << 10
 _NOT_IN_LINE: Final = re.compile(r"[\r\n\x00]")
@@ -37,50 +37,26 @@ def encoded(method: str, url: str, headers: Mapping[str, str], body: bytes) -> b
 
 
 class Response:
-    """A response that is read from a socket, up to `bytes_max` with its head. The `on_` methods are the parser's.
+    """A response that is read from a socket, up to `bytes_max` with its head.
 
     Raises:
         OSError, http.client.HTTPException: there is no complete response.
     """
 
     def __init__(self, sock: socket.socket, bytes_max: int) -> None:
-        self.status = 0
-        self.headers: list[tuple[str, str]] = []
+        parser, size = ResponseParser(FIELDS_BYTES_MAX), 0
         self.body = bytearray()
-        self.keeps_alive = False
-        self._is_complete = False
-        self._parser = HttpResponseParser(self)
-        try:
-            self._read(sock, bytes_max)
-        except (HttpParserError, HttpParserUpgrade) as error:
-            raise http.client.HTTPException(str(error)) from None
-        finally:
-            del self._parser  # it refers to this object
-
-    def on_header(self, name: bytes, value: bytes) -> None:
-        self.headers.append((name.decode("latin-1"), value.decode("latin-1")))
-
-    def on_headers_complete(self) -> None:
-        self.status = self._parser.get_status_code()
-
-    def on_body(self, piece: bytes) -> None:
-        self.body += piece
-
-    def on_message_complete(self) -> None:
-        self._is_complete = self.status >= 200  # an interim response precedes the real one
-        self.keeps_alive = self._parser.should_keep_alive()
-
-    def _read(self, sock: socket.socket, bytes_max: int) -> None:
-        size = 0
-        while not self._is_complete:
+        while not parser.is_complete:
             piece = sock.recv(_RECEIVE_BYTES)
-            if not piece:
-                self.keeps_alive = False
-                has_length = any(name.lower() in ("content-length", "transfer-encoding") for name, _ in self.headers)
-                if self.status < 200 or has_length:
-                    raise http.client.RemoteDisconnected("the response is incomplete")
-                return
             size += len(piece)
             if size > bytes_max:
                 raise http.client.HTTPException(f"it is larger than {bytes_max} bytes")
-            self._parser.feed_data(piece)
+            try:
+                if piece:
+                    self.body += parser.feed(piece)
+                else:
+                    parser.end()
+            except InvalidResponse as error:
+                raise (http.client.HTTPException if piece else http.client.RemoteDisconnected)(str(error)) from None
+        self.status, self.keeps_alive = parser.status or 0, parser.keeps_alive
+        self.headers = [(name.decode("latin-1"), value.decode("latin-1")) for name, value in parser.fields]

@@ -35,6 +35,8 @@ def test_a_header_with_a_line_break_is_rejected():
         (OK + b"Content-Length: 2\r\n\r\nab", True),
         (OK + b"Transfer-Encoding: chunked\r\n\r\n1\r\na\r\n1\r\nb\r\n0\r\n\r\n", True),
         (OK + b"Connection: close\r\nContent-Length: 2\r\n\r\nab", False),
+        (OK + b"Content-Length: 2\r\nContent-Length: 2\r\n\r\nab", False),
+        (OK + b"Content-Length: 2\r\n\r\nabcd", False),
         (b"HTTP/1.1 100 Continue\r\n\r\n" + OK + b"\r\nab", False),
     ],
 )

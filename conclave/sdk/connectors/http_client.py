@@ -10,6 +10,7 @@ Rules it enforces:
 * Certificates are checked, against the given authorities or the system's.
 * Redirects are not followed: credentials would go to an address that nobody configured.
 * A request is sent once, with its path as it was given. `with_retries` repeats it.
+* Responses are accepted as by Go's client (`formats/network/responses.py`).
 * Cookies are not kept: the calls of one client are made for different users.
 * Proxies of the environment are used as Go's programs do it (`formats/network/proxies.py`).
 * Messages name address and cause, and never what was sent, or the login and the query of the address.
@@ -310,7 +311,7 @@ class HttpClient:
             received += piece
             self._check_length(received)
         coding = reply.headers.get("Content-Encoding", "").strip().lower()
-        if "," in coding:
+        if "," in coding and any(each in coding for each in _COMPRESSED):
             raise Unavailable(f"{self._shown} responds with more than one Content-Encoding")
         if coding not in _COMPRESSED or not received:
             return bytes(received)

@@ -1,9 +1,11 @@
 """The connections of one `HttpClient`: a session of aiohttp, without those of its habits that are unsafe here.
 
 The library would follow redirects, keep cookies, decompress without a limit, normalize paths, and repeat a PUT or DELETE
-whose connection breaks. Its messages quote addresses and responses. It is slow to import, so do that in a thread.
+whose connection breaks. Its messages quote addresses and responses. Its parser is stricter than Go's, so it is replaced.
+It is slow to import, so do that in a thread.
 """
 
+import asyncio
 import base64
 import io
 import math
@@ -18,8 +20,13 @@ from typing import Any, Final
 from urllib.parse import quote
 
 import aiohttp
+from aiohttp.client_proto import ResponseHandler
+from aiohttp.http import RawResponseMessage
+from multidict import CIMultiDict, CIMultiDictProxy
 from typing_extensions import override
 from yarl import URL
+
+from conclave.formats.network.responses import InvalidResponse, ResponseParser
 
 SPARE_SECONDS: Final = 5.0
 """A connection is closed once it has not been needed for this long."""
@@ -98,7 +105,6 @@ class ConnectionPool:
             cookie_jar=aiohttp.DummyCookieJar(),
             auto_decompress=False,
             skip_auto_headers=["Content-Type"],
-            max_field_size=HEADER_BYTES_MAX,
             middlewares=[partial(_send_once, self._replies)],
         )
         weakref.finalize(self, self._session.detach)  # Only open connections need closing, but a session always warns.
@@ -142,10 +148,11 @@ async def _send_once(
 
 
 class _Connector(aiohttp.TCPConnector):
-    """Two of the overridden methods are private to the library. tests/sdk/connectors/test_http_wire.py covers them."""
+    """This and `_Handler` use private names of the library. tests/sdk/connectors/test_http_wire.py covers them."""
 
     def __init__(self, proxy_tls: ssl.SSLContext | None, **options: Any) -> None:
         super().__init__(resolver=aiohttp.ThreadedResolver(), **options)
+        self._factory = partial(_Handler, asyncio.get_running_loop())
         self._proxy_tls = proxy_tls
         self.protocols: weakref.WeakSet[Any] = weakref.WeakSet()
 
@@ -162,6 +169,11 @@ class _Connector(aiohttp.TCPConnector):
             connection.close()
 
     @override
+    async def _create_connection(self, *more: Any, **named: Any) -> ResponseHandler:
+        protocol = await super()._create_connection(*more, **named)
+        return protocol if isinstance(protocol, _Handler) else _Handler(asyncio.get_running_loop(), protocol)
+
+    @override
     def _get_ssl_context(self, req: aiohttp.ClientRequest) -> ssl.SSLContext | None:
         # A proxy must not get the system's client certificate, nor be checked with its authorities.
         return self._proxy_tls if self._proxy_tls and req.proxy is None else super()._get_ssl_context(req)
@@ -171,6 +183,63 @@ class _Connector(aiohttp.TCPConnector):
         if should_close or protocol.should_close:
             protocol.abort()  # Closing would wait for a server that may never read again.
         super()._release(key, protocol, should_close=should_close)
+
+
+class _Handler(ResponseHandler):
+    """A connection's protocol. The library for SOCKS makes its own, which is `replaced`."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, replaced: ResponseHandler | None = None) -> None:
+        super().__init__(loop)
+        self._replaced = replaced  # It closes the connection when it is freed.
+        if replaced is not None and replaced.transport is not None:
+            replaced.transport.set_protocol(self)
+            self.connection_made(replaced.transport)
+
+    @override
+    def set_response_params(self, *, skip_payload: bool = False, **options: Any) -> None:
+        early, self._tail = self._tail, b""  # A server may respond before it has the request.
+        super().set_response_params(skip_payload=skip_payload, **options)
+        self._parser = _Parser(self, is_head=skip_payload)  # type: ignore[assignment]  # It has what is called.
+        self.data_received(early)
+
+
+class _Parser:
+    """`ResponseParser` with the interface of the library's parser."""
+
+    def __init__(self, protocol: ResponseHandler, *, is_head: bool) -> None:
+        self._protocol = protocol
+        self._response = ResponseParser(HEADER_BYTES_MAX, is_head=is_head)
+        self._body = aiohttp.StreamReader(protocol, PIECE_BYTES, loop=asyncio.get_running_loop())
+
+    def feed_data(self, data: bytes) -> tuple[list[tuple[RawResponseMessage, aiohttp.StreamReader]], bool, bytes]:
+        """Return the response if its head has just arrived; no protocol is upgraded."""
+        response, had_head = self._response, self._response.status is not None
+        try:
+            piece = response.feed(data)
+        except InvalidResponse:
+            if not response.is_complete:
+                self._body.set_exception(aiohttp.ClientPayloadError())
+            raise
+        if piece:
+            self._body.feed_data(piece)
+        if data and response.is_complete:
+            if not response.keeps_alive:
+                self._protocol.force_close()
+            self._body.feed_eof()  # This releases the connection.
+        if had_head or response.status is None:
+            return [], False, b""
+        fields = CIMultiDict((name.decode("latin-1"), text.decode(errors="replace")) for name, text in response.fields)
+        version, reason = aiohttp.HttpVersion(*map(int, response.version.split(b"."))), response.reason.strip()
+        head = version, response.status, reason.decode(errors="replace"), CIMultiDictProxy(fields), (*response.fields,)
+        return [(RawResponseMessage(*head, False, None, False, False), self._body)], False, b""
+
+    def feed_eof(self) -> None:
+        if self._response.status is not None:  # Otherwise the library would fail the body of the previous response.
+            self._response.end()
+            self._body.feed_eof()
+
+    def pause_reading(self) -> None:
+        """Do nothing: without decompression, it is enough that the transport pauses."""
 
 
 def _is_quiet(connection: aiohttp.connector.Connection) -> bool:

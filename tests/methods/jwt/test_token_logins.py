@@ -186,6 +186,17 @@ def remote(request: pytest.FixtureRequest, world: World) -> World:
     return world
 
 
+def test_a_key_set_may_have_its_length_twice(world: World) -> None:
+    def respond(asked: Asked) -> HttpResponse:
+        body = json.dumps(world.idp.respond(asked)[1]).encode()
+        return 200, body, {"Content-Length": str(len(body))}
+
+    world.server.respond = respond
+
+    assert is_done(world.configure(jwks_url=f"{world.idp.address}/keys"))
+    assert auth_of(world.login())
+
+
 def test_keys_are_fetched_once(remote: World) -> None:
     auth_of(remote.login())
     before = len(remote.server.asked)

@@ -120,7 +120,9 @@ def verify_like_go(context: ssl.SSLContext) -> None:
 def adapt_urllib3() -> None:
     """Apply `verify_like_go` to urllib3. Its function is replaced, because the libraries of clouds take no context."""
     connection: Any = importlib.import_module("urllib3.connection")
-    original = connection.ssl_wrap_socket
+    original = getattr(connection, "ssl_wrap_socket", None)
+    if original is None:  # The name is private. Without it, urllib3 only checks more strictly.
+        return
 
     def wrap(*more: Any, **named: Any) -> Any:
         if isinstance(context := named.get("ssl_context"), ssl.SSLContext):

@@ -1,11 +1,12 @@
 """What the TLS context of a client verifies."""
 
+import importlib
 import ssl
 from datetime import UTC, datetime
 
 import pytest
 
-from conclave.formats.client_tls import Tls, TlsError, https_context, tls_context
+from conclave.formats.client_tls import Tls, TlsError, adapt_urllib3, https_context, tls_context
 from tests.api.sockets.test_client_certificates import Pair
 from tests.support.certificates import HOUR
 from tests.support.intermediates import ISSUER, ROOT, SIBLING, server_context
@@ -47,3 +48,11 @@ def test_https_follows_the_settings_of_the_system(name, monkeypatch, tmp_path):
     monkeypatch.setenv("SSLKEYLOGFILE", str(tmp_path / "keys"))
 
     assert getattr(https_context(Tls()), name) == getattr(ssl.create_default_context(), name)
+
+
+def test_a_urllib3_without_the_replaced_function_stays_as_it_is(monkeypatch):
+    monkeypatch.delattr("urllib3.connection.ssl_wrap_socket")
+
+    adapt_urllib3.__wrapped__()
+
+    assert not hasattr(importlib.import_module("urllib3.connection"), "ssl_wrap_socket")

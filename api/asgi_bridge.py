@@ -24,6 +24,7 @@ from conclave.api.listener_context import Address, Caller, ClientStream, Listene
 from conclave.api.protocol.body import Body
 from conclave.api.protocol.head import CHUNKED, Head
 from conclave.api.protocol.translate import MONITOR_PATH
+from conclave.formats.network.responses import FIELDS_BYTES_MAX, ResponseParser
 
 _DROPPED: Final = frozenset(
     {
@@ -65,6 +66,18 @@ class _Transport(asyncio.Transport):
         self._stream.read(wants_more=True)
 
 
+class _UnchunkedTransport(_Transport):
+    """Removes the chunks that uvicorn also sends with HTTP/1.0. Only for logs: chunks show that a download was cut."""
+
+    def __init__(self, stream: ClientStream, client: Address) -> None:
+        super().__init__(stream, client)
+        self._sent = ResponseParser(FIELDS_BYTES_MAX)
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        head = bytes(data).replace(b"transfer-encoding: chunked\r\n", b"") if self._sent.status is None else b""
+        super().write(head + self._sent.feed(bytes(data)))
+
+
 class AsgiBridge(HttpToolsProtocol):
     """One request in the application.
 
@@ -85,7 +98,8 @@ class AsgiBridge(HttpToolsProtocol):
 
     def begin(self, head: Head, stream: ClientStream, *, is_last: bool) -> None:
         """Start with the head of a request; its body follows through `feed`."""
-        self.connection_made(_Transport(stream, self._client))
+        is_plain = head.headers.is_old and head.path.endswith(MONITOR_PATH.encode())
+        self.connection_made((_UnchunkedTransport if is_plain else _Transport)(stream, self._client))
         self.data_received(canonical(head, is_last=is_last))
 
     @property

@@ -223,6 +223,18 @@ def test_an_upload_that_is_rejected_is_not_waited_for(serve: Callable[..., Any])
     assert b"permission denied" in response
 
 
+def test_the_log_has_no_chunks_with_http_1_0(serve: Callable[..., Any]) -> None:
+    async def scenario(served: Served) -> bytes:
+        served.vault.respond = lambda _: Response(download=FakeDownload(2))
+        async with served.connect() as client:
+            client.send(b"GET /v1/sys/monitor HTTP/1.0\r\n\r\n")
+            return await client.rest()
+
+    head, _, body = serve(scenario).partition(b"\r\n\r\n")
+
+    assert (b"chunked" in head, body) == (False, bytes(1000) + b"\1" * 1000)
+
+
 @pytest.mark.parametrize(("path", "is_closed"), [(b"sys/monitor", True), (b"sys/storage/raft/snapshot", False)])
 def test_only_an_endless_download_ends_with_the_clients_input(
     serve: Callable[..., Any], path: bytes, is_closed: bool

@@ -4,6 +4,8 @@ Keys are cached, so logins with a known key work while the provider is slow or d
 keys are fetched again. That happens at most once every `PAUSE_SECONDS`, and all waiting logins share the result. Keys that
 the provider no longer publishes are dropped. Old keys are refreshed in the background.
 
+Redirects are followed only for the public documents, and never from HTTPS to HTTP.
+
 Source: OpenID Connect Discovery 1.0, section 4; RFC 7517 (key sets).
 """
 
@@ -12,6 +14,7 @@ import hashlib
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Any, Final, TypeVar
+from urllib.parse import urljoin
 
 import msgspec
 from msgspec import Struct
@@ -35,6 +38,7 @@ FETCH_SECONDS_MAX: Final = 55.0
 """Requests share a fetch, so it has its own deadline. Vault's clients wait 60 seconds."""
 PUBLISHED_KEYS_MAX: Final = 256
 """Further entries of a key set are ignored, so that a huge one cannot block the event loop."""
+REDIRECTS_MAX: Final = 5
 DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
 KEY_SET: Final = "key set"
 LOGIN_ENDPOINTS: Final = "login endpoints"
@@ -218,10 +222,23 @@ class Provider(Copyable):
         return found
 
     async def _document(self, address: str, as_type: type[T]) -> T:
-        reply = await self.call("GET", address)
-        if not reply.is_success:
-            raise Unavailable(f"{shown_address(address)}: {reply.status} {reply.reason}")
-        return reply.read(as_type)
+        target = address
+        for _ in range(REDIRECTS_MAX + 1):
+            reply = await self.call("GET", target)
+            if reply.is_success:
+                return reply.read(as_type)
+            if reply.status not in (301, 302, 303, 307, 308) or not reply.headers.get("location"):
+                raise Unavailable(f"{shown_address(target)[:300]}: {reply.status} {reply.reason}")
+            target = _redirected(target, reply.headers["location"])
+        raise Unavailable(f"{shown_address(address)} has more than {REDIRECTS_MAX} redirects")
+
+
+def _redirected(address: str, location: str) -> str:
+    with suppress(ValueError):
+        target = urljoin(address, location)
+        if target.lower().startswith("https:") or not address.lower().startswith("https:"):
+            return target
+    raise Unavailable(f"{shown_address(address)[:300]} redirects to an address that is invalid, or without HTTPS")
 
 
 def fitting_keys(token: SignedToken, keys: Sequence[PublicKey]) -> list[PublicKey]:

@@ -197,6 +197,55 @@ def test_a_key_set_may_have_its_length_twice(world: World) -> None:
     assert auth_of(world.login())
 
 
+@pytest.mark.parametrize("status", [301, 302, 303, 307, 308])
+def test_a_providers_public_documents_may_redirect(world: World, status: int) -> None:
+    def redirect(asked: Asked) -> HttpResponse:
+        is_second = asked.path.startswith("/index.php")
+        target = other.address + asked.path.removeprefix("/index.php") if is_second else f"/index.php{asked.path}"
+        return status, None, {"Location": target}
+
+    with outside_server(world.idp.respond) as other:
+        world.server.respond = redirect
+
+        assert is_done(world.configure(oidc_discovery_url=world.idp.address))
+        assert auth_of(world.login())
+
+
+def test_the_login_of_an_address_does_not_follow_a_redirect_to_another_server(world: World) -> None:
+    with outside_server(world.idp.respond) as other:
+        world.server.respond = lambda _: (302, None, {"Location": f"{other.address}/keys"})
+
+        assert is_done(world.configure(jwks_url=world.idp.address.replace("//", "//a:canary@")))
+
+    assert [each.basic_login for each in (world.server.asked[-1], other.asked[-1])] == [("a", "canary"), ("", "")]
+
+
+@pytest.mark.parametrize(
+    ("location", "reason"),
+    [("/keys", "more than 5 redirects"), ("", "302"), ("http://[", "is invalid"), ("file:///x", "not an HTTP address")],
+)
+def test_a_redirect_that_leads_nowhere_is_rejected(world: World, location: str, reason: str) -> None:
+    world.idp.broken = (302, None, {"Location": location})
+
+    assert reason in rejection(world.configure(jwks_url=f"{world.idp.address}/keys"))
+
+
+@pytest.mark.parametrize(("has_tls", "reason"), [(False, "without HTTPS"), (True, "the certificate is not trusted")])
+def test_a_redirect_must_keep_https_and_the_ca(world: World, tmp_path: Path, has_tls: bool, reason: str) -> None:
+    roots = [issue(f"CN={name}", None, CA) for name in ("Root", "Other")]
+    contexts = [ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER) for _ in roots]
+    for root, context in zip(roots, contexts, strict=True):
+        context.load_cert_chain(issue("CN=idp", root, LOOPBACK).save(tmp_path / "idp.pem"))
+
+    with (
+        outside_server(world.idp.respond, contexts[1] if has_tls else None) as other,
+        outside_server(lambda _: (302, None, {"Location": f"{other.address}/keys"}), contexts[0]) as first,
+    ):
+        assert reason in rejection(world.configure(jwks_url=first.address, jwks_ca_pem=roots[0].pem))
+
+    assert not other.asked
+
+
 def test_keys_are_fetched_once(remote: World) -> None:
     auth_of(remote.login())
     before = len(remote.server.asked)

@@ -247,6 +247,7 @@ class Transport:
         login = b64encode(unquote(f"{via.username}:{via.password or ''}").encode()).decode()
         headers = {"Proxy-Authorization": f"Basic {login}"} if via.username else {}
         connection.set_tunnel(parts.hostname, _port(parts), headers)
+        connection.proxy = f"http://{via.netloc.rpartition('@')[2]}"
         return connection
 
 
@@ -437,14 +438,26 @@ class _UnixConnection(http.client.HTTPConnection):
 class _TlsConnection(http.client.HTTPSConnection):
     """HTTP over TLS, to a server whose certificate may have another name than its address."""
 
+    proxy = ""
+    """The address of its tunnel's proxy, without the login."""
+
     def __init__(self, host: str, port: int, name: str, timeout_seconds: float | None, context: ssl.SSLContext) -> None:
         super().__init__(host, port, timeout=timeout_seconds, context=context)
         self._tls = context
         self._name = name
 
     def connect(self) -> None:
-        http.client.HTTPConnection.connect(self)
+        try:
+            http.client.HTTPConnection.connect(self)
+        except (OSError, http.client.HTTPException) as error:
+            if not self.proxy:
+                raise
+            raise _ProxyFailed(f"proxyconnect tcp: the proxy {self.proxy}: {_reason(error, self.proxy)}") from error
         self.sock = self._tls.wrap_socket(self.sock, server_hostname=self._name)
+
+
+class _ProxyFailed(OSError):
+    """No tunnel was opened; the message is the whole reason."""
 
 
 def _parts(url: str) -> SplitResult:
@@ -497,4 +510,4 @@ def _reason(error: OSError | http.client.HTTPException, url: str) -> str:
         return "EOF"
     if isinstance(error, OSError) and error.strerror:
         return f"dial {place}: connect: {error.strerror.lower()}"
-    return f"malformed HTTP response: {error}"
+    return str(error) if isinstance(error, OSError) else f"malformed HTTP response: {error}"

@@ -35,9 +35,8 @@ def proxy_for(address: str, environment: Mapping[str, str]) -> str:
         return ""
     from conclave.formats.network import proxies
 
-    proxy = variable(environment, *OWN_VARIABLES)[1] or proxies.proxy_for(address, environment)
-    if proxy and "://" not in proxy:
-        proxy = f"http://{proxy}"
+    own = variable(environment, *OWN_VARIABLES)[1]
+    proxy = proxies.proxy_url(own) if own else proxies.proxy_for(address, environment)
     if proxy and not (proxy.startswith("http://") and is_address(proxy)):
         raise CommandError("the address of the HTTP proxy is not a URL like http://proxy:3128")
     return proxy

@@ -8,6 +8,7 @@ import pytest
 
 from conclave.client.connection import HttpRequest, Transport
 from conclave.client.errors import NoResponse
+from conclave.client.http_proxy import proxy_for
 from conclave.client.settings import Settings
 
 
@@ -24,6 +25,36 @@ def test_an_ipv6_address_without_a_port_gets_the_default(monkeypatch: pytest.Mon
     with pytest.raises(NoResponse, match="connection refused"):
         Transport(Settings(), ssl.create_default_context).send(HttpRequest("GET", url, {}, None))
     assert dialed == [("::1", port)]
+
+
+@pytest.mark.parametrize("variable", ["HTTPS_PROXY", "VAULT_PROXY_ADDR"])
+@pytest.mark.parametrize("login", ["", r"http://CORP\svc:canary@", "a:1/[canary]#@"])
+def test_a_proxy_that_is_down_is_named_without_its_login(variable: str, login: str) -> None:
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        place = f"127.0.0.1:{unused.getsockname()[1]}"
+        proxy = proxy_for("https://vault.test", {variable: login + place})
+
+        with pytest.raises(NoResponse) as caught:
+            Transport(Settings(), ssl.create_default_context, proxy=proxy).send(
+                HttpRequest("GET", "https://vault.test/v1/a", {}, None)
+            )
+
+    refused = f"dial tcp {place}: connect: connection refused"
+    assert caught.value.reason == f"proxyconnect tcp: the proxy http://{place}: {refused}"
+
+
+def test_a_mistyped_proxy_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object) -> None:
+        raise socket.gaierror
+
+    monkeypatch.setattr(socket, "create_connection", fail)
+    transport = Transport(Settings(), ssl.create_default_context, proxy="http://porxy.test:3128")
+
+    with pytest.raises(
+        NoResponse, match=r"the proxy http://porxy.test:3128: dial tcp: lookup porxy.test: no such host"
+    ):
+        transport.send(HttpRequest("GET", "https://vault.test/v1/a", {}, None))
 
 
 @pytest.mark.parametrize(("keeps_alive", "connections"), [(True, 1), (False, 2)])

@@ -9,16 +9,17 @@ Loopback addresses never use a proxy. `NO_PROXY` is a list with commas, whose in
     10.1.2.3:8500, [fd00::1]:443   an address or a name with a port: only that port
 """
 
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 
 def proxy_for(url: str, environment: Mapping[str, str]) -> str:
     """Return the URL of the proxy, which is not checked; "" for a direct connection, and for an invalid `url`."""
     try:
-        parts = urlsplit(url)
+        parts = urlsplit(with_quoted_login(url))
         host, port = parts.hostname or "", parts.port or (443 if parts.scheme == "https" else 80)
     except ValueError:
         return ""
@@ -26,7 +27,17 @@ def proxy_for(url: str, environment: Mapping[str, str]) -> str:
     exceptions = f"127.0.0.0/8,::1,{_variable(environment, 'no_proxy')}".lower().split(",")
     if not proxy or host == "localhost" or any(_covers(each.strip(), host, port) for each in exceptions):
         return ""
-    return proxy if "://" in proxy else f"http://{proxy}"
+    return proxy_url(proxy)
+
+
+def proxy_url(text: str) -> str:
+    """Return a proxy's address with a scheme. It has no path, so its login may have any character."""
+    return with_quoted_login(text if re.match(r"\w+://", text) else f"http://{text}", ".")
+
+
+def with_quoted_login(url: str, characters: str = "[^/?#]") -> str:
+    """Percent-encode the characters of a login that parsers of URLs reject, such as a domain's backslash."""
+    return re.sub(rf"^(\w+://)({characters}*@)", lambda it: it[1] + quote(it[2], "%:@", errors="surrogateescape"), url)
 
 
 def _variable(environment: Mapping[str, str], name: str) -> str:

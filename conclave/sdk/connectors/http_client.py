@@ -13,7 +13,7 @@ Rules it enforces:
 * Responses are accepted as by Go's client (`formats/network/responses.py`).
 * Cookies are not kept: the calls of one client are made for different users.
 * Proxies of the environment are used as Go's programs do it (`formats/network/proxies.py`).
-* Messages name address and cause, and never what was sent, or the login and the query of the address.
+* Messages name address, proxy and cause, and never what was sent, or the login and the query of the address.
 """
 
 import asyncio
@@ -22,9 +22,9 @@ import os
 import re
 import ssl
 import zlib
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 from urllib.parse import urlencode
 
 import msgspec
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from aiohttp import ClientResponse
     from yarl import URL
 
-    from conclave.sdk.connectors.http_pool import ConnectionPool
+    from conclave.sdk.connectors.http_pool import ConnectionPool, StreamedReply
 
 T = TypeVar("T")
 
@@ -184,6 +184,8 @@ class HttpClient:
         async with self._opening:
             if self._pool is None:
                 self._pool = (await asyncio.to_thread(_pool_maker, self._settings))()
+                if self._pool.shown_proxy:  # Any failure may be the proxy's.
+                    self._shown += f" (through the proxy {self._pool.shown_proxy})"
             return self._pool
 
     async def call(
@@ -193,7 +195,7 @@ class HttpClient:
         value: Any = None,
         *,
         headers: Mapping[str, str] | None = None,
-        form: Mapping[str, str] | None = None,
+        form: Mapping[str, str | Sequence[str]] | None = None,
     ) -> Reply:
         """Send a request and return the response, whatever its status is.
 
@@ -202,7 +204,7 @@ class HttpClient:
             path: appended to the address; with a leading slash, and percent-encoded.
             value: bytes are sent unchanged, other values as JSON; None for no body.
             headers: more headers.
-            form: fields that are sent as a form instead.
+            form: fields that are sent as a form instead; a list repeats its field.
 
         Raises:
             NotSent: the system cannot be reached, or the request has no time left.
@@ -215,7 +217,8 @@ class HttpClient:
             content = msgspec.json.encode(value)
             sent = {"Content-Type": "application/json"} | sent
         elif value is None and form:
-            content, sent = urlencode(form).encode(), {"Content-Type": "application/x-www-form-urlencoded"} | sent
+            content = urlencode(form, doseq=True).encode()
+            sent = {"Content-Type": "application/x-www-form-urlencoded"} | sent
         if not (seconds := seconds_left()):
             raise NotSent(f"the request has no time left to call {self._shown}")
         try:
@@ -238,12 +241,12 @@ class HttpClient:
     @contextlib.asynccontextmanager
     async def stream(
         self, method: str, path: str, content: bytes | AsyncIterable[bytes], headers: Mapping[str, str]
-    ) -> "AsyncIterator[ClientResponse]":
+    ) -> "AsyncIterator[StreamedReply]":
         """Yield a response with an unread body. The caller limits its time and size; errors as for `call`."""
         pool = self._pool or await self._opened()
         try:
             async with self._places, self._request(pool, method, path, content, headers) as reply:
-                yield reply
+                yield cast("StreamedReply", reply)
         except Exception as error:  # noqa: BLE001  # The library's types are imported late.
             raise self._named(error) from None
 

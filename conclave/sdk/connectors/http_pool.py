@@ -11,21 +11,25 @@ import io
 import math
 import re
 import select
+import socket
 import ssl
 import weakref
-from collections.abc import AsyncIterable, Mapping
+import zlib
+from collections.abc import AsyncIterable, AsyncIterator, Mapping
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from typing import Any, Final
 from urllib.parse import quote
 
 import aiohttp
+from aiohttp.abc import ResolveResult
 from aiohttp.client_proto import ResponseHandler
 from aiohttp.http import RawResponseMessage
 from multidict import CIMultiDict, CIMultiDictProxy
 from typing_extensions import override
 from yarl import URL
 
+from conclave.formats.network.proxies import with_quoted_login
 from conclave.formats.network.responses import InvalidResponse, ResponseParser
 
 SPARE_SECONDS: Final = 5.0
@@ -33,6 +37,7 @@ SPARE_SECONDS: Final = 5.0
 HEADER_BYTES_MAX: Final = 64 * 1024
 PIECE_BYTES: Final = 256 * 1024
 """A longer body is encrypted and sent in pieces."""
+_NUMERIC: Final = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f\ud800-\udfff]")
 _UNSAFE: Final = re.compile(r'[^!-~]|["<>]')
 
@@ -49,6 +54,21 @@ class _Broken(aiohttp.ClientConnectionError):
     """A failure that the library does not retry."""
 
 
+class StreamedReply(aiohttp.ClientResponse):
+    """A response with an unread body. Plugins also use these two names, which are those of httpx."""
+
+    @property
+    def status_code(self) -> int:
+        return self.status
+
+    async def aiter_bytes(self, chunk_size: int | None = None) -> AsyncIterator[bytes]:
+        """Yield the body in pieces, decompressed."""
+        is_compressed = self.headers.get("Content-Encoding", "").lower() in ("gzip", "deflate")
+        decompressor = zlib.decompressobj(zlib.MAX_WBITS | 32)
+        async for piece in self.content.iter_chunked(chunk_size or PIECE_BYTES):
+            yield decompressor.decompress(piece) if is_compressed else piece
+
+
 def parsed(address: str) -> URL:
     """Return an address whose path and query stay as they are, except for what a request line cannot hold.
 
@@ -57,7 +77,7 @@ def parsed(address: str) -> URL:
     """
     try:
         if not _CONTROL.search(address) and (parts := re.match(r"(\w+://[^/?#]+)([^#]*)", address)):
-            origin, rest = URL(parts[1]), _UNSAFE.sub(lambda found: quote(found[0]), parts[2])
+            origin, rest = URL(with_quoted_login(parts[1])), _UNSAFE.sub(lambda found: quote(found[0]), parts[2])
             if origin.raw_host:
                 return URL(f"{origin}{rest}", encoded=True)
     except ValueError:
@@ -81,6 +101,7 @@ class ConnectionPool:
         proxy: URL | None = None,
         proxy_tls: ssl.SSLContext | None = None,
     ) -> None:
+        self.shown_proxy = str(proxy.origin()) if proxy else ""
         options: dict[str, Any] = {"ssl": tls, "limit": 0, "keepalive_timeout": SPARE_SECONDS, "use_dns_cache": False}
         kind: type[Any] = _Connector
         if proxy is not None and proxy.scheme.startswith("socks"):
@@ -104,6 +125,7 @@ class ConnectionPool:
             timeout=aiohttp.ClientTimeout(connect=connect_seconds, ceil_threshold=math.inf),
             cookie_jar=aiohttp.DummyCookieJar(),
             auto_decompress=False,
+            response_class=StreamedReply,
             skip_auto_headers=["Content-Type"],
             middlewares=[partial(_send_once, self._replies)],
         )
@@ -151,8 +173,8 @@ class _Connector(aiohttp.TCPConnector):
     """This and `_Handler` use private names of the library. tests/sdk/connectors/test_http_wire.py covers them."""
 
     def __init__(self, proxy_tls: ssl.SSLContext | None, **options: Any) -> None:
-        super().__init__(resolver=aiohttp.ThreadedResolver(), **options)
-        self._factory = partial(_Handler, asyncio.get_running_loop())
+        super().__init__(resolver=_Resolver(), **options)
+        self._factory = partial[ResponseHandler](_Handler, asyncio.get_running_loop())
         self._proxy_tls = proxy_tls
         self.protocols: weakref.WeakSet[Any] = weakref.WeakSet()
 
@@ -183,6 +205,18 @@ class _Connector(aiohttp.TCPConnector):
         if should_close or protocol.should_close:
             protocol.abort()  # Closing would wait for a server that may never read again.
         super()._release(key, protocol, should_close=should_close)
+
+
+class _Resolver(aiohttp.ThreadedResolver):
+    """The library's flag `AI_ADDRCONFIG` hides 127.0.0.1 on a machine without another IPv4 address; likewise ::1."""
+
+    @override
+    async def resolve(self, host: str, port: int = 0, family: int = socket.AF_UNSPEC) -> list[ResolveResult]:
+        found = await asyncio.get_running_loop().getaddrinfo(host, port, family=family, type=socket.SOCK_STREAM)
+        numbers = [(kind, socket.getnameinfo(address, _NUMERIC)[0]) for kind, *_, address in found]  # with scopes
+        return [
+            {"hostname": host, "host": ip, "port": port, "family": kind, "proto": 0, "flags": 0} for kind, ip in numbers
+        ]
 
 
 class _Handler(ResponseHandler):
@@ -244,11 +278,11 @@ class _Parser:
 
 def _is_quiet(connection: aiohttp.connector.Connection) -> bool:
     """Tell whether nothing has followed the last response, not even an end that the event loop has yet to see."""
-    socket = None if connection.transport is None else connection.transport.get_extra_info("socket")
-    if socket is None or connection.protocol is None or connection.protocol.should_close:
+    sock = None if connection.transport is None else connection.transport.get_extra_info("socket")
+    if sock is None or connection.protocol is None or connection.protocol.should_close:
         return False
     if not hasattr(select, "poll"):  # Windows
         return True
     poll = select.poll()
-    poll.register(socket, select.POLLIN)
+    poll.register(sock, select.POLLIN)
     return not poll.poll(0)

@@ -1,6 +1,9 @@
 """What an HTTP client sends, how it reads responses, and how it passes proxies. On both event loops."""
 
 import asyncio
+import base64
+import gzip
+import socket
 import ssl
 from contextlib import aclosing, asynccontextmanager, closing, nullcontext, suppress
 from ipaddress import ip_address
@@ -194,7 +197,7 @@ def test_a_response_that_go_accepts_is_accepted(run, method, response, status, b
 
 
 @pytest.mark.parametrize(("method", "response", "status", "body", "_"), ACCEPTED.values(), ids=ACCEPTED)
-def test_a_response_may_arrive_byte_by_byte(method, response, status, body, _):  # noqa: PT019  # no fixture
+def test_a_response_may_arrive_byte_by_byte(method, response, status, body, _):
     parser = ResponseParser(http_pool.HEADER_BYTES_MAX, is_head=method == "HEAD")
 
     pieces = [parser.feed(bytes([byte])) for byte in response if not parser.is_complete]
@@ -275,6 +278,27 @@ def test_a_fault_after_a_response_spares_its_unread_body(run, is_cut):
             return await response.content.read()
 
     assert run(main()) == b"ok"
+
+
+def test_a_server_may_respond_before_it_has_the_request(run, monkeypatch):
+    async def handle(reader, writer):
+        writer.write(OK + b"junk")
+        await reader.read()
+
+    async def connect_late(self, *more, **named):
+        connection = await connect(self, *more, **named)
+        while not connection.protocol.should_close:  # noqa: ASYNC110  # the library has no event for early bytes
+            await asyncio.sleep(0)
+        return connection
+
+    async def main():
+        async with serving(handle) as address, aclosing(HttpClient(HttpSettings(address))) as client:
+            return await client.call("GET", "/")
+
+    connect = http_pool._Connector.connect
+    monkeypatch.setattr(http_pool._Connector, "connect", connect_late)
+
+    assert run(main()).body == b"ok"
 
 
 def test_endless_interim_responses_end_the_connection(run):
@@ -428,6 +452,50 @@ def test_a_cancelled_upload_does_not_wait_for_the_server(run):
     assert sizes == [0]
 
 
+@pytest.mark.parametrize(("coding", "body"), [(b"identity", b"ok"), (b"gzip", gzip.compress(b"ok", mtime=0))])
+def test_a_streamed_response_has_the_members_of_all_releases(run, coding, body):
+    sent = b"HTTP/1.1 200 OK\r\nContent-Encoding: %b\r\n\r\n%b" % (coding, body)
+
+    async def main():
+        async with (
+            serving(responding(sent, [], closes=True)) as address,
+            aclosing(HttpClient(HttpSettings(address))) as client,
+            client.stream("GET", "/", b"", {}) as response,
+        ):
+            return response.status, response.status_code, b"".join([each async for each in response.aiter_bytes()])
+
+    assert run(main()) == (200, 200, b"ok")
+
+
+def test_a_list_in_a_form_repeats_its_field():
+    async def echo(reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 200 OK\r\n\r\n" + await reader.readuntil(b"end"))
+
+    async def main():
+        async with serving(echo) as address, aclosing(HttpClient(HttpSettings(address))) as client:
+            return await client.call("POST", "/", form={"a": ["x", "y z"], "b": "end"})
+
+    assert asyncio.run(main()).body == b"a=x&a=y+z&b=end"
+
+
+def test_localhost_is_resolved_on_a_machine_without_another_address_of_its_family(monkeypatch):
+    def resolve(_host, port, _family, kind, _protocol, flags):
+        if flags & socket.AI_ADDRCONFIG:
+            raise socket.gaierror
+        return [(socket.AF_INET, kind, 0, "", ("127.0.0.1", port))]
+
+    async def main():
+        async with (
+            serving(responding(OK, [])) as address,
+            aclosing(HttpClient(HttpSettings(address.replace("127.0.0.1", "localhost")))) as client,
+        ):
+            monkeypatch.setattr(socket, "getaddrinfo", resolve)
+            return await client.call("GET", "/")
+
+    assert asyncio.run(main()).body == b"ok"
+
+
 # -- proxies --
 
 
@@ -506,6 +574,46 @@ def test_a_call_that_a_proxy_refuses_was_not_sent(run, monkeypatch, identity, sc
                 await through(monkeypatch, proxy.replace("http", scheme), HttpSettings(f"https://{NAME}", identity[0]))
 
     run(main())
+
+
+@pytest.fixture
+def set_proxy(monkeypatch):
+    for name in ("no_proxy", "NO_PROXY"):
+        monkeypatch.delenv(name, raising=False)
+    return lambda proxy: [monkeypatch.setenv(name, proxy) for name in ("HTTP_PROXY", "HTTPS_PROXY")]
+
+
+@pytest.mark.parametrize(
+    ("login", "in_address"), [(r"CORP\svc:pw", True), ('a@b:[\xe4] ^|"%:', True), ("a:1/?#://", False)]
+)
+def test_a_login_may_have_odd_characters(set_proxy, login, in_address):
+    heads = []
+
+    async def main():
+        async with serving(responding(OK, heads)) as proxy:
+            set_proxy(proxy.replace("//", f"//{login}@"))
+            async with aclosing(HttpClient(HttpSettings(f"http://{login * in_address}@{NAME}"))) as client:
+                await client.call("GET", "/")
+
+    asyncio.run(main())
+    assert heads[0][0].count(b"Authorization: Basic %b\r\n" % base64.b64encode(login.encode())) == 1 + in_address
+
+
+@pytest.mark.parametrize("scheme", ["http", "https", "socks5"])
+@pytest.mark.parametrize("address", [f"http://{NAME}", f"https://{NAME}"])
+def test_a_proxy_that_is_down_is_named_without_its_login(set_proxy, identity, scheme, address):
+    async def main():
+        async with aclosing(HttpClient(HttpSettings(address, identity[0]))) as client:
+            await client.call("GET", "/")
+
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        place = f"127.0.0.1:{unused.getsockname()[1]}"
+        set_proxy(rf"{scheme}://CORP\svc:1/canary@{place}")
+        with pytest.raises(NotSent) as caught:
+            asyncio.run(main())
+
+    assert caught.value.messages[0] == f"{address} (through the proxy {scheme}://{place}): connection refused"
 
 
 # -- TLS --

@@ -17,6 +17,7 @@ Each setting comes from the first of these places that has it:
 `VAULT_DISABLE_USER_LOCKOUT` overrides all of them. Source: Vault's page "User lockout".
 """
 
+import logging
 from bisect import insort
 from collections.abc import AsyncIterator, Mapping, Sequence
 from enum import Enum, auto
@@ -41,6 +42,8 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Login, MountContext, Response, Storage
 from conclave.sdk.errors import InvalidCredentials, InvalidRequest, PermissionDenied
 from conclave.sdk.listing import MERGED_AT_ONCE, PIECE_NAMES, all_paths
+
+log = logging.getLogger(__name__)
 
 NAMES_MAX: Final = 100_000
 """Limit of counted names of each `Existence`; the mount with the most loses the one with its oldest failure."""
@@ -300,6 +303,11 @@ class Lockouts:
         forgotten_ns = now_ns + max(rules.duration_seconds, rules.counter_reset_seconds) * NANOSECONDS
         self._reset(accessor, claimed)
         table.put(accessor, key, _Failures(key, count, now_ns, forgotten_ns))
+        if count >= rules.threshold and existence in STORED_MAX:  # Invented names would flood the log.
+            # An unconfirmed name may be a mistyped password, and a role id is half of a credential.
+            user = key if existence is Existence.KNOWN and context.engine.type != "approle" else "(hidden)"
+            fields = {"mount_accessor": accessor, "user": user, "seconds": rules.duration_seconds}
+            log.warning("a user is locked out after failed logins; see sys/locked-users", extra=fields)
 
     def _reset(self, accessor: str, name: str) -> None:
         for table in self._tables.values():

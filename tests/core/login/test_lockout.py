@@ -273,3 +273,22 @@ def test_a_role_id_is_locked_in_every_spelling_that_a_login_accepts(spelling):
         method.fail("1")
 
         assert vault.run(method.login(spelling, "1-0")) is PermissionDenied
+
+
+def test_each_lockout_is_logged_once_and_without_credentials(method, caplog):
+    def logged():
+        return [each.user for each in caplog.records if "locked out" in each.message]
+
+    shown = {"userpass": "bob", "approle": "(hidden)"}[method.kind]
+    method.fail(times=1)
+    method.fail("invented", 5)
+    assert logged() == []
+
+    method.fail(times=5)
+    method.new_term()
+    method.fail()
+    assert logged() == [shown]
+
+    method.unlock()
+    method.fail()
+    assert logged() == [shown, shown]

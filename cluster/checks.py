@@ -26,8 +26,7 @@ def page_named(name: str) -> str:
     return f"docs/guides/{name}.md" if "/" in name else f"docs/guides/emergencies/{name}.md"
 
 
-_LOG: Final = "journalctl -u conclave -n 50"
-_STATUS: Final = "conclave status {at}"
+UNSEAL: Final = "conclave operator unseal"
 _CLOCK: Final = "conclave read {at} sys/clock"
 _READ: Final = "conclave read {at} {within} {subject}"
 _REPLICATION: Final = "conclave operator replication status {at}"
@@ -45,38 +44,38 @@ class Check(Enum):
         label: its name in responses and metrics.
         severity: the effect of its failure.
         page: its remedy in the manual.
-        command: the next step, which must do no harm whatever the cause. `Problem.command` fills in the names.
+        command: the next step, if one works and does no harm whatever the cause. `judging.py` drops or adapts it.
         alerts: the alert rules that lead to its page.
     """
 
-    STORE = "store", Severity.FAILED, Kind.NODE, "store-unavailable", _LOG, "StoreUnavailable"
-    LOG = "log", Severity.FAILED, Kind.NODE, "node-unhealthy", _LOG, "NodeUnhealthy"
-    STATE = "state", Severity.FAILED, Kind.NODE, "state-corrupt", _LOG
-    STATE_AGREEMENT = "state_agreement", Severity.FAILED, Kind.NODE, "state-corrupt", _LOG
+    STORE = "store", Severity.FAILED, Kind.NODE, "store-unavailable", "", "StoreUnavailable"
+    LOG = "log", Severity.FAILED, Kind.NODE, "node-unhealthy", "", "NodeUnhealthy"
+    STATE = "state", Severity.FAILED, Kind.NODE, "state-corrupt"
+    STATE_AGREEMENT = "state_agreement", Severity.FAILED, Kind.NODE, "state-corrupt"
     CLOCK = "clock", Severity.FAILED, Kind.NODE, "clock-wrong", _CLOCK
-    AUDIT = "audit", Severity.UNAVAILABLE, Kind.NODE, "audit-fails", _LOG, "AuditFailure"
-    NO_RESPONSE = "no_response", Severity.UNAVAILABLE, Kind.CLUSTER, "node-lost", _LOG
-    NO_LEADER = "no_leader", Severity.UNAVAILABLE, Kind.CLUSTER, "no-leader", _LOG, "NoActiveNode"
-    REMOVED = "removed", Severity.UNAVAILABLE, Kind.CLUSTER, "node-lost", _LOG
-    UNINITIALIZED = "uninitialized", Severity.UNAVAILABLE, Kind.CLUSTER, "cannot-join", _LOG
-    OLD_VERSION = "old_version", Severity.UNAVAILABLE, Kind.CLUSTER, "node-lost", _UPGRADE
-    UNREACHABLE = "unreachable", Severity.UNAVAILABLE, Kind.CLUSTER, "node-lost", _STATUS, "MemberDown"
-    SEALED = "sealed", Severity.UNAVAILABLE, Kind.CLUSTER, "sealed", "conclave operator unseal {at}", "Sealed"
-    AUTHORITY = "authority", Severity.DEGRADED, Kind.NODE, "node-unhealthy", _LOG
-    CLUSTER_PORT = "cluster_port", Severity.DEGRADED, Kind.NODE, "node-unhealthy", _LOG
-    DATA_DISK = "data_disk", Severity.DEGRADED, Kind.NODE, "node-unhealthy", "df -h"
-    FILE_DESCRIPTORS = "file_descriptors", Severity.DEGRADED, Kind.NODE, "node-unhealthy", _LOG
-    LEADER_CONNECTION = "leader_connection", Severity.DEGRADED, Kind.NODE, "no-leader", _LOG
-    LAGGING = "lagging", Severity.DEGRADED, Kind.CLUSTER, "node-unhealthy", _STATUS, "MemberUnhealthy"
+    AUDIT = "audit", Severity.UNAVAILABLE, Kind.NODE, "audit-fails", "", "AuditFailure"
+    NO_RESPONSE = "no_response", Severity.UNAVAILABLE, Kind.CLUSTER, "node-lost"
+    NO_LEADER = "no_leader", Severity.UNAVAILABLE, Kind.CLUSTER, "no-leader", "", "NoActiveNode"
+    REMOVED = "removed", Severity.UNAVAILABLE, Kind.CLUSTER, "node-lost"
+    UNINITIALIZED = "uninitialized", Severity.UNAVAILABLE, Kind.CLUSTER, "cannot-join"
+    OLD_VERSION = "old_version", Severity.UNAVAILABLE, Kind.CLUSTER, "node-lost"
+    UNREACHABLE = "unreachable", Severity.UNAVAILABLE, Kind.CLUSTER, "node-lost", "", "MemberDown"
+    SEALED = "sealed", Severity.UNAVAILABLE, Kind.CLUSTER, "sealed", f"{UNSEAL} {{at}}", "Sealed"
+    AUTHORITY = "authority", Severity.DEGRADED, Kind.NODE, "node-unhealthy"
+    CLUSTER_PORT = "cluster_port", Severity.DEGRADED, Kind.NODE, "node-unhealthy"
+    DATA_DISK = "data_disk", Severity.DEGRADED, Kind.NODE, "node-unhealthy"
+    FILE_DESCRIPTORS = "file_descriptors", Severity.DEGRADED, Kind.NODE, "node-unhealthy"
+    LEADER_CONNECTION = "leader_connection", Severity.DEGRADED, Kind.NODE, "no-leader"
+    LAGGING = "lagging", Severity.DEGRADED, Kind.CLUSTER, "node-unhealthy", "", "MemberUnhealthy"
     ARCHIVE = "archive", Severity.WARNING, Kind.NODE, "backup-fails", _ARCHIVE, "ArchiveFailing ArchivePaused"
-    AUDIT_DEVICE = "audit_device", Severity.WARNING, Kind.NODE, "audit-fails", _LOG, "AuditCheckpointsFail"
-    CERTIFICATE = "certificate", Severity.WARNING, Kind.NODE, "node-unhealthy", _LOG, "CertificateExpires"
+    AUDIT_DEVICE = "audit_device", Severity.WARNING, Kind.NODE, "audit-fails", "", "AuditCheckpointsFail"
+    CERTIFICATE = "certificate", Severity.WARNING, Kind.NODE, "node-unhealthy", "", "CertificateExpires"
     CLUSTER_TIME = "cluster_time", Severity.WARNING, Kind.NODE, "clock-wrong", _CLOCK
-    CONNECTIONS = "connections", Severity.WARNING, Kind.NODE, "slow", _LOG
-    DISK_SPACE = "disk_space", Severity.WARNING, Kind.NODE, "node-unhealthy", "df -h", "DiskFills"
-    JOIN = "join", Severity.WARNING, Kind.NODE, "cannot-join", _LOG
+    CONNECTIONS = "connections", Severity.WARNING, Kind.NODE, "slow"
+    DISK_SPACE = "disk_space", Severity.WARNING, Kind.NODE, "node-unhealthy", "", "DiskFills"
+    JOIN = "join", Severity.WARNING, Kind.NODE, "cannot-join"
     LOST_WRITES = "lost_writes", Severity.WARNING, Kind.NODE, "restore", "conclave read {at} sys/take-over"
-    OVERLOAD = "overload", Severity.WARNING, Kind.NODE, "slow", _LOG, "SlowCommits WorkerRestarts"
+    OVERLOAD = "overload", Severity.WARNING, Kind.NODE, "slow", "", "SlowCommits WorkerRestarts"
     OWNERSHIP = "ownership", Severity.WARNING, Kind.NODE, "replication-fails", _REPLICATION
     REPLICATION = (
         "replication",
@@ -86,30 +85,33 @@ class Check(Enum):
         _REPLICATION,
         "ReplicationFailing ReplicationMismatch",
     )
-    SNAPSHOTS = "snapshots", Severity.WARNING, Kind.NODE, "backup-fails", _LOG
-    STORE_COMPACTION = "store_compaction", Severity.WARNING, Kind.NODE, "store-unavailable", _LOG
+    SEAL_CONFIG = "seal_config", Severity.WARNING, Kind.NODE, "sealed"
+    SNAPSHOTS = "snapshots", Severity.WARNING, Kind.NODE, "backup-fails"
+    STORE_COMPACTION = "store_compaction", Severity.WARNING, Kind.NODE, "store-unavailable"
     BEHIND = "behind", Severity.WARNING, Kind.CLUSTER, "replication-fails", _REPLICATION, "ReplicationLag"
-    ELECTIONS = "elections", Severity.WARNING, Kind.CLUSTER, "slow", _LOG, "FrequentElections"
+    ELECTIONS = "elections", Severity.WARNING, Kind.CLUSTER, "slow", "", "FrequentElections"
     LEASES = "leases", Severity.WARNING, Kind.CLUSTER, "external-system-fails", _LEASES, "IrrevocableLeases"
     OLD_ARCHIVE = "old_archive", Severity.WARNING, Kind.CLUSTER, "backup-fails", _ARCHIVE, "ArchiveStale"
-    OLD_SNAPSHOT = "old_snapshot", Severity.WARNING, Kind.CLUSTER, "backup-fails", _LOG, "SnapshotOverdue"
+    OLD_SNAPSHOT = "old_snapshot", Severity.WARNING, Kind.CLUSTER, "backup-fails", "", "SnapshotOverdue"
     OVERDUE = "overdue", Severity.WARNING, Kind.CLUSTER, "secrets-overdue", _OVERDUE, "SecretsOverdue"
     PROVIDER = "provider", Severity.WARNING, Kind.CLUSTER, "external-system-fails", _READ, "ProviderUnhealthy"
     ROTATION = "rotation", Severity.WARNING, Kind.CLUSTER, "external-system-fails", _READ, "RotationFails"
-    SEAL = "seal", Severity.WARNING, Kind.CLUSTER, "sealed", _LOG
-    TOKEN = "token", Severity.WARNING, Kind.CLUSTER, "locked-out", "conclave login {at}"
+    SEAL = "seal", Severity.WARNING, Kind.CLUSTER, "sealed"
+    TOKEN = "token", Severity.WARNING, Kind.CLUSTER, "locked-out"
     WEBHOOK = "webhook", Severity.WARNING, Kind.CLUSTER, "webhook-fails", _READ, "WebhookBehind WebhookMissedEvents"
-    OTHER = "other", Severity.WARNING, Kind.CLUSTER, "node-unhealthy", _STATUS, "NodeWarning"
+    OTHER = "other", Severity.WARNING, Kind.CLUSTER, "node-unhealthy", "", "NodeWarning"
     NEW_KEYS = "new_keys", Severity.WARNING, Kind.NOTICE, "operate/leak", "conclave read {at} sys/rotate/all"
     UPGRADE = "upgrade", Severity.WARNING, Kind.NOTICE, "operate/upgrades", _UPGRADE
-    VERSIONS = "versions", Severity.WARNING, Kind.NOTICE, "operate/upgrades", ""
-    PAUSED_JOBS = "paused_jobs", Severity.WARNING, Kind.NOTICE, "operate/snapshots", ""
-    IN_MEMORY = "in_memory", Severity.WARNING, Kind.NOTICE, "operate/health", ""
-    NO_TOLERANCE = "no_tolerance", Severity.WARNING, Kind.NOTICE, "operate/health", ""
-    NO_SNAPSHOT = "no_snapshot", Severity.WARNING, Kind.NOTICE, "operate/backups", ""
-    NO_AUDIT = "no_audit", Severity.WARNING, Kind.NOTICE, "operate/audit", ""
+    VERSIONS = "versions", Severity.WARNING, Kind.NOTICE, "operate/upgrades"
+    PAUSED_JOBS = "paused_jobs", Severity.WARNING, Kind.NOTICE, "operate/snapshots"
+    IN_MEMORY = "in_memory", Severity.WARNING, Kind.NOTICE, "operate/health"
+    NO_TOLERANCE = "no_tolerance", Severity.WARNING, Kind.NOTICE, "operate/health"
+    NO_SNAPSHOT = "no_snapshot", Severity.WARNING, Kind.NOTICE, "operate/backups"
+    NO_AUDIT = "no_audit", Severity.WARNING, Kind.NOTICE, "operate/audit"
 
-    def __init__(self, label: str, severity: Severity, kind: Kind, page: str, command: str, alerts: str = "") -> None:
+    def __init__(
+        self, label: str, severity: Severity, kind: Kind, page: str, command: str = "", alerts: str = ""
+    ) -> None:
         self.label = label
         self.severity = severity
         self.kind = kind

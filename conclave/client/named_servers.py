@@ -2,6 +2,7 @@
 
     NAME/server.json    its flags, by their names
     NAME/ca.pem         its CAs, if they were fetched by a fingerprint
+    NAME/login          the method and user of its last login, for advice
     NAME/…              its token (`stored_token.py`)
     .default            the name of the default server
 
@@ -23,6 +24,8 @@ SERVER_VARIABLE: Final = "CONCLAVE_SERVER"
 FILE_FLAGS: Final = ("ca-cert", "ca-path", "client-cert", "client-key")
 FLAGS: Final = dict.fromkeys(("address", "namespace", *FILE_FLAGS, "tls-server-name"), str) | {"tls-skip-verify": bool}
 """The flags that a name stands for, and their types."""
+LOGIN_METHODS: Final = ("userpass", "ldap", "radius", "okta", "oidc", "github")
+"""Those that ask a person for the credentials."""
 _NAME: Final = r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}"
 _FILE: Final = "server.json"
 
@@ -81,6 +84,15 @@ class NamedServers:
             file.write(pem.encode())
         return path
 
+    def last_login(self, name: str) -> list[str]:
+        """Return the arguments that repeat the last login; none if it is unknown."""
+        file = self.directory(name) / "login"
+        return text_of(file).splitlines() if is_present(file) else []
+
+    def note_login(self, name: str, arguments: list[str]) -> None:
+        with replacing(self.directory(name) / "login") as file:
+            file.write("\n".join(arguments).encode())
+
     def default(self) -> str:
         """Return the name of the default server; "" if there is none."""
         return text_of(self._default) if is_present(self._default) else ""
@@ -93,6 +105,12 @@ class NamedServers:
                 file.write(name.encode())
         else:
             self._default.unlink(missing_ok=True)
+
+
+def login_words(method: str, path: str, username: str = "NAME", role: str = "") -> list[str]:
+    """Return the arguments of `conclave login` for one of the `LOGIN_METHODS`."""
+    pair = {"oidc": role and f"role={role}", "github": ""}.get(method, f"username={username}")
+    return list(filter(None, (f"-method={method}", f"-path={path}" if path != method else "", pair)))
 
 
 def home(environment: Mapping[str, str]) -> Path:

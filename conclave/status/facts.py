@@ -118,6 +118,7 @@ class Status:
         has_audit_device: None if that is unknown.
         conditions: of this node.
         has_votes: False on storages other than Raft, where one unsealed node is enough.
+        is_migrating: this node waits for the shares of a seal migration, or for its end.
         seal_warnings: problems of an automatic seal.
         address: of this node, for commands.
         failed_devices: the audit devices of this node, or else of the leader, by node id.
@@ -146,6 +147,8 @@ class Status:
     address: str = ""
     is_initialized: bool = True
     is_sealed: bool = False
+    is_migrating: bool = False
+    has_automatic_seal: bool = False
     has_paused_jobs: bool = False
     failed_devices: dict[str, list[str]] = field(default_factory=dict)
     reported: tuple[Problem, ...] = ()
@@ -220,6 +223,8 @@ def status_of(seal: Mapping[str, Any], health: Mapping[str, Any], leader: Mappin
         is_removed=bool(seal.get("removed_from_cluster")),
         is_initialized=bool(seal.get("initialized")),
         is_sealed=bool(seal.get("sealed")),
+        is_migrating=bool(seal.get("migration")),
+        has_automatic_seal=bool(seal.get("recovery_seal")),
         has_paused_jobs=bool(seal.get("pause_jobs")),
         conditions=conditions,
         seal_warnings=tuple(each for each in seal.get("warnings") or () if not each.startswith(repeated)),

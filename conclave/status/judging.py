@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Any, Final
 
-from conclave.cluster.checks import Check, Kind
+from conclave.cluster.checks import UNSEAL, Check, Kind
 from conclave.formats.durations import format_duration
 from conclave.formats.typed_json import plain
 from conclave.status.facts import Condition, Member, Replication, Status
@@ -29,6 +29,7 @@ _EFFECTS: Final = {
     Check.CLOCK: (Check.CLUSTER_TIME,),
     Check.NO_LEADER: (Check.LEADER_CONNECTION,),
     Check.OLD_VERSION: (Check.UNREACHABLE, Check.SEALED, Check.LAGGING, Check.LEADER_CONNECTION, Check.VERSIONS),
+    Check.SEALED: (Check.LEADER_CONNECTION, Check.SEAL_CONFIG),
     Check.AUTHORITY: (Check.NO_LEADER, Check.LEADER_CONNECTION),
     Check.DATA_DISK: (Check.DISK_SPACE,),
     Check.FILE_DESCRIPTORS: (Check.CONNECTIONS, Check.OVERLOAD),
@@ -40,6 +41,8 @@ _EFFECTS: Final = {
 }
 """A fault hides these problems of the same node, and of the cluster."""
 _WHILE_STARTING: Final = (Check.STORE.label, Check.LEADER_CONNECTION.label, Check.JOIN.label)
+_WITHOUT_TOKEN: Final = (Check.BEHIND, Check.OWNERSHIP, Check.REPLICATION, Check.TOKEN)
+"""Their commands work without a token."""
 
 
 def problems_of(status: Status, now_seconds: float) -> list[Problem]:
@@ -72,7 +75,27 @@ def verdict_of(status: Status, now_seconds: float) -> dict[str, Any]:
 def _completed(problem: Problem, status: Status) -> Problem:
     failed = status.failed_devices if problem.check in (Check.AUDIT, Check.AUDIT_DEVICE) else {}
     devices = "".join(f". Failing on {node}: {', '.join(failed[node])}" for node in problem.nodes if node in failed)
-    return replace(problem, cause=problem.cause + devices, address=problem.address or status.address)
+    step = "" if status.unchecked and problem.check not in _WITHOUT_TOKEN else problem.step
+    # Only unsealing needs the member's own address, which may not get the client's token.
+    completed = replace(problem, cause=problem.cause + devices, address=status.address, step=step)
+    return _with_unsealing(problem, status) if problem.check is Check.SEALED else completed
+
+
+def _with_unsealing(problem: Problem, status: Status) -> Problem:
+    """Give a sealed node the command that unseals it from here, or else on its own machine, if shares are enough."""
+    member = next((each for each in status.members if each.node_id == problem.node_id), None)
+    messages = {each.name: each.message for each in (member or status).conditions}
+    seal, certificate = messages.get(Check.SEAL_CONFIG.label, ""), messages.get(Check.CERTIFICATE.label, "")
+    cause, step = seal or problem.cause, Check.SEALED.command
+    if member and "is temporary" in certificate:
+        cause, step = f"{cause.rstrip('.')}. Only its own machine trusts its certificate, so unseal it there.", UNSEAL
+    if "-migrate" in seal or (status.is_migrating and not member):
+        step += " -migrate"
+    elif seal or (status.has_automatic_seal if member else status.seal_warnings):  # The key service may be failing.
+        step = ""
+    if member and (not member.api_address or "has expired" in certificate):
+        step = ""
+    return replace(problem, cause=cause, step=step, address=problem.address or status.address)
 
 
 def _explains(cause: Problem, effect: Problem) -> bool:
@@ -104,7 +127,7 @@ def _of_node(status: Status) -> Iterator[Problem]:
     elif warnings:
         yield Problem(Check.SEAL.label, "The automatic seal has a problem", warnings)
     is_lasting = any(each.name == Check.LEADER_CONNECTION.label for each in status.conditions)
-    if not status.has_leader and (is_lasting or not status.is_sealed):
+    if not status.has_leader and not status.is_sealed:  # A sealed node may need its keys to reach the others.
         remedy = (
             "This node serves no requests until it reaches a majority of the voters. An election takes a moment; if this "
             "lasts, start the stopped nodes, and check the network between them."
@@ -120,14 +143,15 @@ def _of_conditions(status: Status) -> Iterator[Problem]:
         for each in member.conditions if member.is_reachable else ():
             announced.add(each.name)
             can_wait = each.name in _WHILE_STARTING and _may_be_restarting(member, status)
-            yield _about(member, _of_condition(each, f"Node {member.node_id}"), can_wait=can_wait)
+            problem = _of_condition(each, f"Node {member.node_id}")
+            yield _about(member, problem, can_wait=can_wait or problem.can_wait)
     if not status.is_removed:
         yield from (_of_condition(each, "This node") for each in status.conditions if each.name not in announced)
 
 
 def _of_condition(condition: Condition, node: str) -> Problem:
     title = f"{node} {'is unhealthy' if condition.is_fault else 'has a warning'} ({condition.name})"
-    return Problem(condition.name, title, condition.message)
+    return Problem(condition.name, title, condition.message, can_wait=condition.name == Check.SEAL_CONFIG.label)
 
 
 def _about(member: Member, problem: Problem, *, can_wait: bool) -> Problem:

@@ -20,6 +20,7 @@ class Problem:
         nodes: the members that it is about.
         address, namespace, subject: for the command.
         can_wait: it is only a notice, for instance because a restart may explain it.
+        step: replaces the command of its row. One without `{at}` must run on the node's own machine.
     """
 
     name: str
@@ -30,6 +31,7 @@ class Problem:
     namespace: str = ""
     subject: str = ""
     can_wait: bool = False
+    step: str | None = None
 
     @property
     def check(self) -> Check:
@@ -52,8 +54,9 @@ class Problem:
     @property
     def command(self) -> str:
         """The next command, for a shell. Flags without a value are left out."""
-        names = {"at": f"-address={self.address}", "within": f"-namespace={self.namespace}", "subject": self.subject}
-        words = (word.format_map(names) for word in self.check.command.split())
+        names = {"{at}": f"-address={self.address}", "{within}": f"-namespace={self.namespace}"}
+        names |= {"{subject}": self.subject, "-name={subject}": f"-name={self.subject}"}
+        words = (names.get(word, word) for word in shlex.split(self.check.command if self.step is None else self.step))
         return "" if self.can_wait else shlex.join(word for word in words if not _EMPTY_FLAG.fullmatch(word))
 
     @property

@@ -12,15 +12,20 @@ from tests.support.harness.ports import free_ports
 pytestmark = pytest.mark.servers
 
 
-def verdict(shell, *flags):
+def verdict(shell, *flags, code=0):
     run = shell("status", "-cluster", "-format=json", *flags)
     found = json.loads(run.out)
-    assert run.code == (2 if found["faults"] else 0)
+    assert run.code == (2 if found["faults"] else code)
     return found
 
 
 def names(shell, kind="faults"):
     return [each["name"] for each in verdict(shell)[kind]]
+
+
+def static_seal(**keys):
+    lines = (f'{name}_key_id = "{number}"\n{name}_key = "{str(number) * 64}"\n' for name, number in keys.items())
+    return f'seal "static" {{\n{"".join(lines)}}}\n'
 
 
 def test_a_healthy_cluster_fits_on_a_few_lines_in_any_namespace(served):
@@ -37,22 +42,44 @@ def test_without_a_token_the_cluster_is_not_called_healthy(served):
     assert verdict(served)["members"] == []
 
 
-def test_a_token_without_the_right_is_no_fault(served):
+@pytest.mark.parametrize("flag", ["-format=table", "-format=json", "-field=state"])
+def test_only_a_missing_token_gives_a_warning(served, flag):
+    assert served("status", "-cluster", flag).err == ""
+    served.unset("BAO_TOKEN")
+
+    run = served("status", "-cluster", flag)
+
+    assert (run.code, "the check is incomplete" in run.err) == (0, True)
+
+
+def test_a_token_without_the_right_is_no_fault_but_exits_with_1(served):
     served.set(BAO_TOKEN=served("token", "create", "-policy=default", "-field=token").out.strip())
 
-    assert (verdict(served)["state"], names(served, "notices")) == ("unknown", ["token"])
+    found = verdict(served, code=1)
+
+    assert (found["state"], [each["name"] for each in found["notices"]]) == ("unknown", ["token"])
+
+
+def test_a_token_that_may_only_list_the_members_exits_with_1(served, tmp_path):
+    (tmp_path / "policy").write_text('path "sys/storage/raft/members" { capabilities = ["read"] }')
+    served("policy", "write", "members", str(tmp_path / "policy"))
+    served.set(BAO_TOKEN=served("token", "create", "-policy=members", "-field=token").out.strip())
+
+    assert verdict(served, code=1)["members"]
 
 
 def test_an_invalid_token_leads_to_its_page(served):
     served.set(BAO_TOKEN="hvs.revoked")
 
-    assert [each["page"] for each in verdict(served)["faults"]] == ["docs/guides/emergencies/locked-out.md"]
+    (fault,) = verdict(served)["faults"]
+
+    assert (fault["page"], fault["command"]) == ("docs/guides/emergencies/locked-out.md", "")
 
 
 def test_without_a_response_the_pages_for_a_loss_are_offered(shell):
     run = shell("status", "-cluster", f"-address=http://127.0.0.1:{free_ports(1)[0]}")
 
-    assert run.code == 2
+    assert (run.code, "Next:" in run.out) == (2, False)
     assert all(f"/{page}.md" in run.out for page in ("node-lost", "restore", "promote", "majority-lost"))
 
 
@@ -85,6 +112,7 @@ def test_a_demoted_primary_follows_nobody_also_without_a_token(shell, tmp_path):
         assert verdict(shell)["unchecked"] == ""
         shell.unset("BAO_TOKEN")
         assert names(shell) == ["replication"]
+        assert "secondary" in shell(*shlex.split(verdict(shell)["faults"][0]["command"])[1:]).out
 
 
 @pytest.mark.slow
@@ -101,3 +129,43 @@ def test_a_standby_shows_the_leaders_status_and_then_the_lost_quorum(shell, tmp_
         run = shell("status")
         assert (run.code, "leader_connection" in run.out, "no connection to a leader" in run.err) == (0, True, True)
         assert json.loads(shell("status", "-format=json").out)["conditions"][0]["name"] == "leader_connection"
+
+
+@pytest.mark.slow
+def test_the_commands_of_a_seal_migration_work_and_a_forgotten_member_is_named(shell, tmp_path):
+    def next_commands():
+        return [line.split(":", 1)[1] for line in shell("status", "-cluster").out.splitlines() if "Next:" in line]
+
+    with started(tmp_path) as cluster:
+        forgotten, standbys = cluster.leader(), cluster.standbys()
+        for node in standbys:
+            node.end()
+            node.configure(more_config=static_seal(current=1))
+            node.start()
+            shell.set(BAO_ADDR=node.address, BAO_TOKEN=cluster.token, BAO_NAMESPACE="elsewhere")
+            (command,) = next_commands()
+            words = shlex.split(command)[1:]
+            assert (words[-1], shell(*words, cluster.key).code) == ("-migrate", 0)
+            cluster.wait_serving(node)
+
+        def differing():
+            return [each["nodes"] for each in verdict(shell)["notices"] if each["name"] == "seal_config"]
+
+        cluster.insist(forgotten, "PUT", "sys/step-down")
+
+        wait_until(lambda: differing() == [[forgotten.name]], "the migration is complete")
+        wait_until(lambda: verdict(shell)["state"] == "healthy", "it is only a notice")
+
+        def restart(nodes, **keys):
+            for node in nodes:
+                node.end()
+                node.configure(more_config=static_seal(**keys))
+                node.start()
+                cluster.wait_serving(node)
+
+        restart([forgotten], current=1)
+        wait_until(lambda: differing() == [], "the block is corrected")
+        restart(standbys, current=2, previous=1)
+        if forgotten.is_active():
+            cluster.insist(forgotten, "PUT", "sys/step-down")
+        wait_until(lambda: differing() == [[forgotten.name]], "the cluster has a key that it lacks")

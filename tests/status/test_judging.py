@@ -1,6 +1,7 @@
 """Which facts are faults."""
 
 import shlex
+from dataclasses import replace
 
 import pytest
 
@@ -8,6 +9,8 @@ from conclave.config.schema import Storage
 from conclave.status.facts import JOINING_STORAGES, Archive, Condition, Member, Replication, Status
 from conclave.status.judging import GRACE_SECONDS, verdict_of
 from conclave.status.problems import Problem
+from conclave.system.seals.choice import NOT_CONFIGURED
+from conclave.system.unseal.unsealer import AWAITS_MIGRATION
 
 ABSENCES = [{"is_sealed": True}, {"is_reachable": False}, {"is_lagging": True}]
 
@@ -47,6 +50,38 @@ def test_a_sealed_member_is_unsealed_at_its_own_address():
     assert faults(status, "command") == ["conclave operator unseal -address=https://c:8200"]
 
 
+@pytest.mark.parametrize(
+    ("messages", "command"),
+    [
+        ({"seal_config": AWAITS_MIGRATION}, "conclave operator unseal -address=https://c:8200 -migrate"),
+        ({"seal_config": NOT_CONFIGURED}, ""),
+        (
+            {"certificate": "the certificate is temporary, so only its own machine trusts it"},
+            "conclave operator unseal",
+        ),
+        ({"certificate": "the certificate has expired on 2020-01-01"}, ""),
+    ],
+)
+def test_the_command_for_a_sealed_member_follows_its_conditions(messages, command):
+    found = tuple(Condition(name, "warning", text) for name, text in messages.items())
+
+    assert faults(trio(is_sealed=True, unhealthy_seconds=60, conditions=found), "command")[0] == command
+
+
+def test_shares_are_not_proposed_while_the_key_service_may_fail():
+    status = replace(trio(is_sealed=True, unhealthy_seconds=60), has_automatic_seal=True)
+
+    assert faults(status, "command") == [""]
+    assert faults(Status(is_sealed=True, seal_warnings=("the key service fails",)), "command") == [""]
+
+
+def test_a_command_that_needs_a_token_goes_to_the_asked_node_and_only_with_a_token():
+    status = replace(trio(conditions=conditions("clock")), address="https://a:8200")
+
+    assert faults(status, "command") == ["conclave read -address=https://a:8200 sys/clock"]
+    assert faults(Status(conditions=conditions("clock"), unchecked="no token"), "command") == [""]
+
+
 def test_an_election_is_no_fault():
     assert faults(Status(has_leader=False)) == []
 
@@ -58,6 +93,7 @@ def test_an_election_is_no_fault():
         (Status(has_leader=False, conditions=conditions("store", "leader_connection")), "store"),
         (Status(has_leader=False, is_sealed=True, is_initialized=False, conditions=conditions("store")), "store"),
         (Status(has_leader=False, is_sealed=True, conditions=conditions("join", "leader_connection")), "join"),
+        (Status(has_leader=False, is_sealed=True, conditions=conditions("leader_connection")), "sealed"),
         (Status(conditions=conditions("lost_writes", "archive"), archives=(Archive("x", "paused"),)), "lost_writes"),
         (trio(is_lagging=True, conditions=conditions("log", "data_disk", "disk_space")), "log"),
         (Status(members=tuple(Member(name, conditions=conditions("audit")) for name in "abc")), "audit"),

@@ -58,10 +58,9 @@ def test_the_reference_has_the_severity_of_each_condition_of_a_node():
 
 
 @pytest.mark.parametrize("check", Check)
-def test_each_row_is_documented_and_each_fault_has_a_command(check):
+def test_each_row_is_documented(check):
     assert f"`{check.label}`" in REFERENCE.read_text()
     assert (ROOT / check.page).exists()
-    assert check.command or check.kind is Kind.NOTICE
 
 
 if __name__ == "__main__":

@@ -4,16 +4,17 @@ import datetime as dt
 import json
 import shlex
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
 from conclave.cli.command import Call
+from conclave.cli.hints.advice import login_arguments
 from conclave.cli.output import show_document, show_field
 from conclave.cli.table import table
 from conclave.client.api import Client
-from conclave.client.errors import EXIT_OK, EXIT_SERVER, Rejected, ServerError
+from conclave.client.errors import EXIT_LOCAL, EXIT_OK, EXIT_SERVER, Rejected, ServerError
 from conclave.client.settings import Settings
 from conclave.cluster.checks import Check
 from conclave.status.facts import Replication, Status, status_of
@@ -23,6 +24,8 @@ from conclave.status.problems import Problem
 RESPONSE_SECONDS_MAX: Final = 10.0
 """A frozen node must not hold up its diagnosis."""
 _STATES: Final = ("standby", "performancestandby", "drsecondary", "sealed", "uninit", "removed", "haunhealthy")
+_PATH: Final = "sys/cluster-status"
+_DENIED: Final = "Your token was rejected"
 _WORK: Final = "leases, rotations and other background work"
 _CLUSTER: Final = f"other members, backups, {_WORK}"
 
@@ -33,7 +36,7 @@ def show_cluster(call: Call) -> int:
     seconds = min(settings.timeout_seconds or RESPONSE_SECONDS_MAX, RESPONSE_SECONDS_MAX)
     client = Client(settings._replace(namespace="", wrap_ttl="", retries_max=0, timeout_seconds=seconds))
     if settings.show:  # Only this request needs a policy.
-        client.fetch("GET", "sys/cluster-status")
+        client.fetch("GET", _PATH)
     status, now_seconds = _read(client.without_approvals())
     status = replace(status, address=settings.address)
     verdict = verdict_of(status, now_seconds)
@@ -42,8 +45,11 @@ def show_cluster(call: Call) -> int:
     elif not show_document(call, verdict):
         call.out("\n".join(_summary(status, verdict["state"])))
         for problem in problems_of(status, now_seconds):
-            call.out("\n".join(_lines(problem, settings)))
-    return EXIT_SERVER if verdict["faults"] else EXIT_OK
+            call.out("\n".join(_lines(problem, call)))
+    is_denied = any(each.title == _DENIED for each in status.reported)
+    if is_denied or not settings.token:
+        call.warn(f"Warning: the check is incomplete without a token that may read {_PATH}.")
+    return EXIT_SERVER if verdict["faults"] else EXIT_LOCAL if is_denied else EXIT_OK
 
 
 def _read(client: Client) -> tuple[Status, float]:
@@ -73,17 +79,18 @@ def _with_details(client: Client, status: Status) -> Status:
         problem = Problem(Check.TOKEN.label, "No token", "Log in to check the whole cluster.", can_wait=True)
         return replace(status, reported=(problem,), unchecked=f"{_CLUSTER}: that needs a token")
     try:
-        return status.with_details(_data(client, "sys/cluster-status"))
+        return status.with_details(_data(client, _PATH))
     except ServerError as error:
         cause, code = _cause(error), error.status if isinstance(error, Rejected) else 0
-    reason = "this server has no sys/cluster-status" if code == 404 else f"sys/cluster-status: {cause}"
+    reason = f"this server has no {_PATH}" if code == 404 else f"{_PATH}: {cause}"
+    if code == 403:
+        can_wait = "invalid token" not in cause or status.replication.is_secondary  # Nobody can log in there.
+        login = "" if can_wait else shlex.join(login_arguments(client.settings))
+        step = login and f"conclave login {{at}} {login}"
+        status = replace(status, reported=(Problem(Check.TOKEN.label, _DENIED, cause, can_wait=can_wait, step=step),))
     if code in (400, 403, 404):  # An older server or policy may allow this much.
         with suppress(ServerError):
             return status.with_details(_data(client, "sys/storage/raft/members") | {"unchecked": f"{_WORK}: {reason}"})
-    if code == 403:
-        can_wait = "invalid token" not in cause or status.replication.is_secondary  # Nobody can log in there.
-        problem = Problem(Check.TOKEN.label, "Your token was rejected", cause, can_wait=can_wait)
-        status = replace(status, reported=(problem,))
     return replace(status, unchecked=f"{_CLUSTER}: {reason}")
 
 
@@ -115,26 +122,31 @@ def _until(moment: dt.datetime | None) -> str:
     return f", up to {moment:%Y-%m-%d %H:%M:%S %Z}" if moment else ""
 
 
-def _for_named_server(command: str, settings: Settings) -> str:
-    """Keep what -address would drop: the login at a named server, or at least the CA for its other nodes."""
-    if not settings.server:
-        return command
-    words = shlex.split(command)
-    if (own := f"-address={settings.address}") in words:
-        return shlex.join(f"-server={settings.server}" if word == own else word for word in words)
-    ca = f" -ca-cert={shlex.quote(settings.ca_cert)}" if settings.ca_cert else ""
-    return command.replace(" -address=", f"{ca} -address=")
+def _from_here(command: str, settings: Settings, given: Callable[[str], bool]) -> str:
+    """Add the settings that only this call has: those of its flags, and of its named server."""
+    words, own = shlex.split(command), f"-address={settings.address}"
+    values = {"ca-cert": settings.ca_cert, "ca-path": settings.ca_path, "tls-server-name": settings.tls_server_name}
+    values |= {"client-cert": settings.client_cert, "client-key": settings.client_key}
+    values["tls-skip-verify"] = "" if settings.is_tls_checked else "true"
+    is_other = settings.server and own not in words
+    flags = [f"-{name}={value}" for name, value in values.items() if value and (is_other or given(name))]
+    if settings.namespace and "-namespace=" not in command:
+        flags.append("-namespace=/")
+    at = next(index for index, word in enumerate(words) if word.startswith("-address="))
+    words[at : at + 1] = [*flags, f"-server={settings.server}" if settings.server and not is_other else words[at]]
+    return shlex.join(words)
 
 
-def _lines(problem: Problem, settings: Settings) -> Iterator[str]:
+def _lines(problem: Problem, call: Call) -> Iterator[str]:
     if problem.is_fault:
         name = "" if problem.name in problem.title else f" ({problem.name})"  # The pages use it.
         yield f"\nFAULT: {problem.title}{name}\n  Cause: {problem.cause}"
     else:
         yield f"\nNotice: {problem.title}. {problem.cause}"
-    if command := _for_named_server(problem.command, settings):
-        place = "" if command.startswith("conclave ") else f"    # on {shlex.join(problem.nodes) or 'that node'}"
-        yield f"  Next:  {command}{place}"
+    if "-address=" in (command := problem.command):
+        yield f"  Next:  {_from_here(command, call.client.settings, call.flags.is_given)}"
+    elif command:
+        yield f"  Next:  {command}    # on the machine of node {problem.node_id}"
     if problem.is_fault or problem.can_wait or command:
         yield f"  Page:  {problem.check.page}"
     for other in problem.alternatives:

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Any, Final
 
 from conclave.cli import reading
@@ -13,6 +13,7 @@ from conclave.cli.output import auth_rows, field_of, show_field, show_rows, show
 from conclave.cli.spelling import did_you_mean
 from conclave.cli.values import parse_data
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, ServerError, UsageError
+from conclave.client.named_servers import LOGIN_METHODS, NamedServers, login_words
 from conclave.client.responses import Secret, json_object
 from conclave.client.stored_token import TokenStore
 from conclave.formats.text import TextError, clean_value, variable, without_last_commas
@@ -101,14 +102,27 @@ def _authenticate(call: Call) -> Secret:
     if request is None:
         from conclave.cli.login.browser import browser_login
 
-        return browser_login(call, path, data)
+        secret = browser_login(call, path, data)
+        _note(call, login_words(method, path, role=str(data.get("role", ""))))
+        return secret
     if isinstance(data.get("password"), str):
         data["password"] = data["password"].rstrip("\r\n")  # from `echo PASSWORD |`, or from a file
     with doing("Error authenticating"):
         suffix, body = request(call, data)
         with _while_waiting(call, method, path, body):
             secret = call.client.replaced(token="").write(f"auth/{path}/login{suffix}", body)
+    if method in LOGIN_METHODS:
+        _note(call, login_words(method, path, suffix[1:]))
     return secret or Secret()
+
+
+def _note(call: Call, arguments: list[str]) -> None:
+    """Remember how to log in at a named server, for the advice after the token's expiry."""
+    if (name := call.client.settings.server) and not (
+        call.flags.boolean("no-store") or call.flags.boolean("token-only")
+    ):
+        with suppress(OSError):
+            NamedServers(call.environment).note_login(name, arguments)
 
 
 def _fields(call: Call, credential: str) -> dict[str, Any]:

@@ -19,10 +19,10 @@ def status(call: Call) -> int:
 
         $ conclave status
 
-    With -cluster, print the members, backups and replication, and each fault with a command to run next and the manual
-    page that explains the repair. The exit code is 2 if a fault is found, such as an unreachable node or an invalid
-    token. Without a token that may read sys/cluster-status, the check is incomplete: the exit code can be 0 although the
-    cluster is faulty. Scripts should check that -field=state prints "healthy".
+    With -cluster, print the members, backups and replication, and each fault with its cause and the manual page that
+    explains the repair. The exit code is 2 if a fault is found, such as an unreachable node or an invalid token.
+    Otherwise it is 1 if the token may not read sys/cluster-status. Without a token, only this node is checked, with a
+    warning: the exit code can be 0 although the cluster is faulty.
 
         $ conclave status -cluster
     """

@@ -17,8 +17,9 @@ from conclave.cli.hints.probes import Probe
 from conclave.cli.spelling import did_you_mean, nearest
 from conclave.client.dry_run import capabilities_for
 from conclave.client.errors import NO_NAMESPACE, Attempt, CommandError, NoResponse, Rejected, ServerError
+from conclave.client.named_servers import LOGIN_METHODS, NamedServers, login_words
 from conclave.client.settings import Settings
-from conclave.formats.text import variable
+from conclave.formats.text import TextError, variable
 
 FIELDS_MAX: Final = 100
 _PREFLIGHT: Final = "sys/internal/ui/mounts"
@@ -67,6 +68,17 @@ def field_advice(settings: Settings, path: str, typed: Iterable[str]) -> str:
                 f'\nThere is no field "{name}". Did you mean "{near}"?' for name, near in meant.items() if near
             )
     return ""
+
+
+def login_arguments(settings: Settings) -> list[str]:
+    """Return those of the last login at a named server, or else of the only method that the server lists for people."""
+    with suppress(CommandError, TextError, OSError):
+        if settings.server and (last := NamedServers(os.environ).last_login(settings.server)):
+            return last
+        mounts = Probe(settings._replace(token="")).mounts
+        listed = [(each["type"], path[5:-1]) for path, each in mounts.items() if each.get("type") in LOGIN_METHODS]
+        return login_words(*listed[0]) if len(listed) == 1 else []
+    return []
 
 
 def _after_no_response(error: NoResponse, settings: Settings) -> str:
@@ -150,9 +162,8 @@ def _after_denial(attempt: Attempt) -> str:
             f"\nCheck the credentials, and that {settings.destination} has this auth method at {login[1]}. "
             "If both are right, ask an administrator whether the account is locked or disabled."
         )
-    log_in = f"Log in with {_command(settings, 'login')}; add -method=userpass, ldap or oidc to use an account."
     if not settings.token:
-        return f"\nYou have no token for {settings.destination}. {log_in}"
+        return f"\nYou have no token for {settings.destination}. {_log_in(settings)}"
     probe = Probe(settings)
     try:
         _ = probe.mounts
@@ -161,6 +172,7 @@ def _after_denial(attempt: Attempt) -> str:
             if "invalid token" not in error.cause and probe.is_conclave():  # OpenBao has the same words for all causes.
                 return _REFUSED
             name, token = variable(os.environ, "BAO_TOKEN", "VAULT_TOKEN")
+            log_in = _log_in(settings)
             if token == settings.token:  # It would hide the token of the next login.
                 log_in = f"It comes from {name}; unset that. {log_in}"
             return f"\nThe token has expired, or is not valid at {settings.destination}. {log_in}"
@@ -175,6 +187,12 @@ def _after_denial(attempt: Attempt) -> str:
     if own and path.startswith(own.removesuffix("change-password")):
         return f"{missing}\nTo change your own password, use {_command(settings, 'change-password')}."
     return missing + _unmounted(probe, path)
+
+
+def _log_in(settings: Settings) -> str:
+    arguments = login_arguments(settings)
+    other = "" if arguments else "; add -method=userpass, ldap or oidc to use an account"
+    return f"Log in with {_command(settings, 'login', *arguments)}{other}."
 
 
 def _unmounted(probe: Probe, path: str) -> str:

@@ -44,6 +44,10 @@ MIGRATION_PENDING: Final = "migrate option not provided and seal migration is pe
 AWAITS_MIGRATION: Final = (
     "the configuration requires a seal migration; enter the shares with `operator unseal -migrate`"
 )
+OTHER_SEAL: Final = (
+    "its configured seal differs from the cluster's, so it would stay sealed at its next restart; "
+    "correct its seal block, or complete the migration"
+)
 SEAL_UNHEALTHY: Final = "this node cannot check or change its seal; its log has the reason"
 
 
@@ -162,6 +166,7 @@ class Unsealer:
                 raise
 
     async def _attempt(self) -> None:
+        self._vault.health.report(Check.SEAL_CONFIG, await self._mismatch())
         async with self._lock:
             await self._finish_migration()
             if self._needed_config() is None or not await self._is_sealed_and_up_to_date():
@@ -171,6 +176,19 @@ class Unsealer:
                 if config == self._needed_config():
                     await self._open(unseal_key)
                     return
+
+    async def _mismatch(self) -> str:
+        """Return how the configured seal differs from that of the state; empty if it unseals this node."""
+        config, is_sealed = self.seal_config(), self._vault.is_sealed
+        if config is not None and self._seals.is_migration(config):
+            return AWAITS_MIGRATION if is_sealed else OTHER_SEAL
+        if config is not None and config.stored_key is not None:
+            try:  # A seal with another address or a newer key may still open the state.
+                if self._seals.service_for(config).fingerprint != config.stored_key.fingerprint and not is_sealed:
+                    await self._seals.unseal_key(config)
+            except SealFailed as error:
+                return str(error) if is_sealed else OTHER_SEAL
+        return ""
 
     def _needed_config(self) -> SealConfig | None:
         """Return the seal configuration if this node should unseal itself now.

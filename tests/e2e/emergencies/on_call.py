@@ -51,7 +51,8 @@ class OnCall:
         done = subprocess.run(command, env=self._environment(), capture_output=True, text=True, check=False)
         assert done.stdout, done.stderr
         self.last = json.loads(done.stdout)
-        assert done.returncode == (2 if self.last["faults"] else 0)
+        is_denied = any(each["title"] == "Your token was rejected" for each in self.last["notices"])
+        assert done.returncode == (2 if self.last["faults"] else int(is_denied))
         return self.last
 
     def wait(self, holds, what):
@@ -62,7 +63,7 @@ class OnCall:
             raise
 
     def sees(self, name, cause, *, code=0, beside=()):
-        """Wait for a fault that leads to the page, and for no others. Run its next command, and return the output."""
+        """Wait for a fault that leads to the page, and for no others. Run any next command, and return the output."""
 
         def shown(status):
             faults = [each for each in status["faults"] if each["name"] not in beside]
@@ -71,7 +72,7 @@ class OnCall:
 
         fault = self.wait(shown, f"the status shows {name}: {cause}")
         assert f"docs/guides/emergencies/{self.page}.md" in [each["page"] for each in (fault, *fault["alternatives"])]
-        return self.type(fault["command"], code)
+        return fault["command"] and self.type(fault["command"], code)
 
     def sees_health(self):
         self.wait(lambda status: status["state"] == "healthy", "the status is healthy")

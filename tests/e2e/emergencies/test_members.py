@@ -36,7 +36,7 @@ def test_a_lost_node_is_replaced(deploy):
     lost.configure(retry_join=[first])
 
     operator.at(lost).sees("no_response", "connection refused")
-    operator.at(first).sees("unreachable", "node-3", code=1)
+    operator.at(first).sees("unreachable", "node-3")
     operator.at(lost).run("journalctl")
     assert "is readable" in operator.run("diagnose", code=2)  # It warns of the mode of the test's key file.
     operator.at(first).run("remove-peer")
@@ -53,7 +53,7 @@ def test_a_crashed_leader_on_a_store_is_missed_until_it_returns(deploy, store):
     lost, (other,) = cluster.leader(), cluster.standbys()
     lost.end()
 
-    assert str(lost.api_port) in operator.at(other).sees("unreachable", "without shutting down", code=1)
+    operator.at(other).sees("unreachable", "without shutting down")
     operator.at(lost).run("systemctl start")
     wait_until(lambda: lost.status().get("initialized"), "it has loaded the state")
     operator.run("unseal")

@@ -20,8 +20,10 @@ def test_key_shares_let_an_administrator_back_in(deploy, tmp_path):
     for token in (operator.token, cluster.token):
         write(cluster, "auth/token/revoke", token=token)
     (tmp_path / "FILE").write_text("new-password")
+    for _ in range(5):
+        node.request("POST", f"auth/userpass/login/{USER}", {"password": "a-wrong-guess"})
 
-    operator.sees("token", "invalid token", code=2)
+    operator.sees("token", "invalid token")
     assert "active" in operator.run("conclave status")
     node.configure(more_config=operator.setting() + usual)
     operator.run("reload")
@@ -30,11 +32,16 @@ def test_key_shares_let_an_administrator_back_in(deploy, tmp_path):
     node.configure(more_config=usual)
     operator.token, operator.variables["LOGIN"] = "", root
     operator.run("reload", "login", "password=", NAME=USER)
-    operator.type(f"conclave login -method=userpass username={USER} password=new-password")
+    login = f"conclave login -method=userpass username={USER} password=new-password"
+    operator.type(login, code=2)
+    accessor = re.search(r"auth_userpass_\w+", operator.run("read sys/locked-users"))[0]
+    operator.run("unlock", MOUNT_ACCESSOR=accessor, NAME=USER)
+    operator.type(login)
     operator.run("token revoke", ROOT_TOKEN=root)
 
     operator.sees_health()
     assert node.request("GET", "sys/mounts", token=root)[0] == 403
+    assert (node.log.read_text().count("locked out"), "a-wrong-guess" in node.log.read_text()) == (1, False)
 
 
 def test_an_expired_secret_gets_a_new_date(deploy):

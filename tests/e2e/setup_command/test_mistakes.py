@@ -7,11 +7,13 @@ import shutil
 
 import pytest
 
-from conclave.cli.commands.cluster_status import _for_named_server
+from conclave.cli.commands.cluster_status import _from_here
 from conclave.client.api import Client
 from conclave.client.settings import Settings
-from tests.e2e.setup_command.conftest import CONCLAVE, FOUND
+from tests.e2e.setup_command.conftest import CONCLAVE, FOUND, PASSWORD
+from tests.support.harness import environment
 from tests.support.harness.clients import wait_until
+from tests.support.manual import blocks_of, follow
 from tests.support.terminal import converse
 
 pytestmark = pytest.mark.slow
@@ -69,18 +71,64 @@ def test_the_unseal_command_that_the_status_proposes_works(box):
     assert not box.setup()["sealed"]
 
 
-def test_the_status_proposes_a_new_login_at_the_named_server(box):
-    box.found()
-    box.run("write", "-f", "auth/token/revoke-self")
+def test_the_login_that_the_status_proposes_works(box):
+    def proposed():
+        box.run("write", "-f", "auth/token/revoke-self")
+        _, shown = converse([*CONCLAVE, "status", "-cluster"], {}, **box.options)
+        return re.search(r"Next:  conclave (.*\S)", shown)[1]
 
-    _, shown = converse([*CONCLAVE, "status", "-cluster"], {}, **box.options)
+    admin = box.found()["admin"]
+    login = f"login -server=local -method=userpass username={admin}"
 
-    assert "Next:  conclave login -server=local" in shown
+    assert proposed().replace("=NAME", f"={admin}") == login
+    box.run(*shlex.split(login), "-", stdin=PASSWORD)
+    assert proposed() == login
+    assert f"Log in with `conclave {login}`." in converse([*CONCLAVE, "kv", "get", "secret/app"], {}, **box.options)[1]
+
+
+def test_the_token_of_the_monitoring_guide_outlives_the_login(box):
+    node = box.found()
+    _, create, check = (each.commands for each in blocks_of("guides/operate/monitoring.md"))
+    variables = environment(box.home)
+    assert "-orphan" in follow("conclave token create -policy=default -period=768h", variables).stderr
+    assert follow(create, variables).stderr == ""
+
+    box.run("token", "revoke", "-self")
+
+    check = check.replace("https://10.0.0.1:8200", node["address"])
+    check = check.replace("/etc/conclave/tls/ca.pem", shlex.quote(node["ca_cert"]))
+    assert "healthy" in follow(check + "conclave read -format=json sys/metrics", variables).stdout
+
+
+@pytest.mark.long
+def test_a_node_with_a_temporary_certificate_is_unsealed_on_its_own_machine(box, new_box):
+    def proposed():
+        _, shown = converse([*CONCLAVE, "status", "-cluster"], {}, **box.options)
+        return re.search(r"Next:  conclave (.*)# on the machine of node", shown)
+
+    box.found("-key-shares=1")
+    box.add(other := new_box())
+    other.machine.stop()
+    (other.machine.tls / "node.pem").unlink()
+    other.setup()
+    [share] = json.loads(box.keys.read_text())["unseal_keys_b64"]
+
+    other.run(*wait_until(proposed, "the grace is over", 90)[1].split(), "-", stdin=share)
+
+    assert not other.setup()["sealed"]
 
 
 def test_a_proposed_command_for_another_node_names_the_ca():
     settings = Settings("https://a:8200", ca_cert="/the node/ca.pem", server="local")
 
-    command = _for_named_server("conclave operator unseal -address=https://b:8200", settings)
+    command = _from_here("conclave operator unseal -address=https://b:8200", settings, lambda _: False)
 
-    assert command == "conclave operator unseal -ca-cert='/the node/ca.pem' -address=https://b:8200"
+    assert command == "conclave operator unseal '-ca-cert=/the node/ca.pem' -address=https://b:8200"
+
+
+def test_a_proposed_command_repeats_the_tls_flags_but_no_variables():
+    settings = Settings("https://a:8200", ca_cert="ca.pem", client_cert="from-a-variable.pem")
+
+    command = _from_here("conclave read -address=https://a:8200 sys/clock", settings, "ca-cert".__eq__)
+
+    assert command == "conclave read -ca-cert=ca.pem -address=https://a:8200 sys/clock"

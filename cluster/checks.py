@@ -44,7 +44,7 @@ class Check(Enum):
         label: its name in responses and metrics.
         severity: the effect of its failure.
         page: its remedy in the manual.
-        command: the next step, if one works and does no harm whatever the cause. `judging.py` drops or adapts it.
+        command: the next step, if one works and does no harm whatever the cause. `status/judging.py` drops or adapts it.
         alerts: the alert rules that lead to its page.
     """
 

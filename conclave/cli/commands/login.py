@@ -102,9 +102,9 @@ def _authenticate(call: Call) -> Secret:
     if request is None:
         from conclave.cli.login.browser import browser_login
 
-        secret = browser_login(call, path, data)
+        result = browser_login(call, path, data)
         _note(call, login_words(method, path, role=str(data.get("role", ""))))
-        return secret
+        return result
     if isinstance(data.get("password"), str):
         data["password"] = data["password"].rstrip("\r\n")  # from `echo PASSWORD |`, or from a file
     with doing("Error authenticating"):

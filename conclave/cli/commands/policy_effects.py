@@ -3,7 +3,7 @@
 from contextlib import suppress
 from typing import Any, Final
 
-from conclave.cli.answers import ask, rows_table, show_answer
+from conclave.cli.answers import ask, remarks, rows_table, show_answer
 from conclave.cli.command import Call, doing
 from conclave.cli.hints.probes import TIMEOUT_SECONDS, Probe
 from conclave.cli.output import show_warnings
@@ -32,6 +32,7 @@ def show_dry_run(call: Call, name: str, rules: str) -> None:
         parts += ["These requests would be affected:", rows_table(_REQUESTS, denied)]
     elif denied is not None:
         parts.append("Found no request that would be denied.")
+    parts.append(printable(" ".join(answer.get("checked") or ())))
     call.out("\n\n".join([*filter(None, parts), "This was a dry run: nothing was written."]))
 
 
@@ -50,7 +51,7 @@ def show_remains(call: Call, name: str, warnings: list[str]) -> None:
     if not call.wants_advice and all(each["kind"] in ("token", "token role") for each in holders):
         return  # No login loses the policy, so a script gets Vault's output.
     if holders:
-        lines = [f"Incomplete: {printable(each)}" for each in answer["incomplete"]]
+        lines = remarks(answer)
         lines += [
             printable(answer["summary"]),
             "",

@@ -19,20 +19,19 @@ from conclave.core.policy.acl import Acl
 from conclave.core.policy.rule_index import has_segment_wildcard, is_pattern
 from conclave.core.policy.rules import Policy, Rule
 from conclave.core.policy.targets import as_target
-from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation
+from conclave.system.access.budget import Budget, Spent
 from conclave.system.access.decisions import CACHED_MAX
 from conclave.system.access.holders import Holder
-from conclave.system.access.patterns import examples, overlap, pattern_of
+from conclave.system.access.patterns import examples, literal_start, overlap, pattern_of
 from conclave.system.access.policy_holders import described, holders_with
-from conclave.system.access.reader import PIECE, Reader
+from conclave.system.access.reader import Reader
 
 CHANGES_MAX: Final = 10_000
-"""Limit of the rows in a response."""
-PAIRS_MAX: Final = 1_000_000
-"""Limit of the pairs of patterns that are compared for one holder: a few seconds."""
-PATTERNS_MAX: Final = 20_000
-"""Limit of the patterns that are judged for one holder."""
+"""Limit of the rows in a response, together with their exceptions."""
+SEGMENTS_MAX: Final = 32
+CHARACTERS_MAX: Final = 1024
+"""Limits of a compared path, because a pattern gets an example for each depth."""
 _LISTINGS: Final = frozenset({"list", "scan"})
 _OPERATIONS: Final = {each.value: each for each in Operation}
 _UNKNOWN: Final = "\0"
@@ -48,6 +47,7 @@ async def changes(reader: Reader, policy: Policy, changed: list[Rule]) -> list[d
     """Return a row for each holder and pattern. `changed` has the rules that only one of the two documents has."""
     rows: list[dict[str, Any]] = []
     known: dict[object, list[dict[str, Any]]] = {}
+    budget, size = Budget(), 0
     starts = {rule.path.partition("/")[0] for rule in changed}
     is_everywhere = not all(map(_is_literal, starts))
 
@@ -58,19 +58,31 @@ async def changes(reader: Reader, policy: Policy, changed: list[Rule]) -> list[d
         """Leave out the templates of other mounts. With those of `default`, no two entities would share a result."""
         return inputs.policies, *(path if path and matters(path.partition("/")[0]) else None for path in inputs.filled)
 
-    async for holder in holders_with(reader, policy.name):
+    async def rows_of(holder: Holder) -> AsyncIterator[dict[str, Any]]:
         before, after = _inputs(holder, {}), _inputs(holder, {policy.name: policy})
-        key = (key_of(before), key_of(after))
-        if (found := known.get(key)) is None:
-            comparison = _Comparison(reader, before.compile(reader.view), after.compile(reader.view))
-            found = [row async for row in comparison.rows()]
-            if len(known) < CACHED_MAX and before.policies and after.policies:
-                known[key] = found
-        rows += [described(holder) | row for row in found]
-        if len(rows) > CHANGES_MAX:
-            reader.note(f"Only the first {CHANGES_MAX} changes are shown.")
-            break
-    return sorted(rows[:CHANGES_MAX], key=lambda row: (row["kind"] != "user", row["kind"], row["name"], row["path"]))
+        key, found = (key_of(before), key_of(after)), []
+        if key in known:
+            source = budget.steps(known[key])
+        else:
+            source = _Comparison(reader, budget, before.compile(reader.view), after.compile(reader.view)).rows()
+        async for row in source:
+            found.append(row)
+            yield described(holder) | row
+        if len(known) < CACHED_MAX and before.policies and after.policies:
+            known[key] = found
+
+    try:
+        async for holder in holders_with(reader, policy.name):
+            with budget.turn():
+                async for row in rows_of(holder):
+                    if (size := size + 1 + len(row["except"])) > CHANGES_MAX:
+                        raise Spent  # noqa: TRY301  # It ends both loops.
+                    rows.append(row)
+    except Spent:
+        reader.note(
+            "Further changes and holders were not checked, because there are too many. Try fewer rules at once."
+        )
+    return sorted(rows, key=lambda row: (row["kind"] != "user", row["kind"], row["name"], row["path"]))
 
 
 def _is_literal(segment: str) -> bool:
@@ -94,31 +106,34 @@ def _inputs(holder: Holder, replaced: dict[str, Policy]) -> AclInputs:
 class _Comparison:
     """The two ACLs of one holder."""
 
-    def __init__(self, reader: Reader, before: Acl, after: Acl) -> None:
+    def __init__(self, reader: Reader, budget: Budget, before: Acl, after: Acl) -> None:
         self._reader = reader
+        self._steps = budget.steps
         self._acls = (before, after)
-        self._paths = sorted(before.rules.by_path.keys() | after.rules.by_path.keys())
+        paths = sorted(before.rules.by_path.keys() | after.rules.by_path.keys())
+        self._paths = {
+            it: literal_start(it) for it in paths if len(it) <= CHARACTERS_MAX and it.count("/") < SEGMENTS_MAX
+        }
+        if len(self._paths) < len(paths):
+            reader.note(
+                f"Rules with more than {SEGMENTS_MAX} segments or {CHARACTERS_MAX} characters were not checked."
+            )
         self._slashes_max = max((each.count("/") + 1 for each in self._paths if has_segment_wildcard(each)), default=0)
         self._effects: dict[str, _Effect] = {}
 
     async def rows(self) -> AsyncIterator[dict[str, Any]]:
         """Yield each pattern with a change, and the narrower ones where that change does not apply."""
-        waiting = [path async for path in cooperatively(self._paths, PIECE) if self._is_changed(path)]
-        changed, seen, pairs = set(waiting), set(waiting), 0
-        async for path in cooperatively(waiting, PIECE):  # The list grows meanwhile.
-            pairs += len(self._paths) if is_pattern(path) else 1
-            if pairs > PAIRS_MAX or len(self._effects) > PATTERNS_MAX:
-                self._reader.note("Some changes are left out, because there are too many rules to compare.")
-                return
+        waiting = [path async for path in self._steps(self._paths) if self._is_changed(path)]
+        changed, seen = set(waiting), set(waiting)
+        async for path in self._steps(waiting):  # The list grows meanwhile.
             effect, parts = await self._effect(path), await self._parts(path)
-            inner = [part async for part in cooperatively(parts, PIECE) if await self._effect(part) != effect]
+            inner = [part async for part in self._steps(parts) if await self._effect(part) != effect]
             # A part within an exception can have the wider effect again, so it needs its own row.
-            more = {part async for part in cooperatively(parts, PIECE) if any(overlap(part, each) for each in inner)}
+            more = {part async for part in self._steps(parts) if any(overlap(part, each) for each in inner)}
             if effect != _Effect():
                 yield {"path": _shown(path), **structs.asdict(effect), "except": sorted(map(_shown, inner))}
             elif path in changed:
                 more |= self._other_routes(path)
-            pairs += len(parts) * len(inner)
             waiting += sorted(more - seen)
             seen |= more
 
@@ -139,14 +154,15 @@ class _Comparison:
 
     async def _parts(self, path: str) -> set[str]:
         """Return a pattern's overlap with each rule. A rule also covers listing the folder of its name."""
-        others = cooperatively(self._paths if is_pattern(path) else (), PIECE)
+        own, starts = literal_start(path), self._paths.items() if is_pattern(path) else ()
+        others = self._steps([other for other, start in starts if start.startswith(own) or own.startswith(start)])
         return {part async for other in others if (part := overlap(path, other) or overlap(path, other + "/"))}
 
     async def _effect(self, pattern: str) -> _Effect:
         if pattern not in self._effects:
             gains: set[str] = set()
             loses: set[str] = set()
-            async for path in cooperatively(examples(pattern, self._slashes_max), PIECE):
+            async for path in self._steps(examples(pattern, self._slashes_max)):
                 before, after = (_rights(self._reader.ctx, acl, path) for acl in self._acls)
                 gains.update(name for name in after if after[name] != before.get(name))
                 loses.update(name for name in before if before[name] != after.get(name))

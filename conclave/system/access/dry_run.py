@@ -1,11 +1,13 @@
 """What writing a policy would change: its text, its holders' rights, and the requests in the audit log."""
 
-from difflib import unified_diff
+from difflib import SequenceMatcher, unified_diff
 from functools import partial
 from typing import Any, Final
 
 from msgspec import json, structs
+from typing_extensions import override
 
+from conclave.core.audit.search.periods import to_second
 from conclave.core.audit.search.query import ROWS_MAX, Grouping, Query, Row, query_of
 from conclave.core.context.request_context import RequestContext
 from conclave.core.local_node import LocalNode
@@ -25,7 +27,9 @@ from conclave.system.access.reader import PIECE, Reader
 from conclave.system.audit_search.members import search_cluster
 
 LINES_MAX: Final = 10_000
-"""Limit of the lines in a compared document, because the work can grow with their square."""
+"""Limit of the lines in a compared document."""
+COMPARISONS_MAX: Final = 1_000_000
+"""Limit of the work on a difference, in pairs of equal lines: about 0.1 seconds."""
 _RESULTS: Final = {"deny": "denied", "approval": "needs approval", "conditional": "depends on its fields"}
 
 
@@ -44,16 +48,37 @@ async def dry_run(node: LocalNode, ctx: RequestContext, name: str, text: str, si
     if max(len(before), len(after)) > LINES_MAX:
         reader.note(f"The difference is not shown for a document with more than {LINES_MAX} lines.")
         before = after = []
-    lines = unified_diff(before, after, f"{name} (stored)", f"{name} (new)", lineterm="")
     changed = await ctx.in_thread(partial(_changed_rules, stored.parsed.rules if stored else (), policy.rules))
     answer = {
         "name": name,
         "exists": stored is not None,
-        "difference": await ctx.in_thread(lambda: "\n".join(lines)),
+        "difference": await ctx.in_thread(partial(_difference, name, before, after)),
         "changes": await changes(reader, policy, changed) if changed else [],
         "denied_requests": await _denied(node, reader, policy, changed, query) if since else None,
     }
-    return {"incomplete": reader.incomplete, **answer}
+    checked = [f"Looked for requests since {to_second(query.since_ns)}, by tokens with this policy."] if since else []
+    return {**reader.remarks, "checked": checked, **answer}
+
+
+def _difference(name: str, before: list[str], after: list[str]) -> str:
+    return "\n".join(unified_diff(_Lines(before, after), after, f"{name} (stored)", f"{name} (new)", lineterm=""))
+
+
+class _Lines(list[str]):
+    """Lines that match nothing after some work, which is cubic in `difflib`. The rest is then shown as replaced."""
+
+    def __init__(self, lines: list[str], others: list[str]) -> None:
+        super().__init__(lines)
+        self._matches: dict[str, list[int]] = vars(SequenceMatcher(b=others))["b2j"]
+        self._left = COMPARISONS_MAX
+
+    @override
+    def __getitem__(self, index: Any) -> Any:
+        found = super().__getitem__(index)
+        if isinstance(index, slice):  # for the output
+            return found
+        self._left -= 5 + len(self._matches.get(found, ()))  # This call takes as long as five pairs.
+        return found if self._left > 0 else "\n"
 
 
 def _changed_rules(*documents: tuple[Rule, ...]) -> list[Rule]:

@@ -25,6 +25,11 @@ def overlap(one: str, other: str) -> str | None:
     return "/".join(common) if len(ones) == len(others) else None
 
 
+def literal_start(pattern: str) -> str:
+    """Return the text before any wildcard. Of two patterns that overlap, one such start begins with the other."""
+    return pattern.partition("+")[0].partition("*")[0]
+
+
 def examples(pattern: str, slashes_max: int = 0) -> list[str]:
     """Return typical paths of a pattern. Rules with `+` tell depths apart, so a last `*` gets one for each depth."""
     path = "/".join(_SEGMENT if each == "+" else each for each in pattern.split("/"))

@@ -42,7 +42,7 @@ class Survey:
 
     async def run(self) -> dict[str, Any]:
         """Return the data of the response."""
-        self._reader.note("Tokens, token roles and other namespaces are left out; sys/access/who covers them.")
+        self._reader.caveat("Tokens, token roles and other namespaces are left out; sys/access/who covers them.")
         async for policy in self._reader.policies():
             if effect := self._effect_of(self._judge.narrowed(policy)):
                 self._effects[policy.name] = effect
@@ -51,7 +51,7 @@ class Survey:
         effects = sorted(self._effects.values(), key=lambda each: (each.effect, each.name))
         holders = self._holders[:SHOWN_MAX]
         return {
-            "incomplete": self._reader.incomplete,
+            **self._reader.remarks,
             "holders": sorted(
                 holders, key=lambda each: (not each["allowed"], each["kind"], each["name"], each["path"])
             ),

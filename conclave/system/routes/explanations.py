@@ -116,7 +116,9 @@ class _Question(Struct, frozen=True):
 
     def explain(self, query: Query) -> tuple[Explanation, list[str]]:
         found, has_no_client = explain(query), self.body.policies is not None or self.body.document
-        return found, skipped_templates(query, found) if has_no_client else []
+        if skipped := skipped_templates(query, found) if has_no_client else []:
+            found = msgspec.structs.replace(found, reason=f"{found.reason}, but a rule with a template was not checked")
+        return found, skipped
 
     def respond(self, query: Query, owner: Namespace, found: Explanation, **more: object) -> Response:
         names = [policy.name for policy in query.policies]

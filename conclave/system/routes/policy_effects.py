@@ -71,7 +71,11 @@ class PolicyEffectOperations:
         await ctx.in_thread(lambda: import_module("conclave.system.access.dry_run"))
         from conclave.system.access.dry_run import dry_run  # noqa: PLC0415  (imported in a thread before)
 
-        answer = await dry_run(self.node, ctx, name, body.policy, body.since)
+        try:
+            async with asyncio.timeout(ctx.request.seconds_max):
+                answer = await dry_run(self.node, ctx, name, body.policy, body.since)
+        except TimeoutError:
+            raise Unavailable("the dry run takes longer than the listener's max_request_duration") from None
         checked = await PolicyCheckOperations().check_policy(ctx, PolicyCheck(body.policy))
         return Response(
             answer, warnings=[f"line {each['line']}: {each['message']}" for each in checked.data["warnings"]]

@@ -181,7 +181,8 @@ def test_who_has_access_is_answered_for_a_path_of_the_command_line(site, admin):
 
     assert f"API path: {mount}/data/shop/db" in text_of(response)
     assert f"{entity} Entity {name}, line 2 Yes" in text_of(response)
-    assert "This answer is incomplete. Tokens" in text_of(response)
+    assert "Tokens, token roles and other namespaces are left out" in text_of(response)
+    assert "This answer is incomplete" not in text_of(response)
     assert f"/ui/{LIST}{name}#L2" in links_of(response)
 
 

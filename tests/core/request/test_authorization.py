@@ -428,6 +428,27 @@ def test_the_audit_log_reuses_nothing_about_a_token_whose_uses_change(vault, aut
     assert authorizer.subject(*asked, found, found.record).session is None
 
 
+def test_the_audit_log_names_an_authorized_token_from_a_view_that_is_outdated(vault, authorizer):
+    asked = planned(vault, token_with(vault, ALL))
+    found = authorizer.authorize(*asked)
+
+    subject = authorizer.subject(*asked, found, None)
+
+    assert (subject.token, subject.is_stranger) == (found.record, False)
+
+
+def test_the_audit_log_reuses_nothing_about_a_rejected_token_whose_uses_change(vault, authorizer):
+    assert authorizer.rejected_subject(*planned(vault, token_with(vault, ALL, num_uses=3))).session is None
+
+
+def test_a_client_is_a_stranger_unless_it_may_use_its_token(vault, authorizer):
+    disabled = person(vault)
+    data_of(vault.write(f"identity/entity/id/{disabled.entity_id}", {"disabled": True}))
+    tokens = ["", "hvs.nobody", disabled.client_token, token_with(vault, ALL)]
+
+    assert [authorizer.rejected_subject(*planned(vault, it)).is_stranger for it in tokens] == [True, True, True, False]
+
+
 def test_the_audit_log_names_a_token_that_has_left_its_namespace(vault, authorizer):
     token = token_with(vault, ALL, "team/")
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from conclave.system.access import changes
+from conclave.system.access import budget, changes, dry_run
 from tests.clients import client, rejection
 from tests.support.approvals import guarded_rule
 from tests.support.fakes import data_of
@@ -126,11 +126,55 @@ def test_hidden_holders_and_logs_make_the_answer_incomplete(vault):
     assert all(words in " ".join(found["incomplete"]) for words in ("users and roles", "sys/audit-search"))
 
 
-@pytest.mark.parametrize("limit", ["CHANGES_MAX", "PAIRS_MAX"])
-def test_a_reached_limit_makes_the_answer_incomplete(vault, monkeypatch, limit):
-    monkeypatch.setattr(changes, limit, 0)
+@pytest.mark.parametrize(("module", "limit"), [(changes, "CHANGES_MAX"), (budget, "SECONDS_MAX")])
+def test_a_reached_limit_is_a_gap(vault, monkeypatch, module, limit):
+    monkeypatch.setattr(module, limit, 0)
 
-    assert tried(vault, EMPTY)["incomplete"]
+    found = tried(vault, EMPTY)
+
+    assert ("not checked" in found["incomplete"][0], found["caveats"]) == (True, [])
+
+
+def test_a_very_deep_rule_is_not_checked_but_the_others_are(vault):
+    found = tried(vault, APP + rule("z/+" + "/a" * 2000) + rule("b/*"))
+
+    assert [row["path"] for row in found["changes"]] == ["b/*"]
+    assert found["incomplete"] == ["Rules with more than 32 segments or 1024 characters were not checked."]
+
+
+def test_a_large_policy_is_compared_completely(vault):
+    rules = [rule(f"secret/data/app-{number}/*") for number in range(2000)]
+    vault.write("sys/policies/acl/app", {"policy": "".join(rules)})
+
+    found = tried(vault, "".join(each for number, each in enumerate(rules) if number % 100))
+
+    assert (len(found["changes"]), found["incomplete"]) == (20, [])
+    assert sum(line[0] in "+-" for line in found["difference"].splitlines()[2:]) == 3 * 20
+
+
+def test_a_difference_that_takes_too_much_work_is_coarser_but_right(vault, monkeypatch):
+    monkeypatch.setattr(dry_run, "COMPARISONS_MAX", 0)
+
+    lines = tried(vault, APP + EMPTY)["difference"].splitlines()[3:]
+
+    assert lines == [*(f"-{it}" for it in APP.splitlines()), *(f"+{it}" for it in (APP + EMPTY).splitlines())]
+
+
+def test_a_dry_run_ends_at_the_deadline_of_its_request(vault):
+    outcome = vault.write(DRY_RUN, {"name": "app", "policy": EMPTY}, seconds_max=0)
+
+    assert "max_request_duration" in rejection(outcome)
+
+
+def test_the_period_of_the_requests_is_named(vault):
+    assert "since 2001-02-03T04:05:06Z" in tried(vault, EMPTY, "2001-02-03T04:05:06Z")["checked"][0]
+
+
+def test_a_limit_of_every_answer_is_only_a_caveat(vault):
+    vault.write("auth/token/create", {"type": "batch", "policies": ["app"]})
+
+    for found in (tried(vault, EMPTY), data_of(vault.write("sys/policies/access", {"path": "secret/data/app/a"}))):
+        assert found["caveats"] == found["incomplete"] != []
 
 
 @pytest.mark.parametrize(

@@ -152,7 +152,7 @@ async def _preview(ctx: PageContext, draft: Draft) -> answers.Answer | None:
     if draft.is_new:  # Saving rejects a name that is taken or invalid.
         is_notable = found and not found["exists"] and found["changes"]
     else:
-        is_notable = not found or found["changes"] or found["incomplete"] or draft.since
+        is_notable = not found or found["changes"] or answer.gaps or draft.since
     return answer if is_asked or is_notable else None
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from conclave.system.access.values import parts_of, secrets_in
+from conclave.system.access.exposure.values import parts_of, secrets_in
 
 TOKEN = "x7Kq92LmPz04Rt5Vw8Yb"
 

@@ -25,9 +25,9 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation
 from conclave.sdk.engine.reports import Certificates
 from conclave.sdk.errors import NotFound, RequestError
+from conclave.system.access.exposure.values import leaves, parts_of, secrets_in
 from conclave.system.access.people import command_in
 from conclave.system.access.reader import PIECE, Reader, run_handler
-from conclave.system.access.values import leaves, parts_of, secrets_in
 from conclave.system.audit_search.members import is_logged_as
 
 NOT_CHECKED: Final = "not checked"

@@ -174,7 +174,7 @@ class _Connector(aiohttp.TCPConnector):
 
     def __init__(self, proxy_tls: ssl.SSLContext | None, **options: Any) -> None:
         super().__init__(resolver=_Resolver(), **options)
-        self._factory = partial[ResponseHandler](_Handler, asyncio.get_running_loop())
+        self._factory: Any = partial(_Handler, asyncio.get_running_loop())
         self._proxy_tls = proxy_tls
         self.protocols: weakref.WeakSet[Any] = weakref.WeakSet()
 

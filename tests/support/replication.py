@@ -73,7 +73,8 @@ class Site:
     async def configure_archive(self, **fields: Any) -> None:
         place = {"storage_type": "local", "path_prefix": str(self.path)}
         await self.write(CONFIG, place | {"interval": "1h", "retain": 9, "sync_interval": "10ms"} | fields)
-        await self.archived()
+        if fields.get("sync_interval") != "0":  # Later entries would wait for the next base.
+            await self.archived()
 
     async def archived(self) -> Any:
         """Wait until the archive has all writes so far; return its status."""

@@ -38,6 +38,8 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
         is_behind: whether the archive has writes of the owner that its state lacks.
         abandoned_ns: the cluster's time up to which `take_over` or a reload has given such writes up.
         inherits_retention: whether the previous owner may have raised its retention in writes that a promotion has lost.
+        may_be_empty: from a write of the settings that finds no segment, until the first one. Later, that is a loss.
+        reports_loss: whether the writer reports lost objects, which the next leader could not find out.
     """
 
     storage_type: str = ""
@@ -59,6 +61,8 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
     is_behind: bool = False
     abandoned_ns: int = 0
     inherits_retention: bool = False
+    may_be_empty: bool = False
+    reports_loss: bool = False
 
     def __repr__(self) -> str:
         return f"ArchiveSettings(url={self.url!r})"
@@ -67,6 +71,10 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
     def location(self) -> tuple[object, ...]:
         """What distinguishes its objects from those of other archives."""
         return self.aws.get("aws_s3_endpoint", ""), self.url, self.file_prefix
+
+    def without_findings(self) -> "ArchiveSettings":
+        """Leave out the fields that a writer changes without a restart."""
+        return structs.replace(self, may_be_empty=False, reports_loss=False)
 
     def keeping(self, interval_seconds: int, retain: int) -> "ArchiveSettings":
         """Return settings that also keep all that another owner's `interval` and `retain` keep."""

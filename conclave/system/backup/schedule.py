@@ -99,6 +99,7 @@ class ScheduledSnapshots:
         self._schedule = schedule
         self._utc_now = utc_now or (lambda: dt.datetime.fromtimestamp(vault.store.wall_ns() / 1e9, dt.UTC))
         self._timer = Timer(schedule.interval_seconds, vault.store.monotonic_seconds)
+        self._has_files = False
 
     def create_directory(self) -> None:
         """Create the directory, before the node starts.
@@ -129,6 +130,9 @@ class ScheduledSnapshots:
             return
         now = self._utc_now()
         newest = await self._vault.store.in_thread(lambda: self._newest(now))
+        if self._has_files and not newest:
+            log.warning("the scheduled snapshots are gone; check the mount of their directory")
+        self._has_files = newest is not None
         self._snapshots.report(scheduled_seconds=int(newest.timestamp()) if newest else 0)
         if self._vault.scrubber.rounds and self._is_due(now, newest):
             try:

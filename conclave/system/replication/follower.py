@@ -381,7 +381,7 @@ class Follower:
         def change(view: StateView) -> None:
             role, settings = read_role(view), settings_after_promotion(view)
             settings = structs.replace(
-                settings,
+                settings.without_findings(),
                 owner=self.vault.membership.cluster_id if owns_archive else "",
                 generation=generation,
                 replaced_claim=0 if claim or (followed and has_generations(self.vault)) else progress.claim,

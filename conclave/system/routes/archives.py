@@ -47,6 +47,7 @@ IN_USE: Final = (
     "disable replication first"
 )
 FOLLOWED: Final = "this cluster is a DR secondary; it writes to this archive only after a promotion"
+BEGINS_AGAIN: Final = "the earlier backups of this archive are missing there, so it begins again without them"
 _UNSUPPORTED_TYPES: Final = {
     "azure-blob": '"local" with a shared directory, or "aws-s3" with another provider',
     "google-gcs": '"aws-s3" with an HMAC key, aws_s3_endpoint=storage.googleapis.com and aws_s3_region=auto',
@@ -223,6 +224,12 @@ class ArchiveOperations:
                 revoked = await revoked_pairings(await open_archive(settings, self.archives.allowed_paths), pairings)
         except StorageError as error:
             raise InvalidRequest(str(error)) from error
+        if before and before.location == settings.location and settings.may_be_empty:
+            if body.take_over and body.path_prefix is None:  # That decision says nothing of the missing backups.
+                settings = structs.replace(settings, may_be_empty=False)
+            elif not before.may_be_empty:
+                ctx.warn(BEGINS_AGAIN)
+        settings = structs.replace(settings, reports_loss=False)
         is_raised = (settings.interval_seconds, settings.retain) != (changed.interval_seconds, changed.retain)
         if is_raised and (body.keep_existing or body.take_over):
             ctx.warn(_raised_retention(settings, takes_over=body.take_over))
@@ -375,9 +382,9 @@ def _store(
 ) -> Response:
     others = read_archives(ctx.view)
     stored = others.pop(name, None)
-    if stored and before:  # The writer may have stored this finding meanwhile. If it still holds, it does so again.
+    if stored and before:  # The writer may have stored findings meanwhile. If they still hold, it does so again.
         stored = structs.replace(stored, is_behind=before.is_behind)
-    if stored != before:
+    if (stored and stored.without_findings()) != (before and before.without_findings()):
         raise Unavailable("another request has just changed this archive; try again")
     is_moved = before and (before.url, before.file_prefix) != (settings.url, settings.file_prefix)
     if name == read_role(ctx.view).archive and (is_moved or not settings.sync_interval_seconds):

@@ -41,6 +41,7 @@ def test_an_upgraded_secondary_gets_the_settings_and_outranks_its_stale_primary(
         shutil.rmtree(archive := tmp_path / "archives" / regions.ARCHIVE)
         archive.mkdir()
         regions.dr(new, "secondary/promote", force=True)
+        write(new, CONFIG, path_prefix=str(archive))
         wait_archived(new)
         upgrade(old)
 

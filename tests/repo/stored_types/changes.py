@@ -11,4 +11,8 @@ from tests.repo.stored_types.rules import Change, Harmless
 CHANGES: Final[dict[str, Change]] = {
     "core.audit.search.query:Row.first_ns": Harmless("only sent; without it, a group counts as its last request"),
     "core.audit.search.query:Row.versions": Harmless("only sent; without it, a group has only its highest version"),
+    "system.backup.archive_settings:ArchiveSettings.may_be_empty": Harmless(
+        "without it, the archive counts as written"
+    ),
+    "system.backup.archive_settings:ArchiveSettings.reports_loss": Harmless("older leaders show only the gap"),
 }

@@ -476,6 +476,24 @@ async def test_a_restored_cluster_takes_its_archive_over(tmp_path):
         await new.archived()
 
 
+@on_loop
+async def test_a_take_over_writes_nothing_to_an_empty_mount_point_but_a_new_place_works(tmp_path):
+    async with sites(tmp_path) as (lost, new):
+        await lost.configure_archive(sync_interval="1s")
+        await restore(new.fake, await saved(lost.fake), PATH + "-force")
+        new.fake.made, new.fake.root = lost.fake.made, lost.fake.root
+        await new.fake.unseal()
+        unmount(lost)
+        lost.path.mkdir()
+
+        await take_over(new)
+
+        await asyncio.sleep(5)
+        assert "mount the share" in (await new.read(ARCHIVE_STATUS))["reason"]
+        assert [each for each in lost.path.rglob("*") if each.is_file()] == []
+        await new.configure_archive(path_prefix=str(tmp_path / "new"))
+
+
 @pytest.mark.slow
 @on_loop
 async def test_the_answer_of_a_primary_without_its_bucket_outlasts_an_election_but_not_the_outage(tmp_path):

@@ -301,3 +301,19 @@ async def test_a_failure_is_a_condition_and_only_a_damaged_state_is_corruption(
 
         assert health.message(Check.SNAPSHOTS)
         assert fake.store.is_corrupt is is_corrupt
+
+
+@on_loop
+async def test_the_log_names_a_directory_whose_snapshots_are_gone(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with started_vault() as fake:
+        scheduled = Scheduled(fake, tmp_path)
+        file = await scheduled.save()
+        scheduled.begin()
+        await asyncio.sleep(2)
+        assert "are gone" not in caplog.text
+
+        file.unlink()
+
+        await until(lambda: "are gone" in caplog.text)

@@ -66,6 +66,11 @@ def empty(site):
     site.path.mkdir()
 
 
+async def begin_again(site):
+    """Accept that the directory is empty."""
+    await site.write(CONFIG, {"path_prefix": str(site.path)})
+
+
 @on_loop
 async def test_a_replaced_primary_that_returns_before_its_network_drops_no_account(tmp_path):
     async with with_account(tmp_path) as (old, new, database):
@@ -267,6 +272,7 @@ async def test_a_stale_primary_never_takes_an_emptied_archive_from_its_successor
         await stop(old)
         empty(old)
         await new.dr("secondary/promote", force=True)
+        await begin_again(new)
         await new.put("kept")
         await new.archived()
 
@@ -289,7 +295,10 @@ async def test_a_primary_that_returns_to_an_emptied_archive_waits_for_the_operat
         await asyncio.sleep(2)
         assert (len(database), await archive_of(site).head()) == (1, None)
         await site.dr("primary/resume")
-        await site.status(lambda it: it["last_dr_wal"] and not database)
+        await until(lambda: not database)
+        assert await archive_of(site).head() is None
+        await begin_again(site)
+        await site.status(lambda it: it["last_dr_wal"])
 
 
 @on_loop
@@ -302,6 +311,7 @@ async def test_the_promoted_cluster_replaces_a_stale_one_that_has_refilled_the_a
         empty(old)
         await start(old)
         await old.dr("primary/resume")
+        await begin_again(old)
         await old.status(lambda it: it["last_dr_wal"])
 
         await start(new)
@@ -346,6 +356,7 @@ async def test_a_running_primary_yields_to_a_claim_with_a_lower_number(tmp_path)
             await old.archived()
         empty(old)
         await new.dr("secondary/promote", force=True)
+        await begin_again(new)
         await new.archived()
         await old.fake.node.archives.flush()
 
@@ -366,6 +377,7 @@ async def test_a_returning_primary_finds_a_claim_below_old_objects_that_were_cop
         copy = shutil.copytree(old.path, tmp_path / "copy", ignore=shutil.ignore_patterns("00000000000?.seg"))
         empty(old)
         await new.dr("secondary/promote", force=True)
+        await begin_again(new)
         await new.archived()
         await stop(new)
         shutil.copytree(copy, old.path, dirs_exist_ok=True)
@@ -394,6 +406,7 @@ async def test_a_secondary_keeps_writes_that_its_primary_and_the_archive_have_lo
         await start(old)
         await old.put("later")
         await old.dr("primary/resume")
+        await begin_again(old)
         await old.status(lambda it: it["last_dr_wal"])
 
         new.fake.clock.advance(60)
@@ -509,3 +522,19 @@ async def test_the_decision_needs_force_beside_a_working_primary(tmp_path):
         await copy.write("sys/take-over", answer | {"force": True})
 
         await site.status(mode="secondary")
+
+
+@on_loop
+async def test_a_promoted_cluster_writes_nothing_to_an_empty_mount_point(tmp_path):
+    async with paired(tmp_path, **SLOW) as (old, new):
+        await stop(old)
+        share = old.path.rename(tmp_path / "share")
+        old.path.mkdir()
+
+        await new.dr("secondary/promote", force=True)
+
+        await asyncio.sleep(5)
+        assert "mount the share" in (await new.read(ARCHIVE_STATUS))["reason"]
+        assert list(old.path.iterdir()) == []
+        share.rename(old.path)
+        await new.archived()

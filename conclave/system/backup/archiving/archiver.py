@@ -41,7 +41,7 @@ from conclave.system.backup.archiving.demotion import Demoter
 from conclave.system.backup.archiving.history import store_breaks
 from conclave.system.backup.archiving.locations import open_archive
 from conclave.system.backup.archiving.ownership import has_generations
-from conclave.system.backup.archiving.status import Status
+from conclave.system.backup.archiving.status import LOST, Status
 from conclave.system.backup.archiving.writer import Writer
 from conclave.system.backup.schedule import LOOK_SECONDS, failure_of
 from conclave.system.backup.snapshots import Snapshots
@@ -87,6 +87,8 @@ class Archiver:
         vault, (wanted, role, keyring, keyrings, root_keys) = self._vault, self._wanted()
         final_name = role.archive if role.is_demoting else None
         for name, writer in list(self.writers.items()):
+            if name in wanted and wanted[name].without_findings() == writer.status.settings.without_findings():
+                writer.status.settings = wanted[name]
             if writer.status.settings == wanted.get(name) and writer.is_final == (name == final_name):
                 continue
             self._known_checksums[name] = writer.known_checksum
@@ -136,6 +138,8 @@ class Archiver:
 
     def _start_writer(self, name: str, settings: ArchiveSettings, *, is_final: bool) -> None:
         status = Status(settings)
+        if settings.reports_loss:
+            status.report_loss()
         is_inherited = settings.owner != self._vault.membership.cluster_id
         if self._vault.jobs.is_paused and (is_inherited or not settings.ignores_pause):
             status.pause = PAUSED_JOBS
@@ -149,7 +153,7 @@ class Archiver:
             self._snapshots,
             self.buffer,
             status,
-            partial(self._open, settings),
+            partial(self._open, status),
             lambda: name in self.readers,
             self.look_again,
             is_final=is_final,
@@ -189,9 +193,9 @@ class Archiver:
             opening = partial(open_archive, writer.status.settings, self._allowed_paths)
             self.demoter = Demoter(self._vault, writer, opening)
 
-    async def _open(self, settings: ArchiveSettings) -> Archive:
+    async def _open(self, status: Status) -> Archive:
         await self.await_last_uploads()
-        return await open_archive(settings, self._allowed_paths)
+        return await open_archive(status.settings, self._allowed_paths, was_written=lambda: status.was_written)
 
     def state_dropped(self) -> None:
         """End the segments of a state that is being replaced."""
@@ -311,6 +315,11 @@ class Archiver:
             settings = settings.keeping(*status.inherited_retention)
         if not self._vault.jobs.is_paused:  # It runs its jobs now, so a later node with `pause_jobs` may be its copy.
             settings = structs.replace(settings, ignores_pause=False)
+        may_be_empty, reports_loss = (
+            settings.may_be_empty and not status.head,
+            status.faults.get("verification") == LOST,
+        )
+        settings = structs.replace(settings, may_be_empty=may_be_empty, reports_loss=reports_loss)
         if status.head and has_generations(self._vault):  # The right to replace a claim ends with its use.
             generation = max(settings.generation, status.head.generation)
             settings = structs.replace(settings, generation=generation, replaced_claim=0)

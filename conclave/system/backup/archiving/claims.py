@@ -66,7 +66,7 @@ class Claim(Struct, frozen=True, kw_only=True):
         if settings.is_behind and (self.takes_over or not self.is_known):
             abandoned_ns = newest.last.time_ns if newest and self.takes_over and newest.owner == self.cluster_id else 0
             settings = structs.replace(settings, is_behind=False, abandoned_ns=abandoned_ns)
-        return structs.replace(settings, owner=self.cluster_id, ignores_pause=self.is_paused)
+        return structs.replace(settings, owner=self.cluster_id, ignores_pause=self.is_paused, may_be_empty=not newest)
 
     def _is_own(self, newest: Header | None) -> bool:
         settings, head = self.settings, self.head

@@ -1,6 +1,7 @@
 """Opens the place of an archive, and checks it when it is configured."""
 
 import asyncio
+import contextlib
 import os
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
@@ -26,6 +27,10 @@ NOT_ALLOWED: Final = (
     'the directory (path_prefix) must be an absolute path without "..", within allowed_paths; '
     "set that in the snapshots block of each node's configuration, and restart the nodes"
 )
+EMPTY: Final = (
+    "{0} has none of the backups that were written there, so no new ones are written; mount the share on every node. "
+    "If they are gone for good, run `conclave backup enable {0}` again"
+)
 NO_CONDITIONS: Final = (
     "this server ignores or rejects conditional writes (If-None-Match), so two writers could overwrite each other; "
     "use another server, or set sync_interval=0 to store only full snapshots"
@@ -33,16 +38,20 @@ NO_CONDITIONS: Final = (
 
 
 async def open_archive(
-    settings: ArchiveSettings, allowed_paths: Sequence[Path], *, may_create: bool = False
+    settings: ArchiveSettings,
+    allowed_paths: Sequence[Path],
+    *,
+    may_create: bool = False,
+    was_written: Callable[[], bool] = lambda: False,
 ) -> Archive:
-    """Return the archive that the settings name, or raise `ObjectStoreError`."""
+    """Return the archive that the settings name, or raise `ObjectStoreError`. For the flags, see `_LimitedDirectory`."""
     if settings.storage_type != "local":
         bucket = await asyncio.to_thread(S3Store, convert(settings.aws, S3Settings), settings.path_prefix)
         return Archive(bucket, settings.file_prefix)
     path = Path(settings.path_prefix)
     if not path.is_absolute() or ".." in path.parts or not settings.path_prefix.isprintable():
         raise ObjectStoreError(NOT_ALLOWED)
-    directory = _LimitedDirectory(settings, allowed_paths, may_create=may_create)
+    directory = _LimitedDirectory(settings, allowed_paths, may_create=may_create, was_written=was_written)
     await directory.resolve()
     return directory.archive
 
@@ -83,13 +92,21 @@ class _LimitedDirectory(DirectoryStore):
     """A directory that stays within `allowed_paths` and `local_max_space`, and leaves space for the node's own data.
 
     Only its configuration creates it. Later, a missing directory is an outage, such as an unmounted share.
+    Once `was_written`, so is one without objects: it may be a mount point on this node's own disk.
     """
 
-    def __init__(self, settings: ArchiveSettings, allowed_paths: Sequence[Path], *, may_create: bool) -> None:
+    def __init__(
+        self,
+        settings: ArchiveSettings,
+        allowed_paths: Sequence[Path],
+        *,
+        may_create: bool,
+        was_written: Callable[[], bool],
+    ) -> None:
         super().__init__(Path(settings.path_prefix))
         self.archive = Archive(self, settings.file_prefix)
         self._allowed_paths = allowed_paths
-        self._may_create = may_create
+        self._may_create, self._was_written = may_create, was_written
         self._bytes_max = settings.local_max_space
         self._stored_bytes: int | None = None  # None: to be measured
         self._uploading_bytes = 0
@@ -120,11 +137,19 @@ class _LimitedDirectory(DirectoryStore):
                 raise ObjectStoreError(NOT_ALLOWED)
         if not (self._may_create or self._path.is_dir()):
             raise ObjectStoreError(f"{self._path} is missing; mount it, or write the settings again to create it")
+        if self._was_written() and not self._has_objects():
+            raise ObjectStoreError(EMPTY.format(self._path))
         try:
             if wanted_bytes:
                 require_space(self._path, wanted_bytes)
         except NoSpace as error:
             raise ObjectStoreError(str(error)) from error
+
+    def _has_objects(self) -> bool:
+        with contextlib.suppress(FileNotFoundError), os.scandir(self._path / self.archive.segment_directory) as files:
+            if any(file.name.endswith(".seg") for file in files):  # Unlike a glob, this does not read all names.
+                return True
+        return any(self._path.glob(f"{self.archive.file_prefix}-{'[0-9]' * 12}-*.snap"))
 
     @override
     async def read(self, name: str) -> bytes | None:

@@ -13,7 +13,10 @@ from conclave.system.backup.archive_settings import ArchiveSettings
 
 log = logging.getLogger(__name__)
 
-LOST: Final = "objects of the archive are lost, so it starts again with a new base snapshot; earlier times may be gone"
+LOST: Final = (
+    "objects of the archive are lost, so it starts again with a new base snapshot; earlier times may be gone. "
+    "Check the storage; this fault ends with the next base snapshot, or when you run `conclave backup enable` again"
+)
 KNOWN_SECONDS_MAX: Final = 60.0
 """A status with an older listing says so."""
 OUTDATED: Final = (
@@ -67,6 +70,10 @@ class Status(Struct):
     @property
     def state(self) -> str:
         return "paused" if self.pause else "failing" if self.fault else "running"
+
+    @property
+    def was_written(self) -> bool:
+        return not self.settings.may_be_empty
 
     def note_written(self, header: Header) -> None:
         """Offer the times up to a stored segment, until the next survey."""

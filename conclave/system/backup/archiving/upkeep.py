@@ -139,7 +139,7 @@ class Upkeep:
         status.lost_base = None if is_whole else head.base
         status.warnings = survey.warnings if self.is_listed else [UNCHECKED]
         status.listed_seconds = min(self._turns.values(), default=None)
-        offered = Times(status.readable(survey.restorable(status.periods or [])))  # Cold or unreadable is not lost.
+        offered = Times(status.readable(survey.restorable(status.whole_periods)))  # Cold or unreadable is not lost.
         status.note_survey(periods, survey.lost_since_ns if self.is_listed else 0, written)
         self._report_older_losses(offered if is_whole and not survey.denials else Times([]))
         self._log_new_gaps()

@@ -312,9 +312,13 @@ class Writer:
         self._note_look(Look.DONE)
         if self.must_await_operator(self._chain.head.header if self._chain.head else None):
             raise ObjectStoreError(EMPTIED)
-        if self._chain.is_broken:
+        if self._chain.is_broken or self._has_lost_all:
             self.status.report_loss()
         await self._send()
+
+    @property
+    def _has_lost_all(self) -> bool:
+        return self.status.was_written and self._chain.head is None
 
     def _is_authentic(self, segment: Segment) -> bool:
         keyring = self.committed_keyring
@@ -488,12 +492,17 @@ class Writer:
             await self._chain.refresh(is_forced=True)
             await self._confirmed_date_ns()
             if not (self._chain.head and self.status.periods):  # No other object may tell when the lost times began.
-                base = structs.replace(base, gap_since_ns=self.status.first_promised_ns)
+                base = structs.replace(base, gap_since_ns=self.status.first_promised_ns or self._lost_since_ns(date_ns))
             with self._appending([], last, date_ns, base, is_reset=True) as encode:
                 self._chain.unsent.append(encode())
             if await self._send():
                 break
         self._timer.restart()
+
+    def _lost_since_ns(self, date_ns: int) -> int:
+        """Estimate the oldest time of an archive that this writer has found without segments; 0 if none is lost."""
+        retained_ns = self._settings.interval_seconds * self._settings.retain * NANOSECONDS
+        return max(1, date_ns - retained_ns) if self._has_lost_all else 0
 
     def _is_base_due(self) -> bool:
         head = self.status.head

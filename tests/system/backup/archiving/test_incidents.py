@@ -1,10 +1,7 @@
 """Incidents that must neither end an archive silently, nor prevent a restore."""
 
-import shutil
-
 from conclave.core.state.local_records import ARCHIVES_KEY
 from conclave.sdk.engine import Response
-from conclave.system.backup.archiving.upkeep import INSPECTION_SECONDS_MIN
 from tests.core.node.test_corruption import change, flipped
 from tests.support.fakes import on_loop, started_vault
 from tests.system.backup.archiving.archived import archived
@@ -20,21 +17,6 @@ async def test_a_restore_repairs_a_state_whose_archive_settings_are_damaged(tmp_
         assert await restore(fake, file) == Response()
 
         assert await value(fake) == "before"
-
-
-@on_loop
-async def test_the_loss_of_all_objects_is_reported(tmp_path):
-    async with archived(tmp_path) as node:
-        url = (await node.status(lambda it: it["last_verified_time"]))["last_snapshot_url"]
-
-        shutil.rmtree(node.path)
-        node.path.mkdir()
-        node.fake.clock.advance(INSPECTION_SECONDS_MIN)
-
-        await node.status(lambda it: it["last_snapshot_url"] not in ("", url) and it["last_verified_time"])
-        await node.archives.flush()
-        status = await node.status()
-        assert status["last_snapshot_error"] or status["gaps"]
 
 
 @on_loop

@@ -349,20 +349,20 @@ async def test_a_vanished_directory_is_not_created_again_and_continues_when_it_r
 
 
 @on_loop
-async def test_an_emptied_archive_is_filled_again_and_its_return_is_no_claim(tmp_path):
+async def test_the_return_of_an_archive_that_was_begun_again_is_no_claim(tmp_path):
     async with archived(tmp_path, sync_interval="1h") as node:
         for _ in range(5):
             await node.archives.flush()
-        await node.status(lambda it: it["last_verified_time"])
-        (tmp_path / "empty").mkdir()
+        node.path.rename(tmp_path / "full")
+        await node.configure(sync_interval="1h")
+        await node.status(lambda it: it["last_verified_time"], state="running")
 
-        for away, back in (("full", "empty"), ("empty", "full")):
-            node.path.rename(tmp_path / away)
-            (tmp_path / back).rename(node.path)
-            node.fake.clock.advance(INSPECTION_SECONDS_MIN)
-            await node.archives.flush()
-            await node.status(state="failing", reason=LOST)
+        node.path.rename(tmp_path / "new")
+        (tmp_path / "full").rename(node.path)
+        node.fake.clock.advance(INSPECTION_SECONDS_MIN)
+        await node.archives.flush()
 
+        await node.status(state="failing", reason=LOST)
         await node.next_base()
         await node.status(state="running")
 

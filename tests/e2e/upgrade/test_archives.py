@@ -1,0 +1,42 @@
+"""An archive that the last release has written counts as written."""
+
+import pytest
+
+from tests.e2e.backup.archives import CONFIG, run, wait_archived, wait_status, write
+from tests.e2e.replication import regions
+from tests.e2e.upgrade.released import ask, packs, program_of, unpacked
+from tests.e2e.upgrade.test_replication import upgrade
+from tests.e2e.upgrade.trials import roll
+
+
+@pytest.mark.slow
+def test_an_upgraded_node_writes_nothing_to_an_empty_mount_point_until_backups_are_enabled_again(tmp_path):
+    unpacked(packs()[-1], tmp_path / "release")
+    old, place = program_of(tmp_path / "release"), tmp_path / "archives" / regions.ARCHIVE
+    with regions.region(tmp_path, "east", is_forked=False, more_environment=old) as cluster:
+
+        def command(*arguments):
+            return run(tmp_path, *arguments, VAULT_ADDR=cluster.leader().address, VAULT_TOKEN=cluster.token)
+
+        cluster.start()
+        write(cluster, CONFIG, **regions.local_archive(tmp_path))
+        wait_archived(cluster)
+        cluster.stop()
+        place.rename(tmp_path / "share")
+        place.mkdir()
+
+        upgrade(cluster)
+
+        wait_status(cluster, lambda it: it["state"] == "failing", "it fails")
+        for done in (command("backup", "status"), command("status", "-cluster")):
+            assert (done.returncode, "mount the share" in " ".join((done.stdout + done.stderr).split())) == (2, True)
+        metrics = ask(cluster.leader(), "GET", "sys/metrics?format=prometheus", token=cluster.token)[1].decode()
+        assert any("archive_failing{" in line and float(line.split()[-1]) for line in metrics.splitlines())
+        assert "mount the share" in cluster.logs()
+        assert list(place.iterdir()) == []
+
+        done = command("backup", "enable", place)
+        assert (done.returncode, "begins again" in done.stderr) == (0, True), done
+        wait_archived(cluster)
+        roll(cluster, old)
+        wait_archived(cluster)

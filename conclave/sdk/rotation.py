@@ -7,6 +7,7 @@
 2. The external system sets it. If that is rejected or not sent, the next password is discarded.
 3. The next password is tried, and replaces the current one. For the mount's own account, both stay until it logs in.
    The mount can always reset another account, so that password is served even if it does not, with a warning.
+   Reads repeat the warning only if the password was denied, not if it could not be tried.
 
 If step 2 is unconfirmed, either password may be valid, and reads fail until one of these applies:
 
@@ -57,6 +58,7 @@ UNVERIFIED: Final = (
     "the password is not verified: either the account cannot log in from this server, or the rotation did not change "
     "it, as with wrong rotation_statements; to try again, write the role or library, and rotate the password"
 )
+UNCHECKED: Final = "the password is changed, but this server could not try it"
 _POLL_SECONDS: Final = 0.02
 CALL_SHARE: Final = 0.75
 """Of the remaining time, so that a call without a response leaves time to find out its effect."""
@@ -120,7 +122,7 @@ async def await_backup(ctx: MountContext) -> None:
 
 
 class Doubt(IntEnum):
-    """Whether a password was committed without a login."""
+    """Whether a password of the account was denied as wrong. Reads then warn, until a rotation finds otherwise."""
 
     NONE = 0
     UNTRIED = 1
@@ -207,7 +209,10 @@ class PasswordRotation(Rotation, ABC):
         """
 
     async def accepts(self, ctx: MountContext, password: str) -> bool:
-        """Tell whether a new login succeeds, even if the system would accept any password."""
+        """Tell whether a new login succeeds, even if the system would accept any password.
+
+        It raises if the login says nothing about the password.
+        """
         return await self.logs_in(ctx, password)
 
     def store_doubt(self, step: MountContext, doubt: Doubt) -> None:
@@ -387,22 +392,23 @@ class PasswordRotation(Rotation, ABC):
 
     async def _prove(self, ctx: MountContext, password: str) -> None:
         """Commit a password that the system has accepted, once it is in effect."""
-        stored, doubt = self.load(ctx), Doubt.UNTRIED
-        with suppress(*_FAILURES), within(min(PROOF_SECONDS_MAX, seconds_left() * CALL_SHARE)):
-            backoff = Backoff()
-            while stored.doubt is Doubt.DENIED or not await self.accepts(ctx, password):
-                doubt = Doubt.DENIED
-                # A login with the current password resets the count of failures that could lock the account.
-                if not (self.is_root and await self.accepts(ctx, stored.current) and await backoff.pause()):
-                    break
-            else:
-                doubt = Doubt.NONE
-        if doubt and self.load(ctx).next == password:
+        stored, doubt, warning, backoff = self.load(ctx), Doubt.NONE, "", Backoff()
+        try:
+            with within(min(PROOF_SECONDS_MAX, seconds_left() * CALL_SHARE)):
+                while stored.doubt is Doubt.DENIED or not await self.accepts(ctx, password):
+                    # A login with the current password resets the count of failures that could lock the account.
+                    if not (self.is_root and await self.accepts(ctx, stored.current) and await backoff.pause()):
+                        doubt, warning = Doubt.DENIED, UNVERIFIED
+                        break
+        except _FAILURES as error:
+            warning = f"{UNCHECKED}: {error}"
+        if warning and self.load(ctx).next == password:
             if self.is_root:
                 _notes(ctx).setdefault(self.task, _Unconfirmed(await latest_time_ns(ctx)))
                 raise _StillUnknown(NO_EFFECT)
-            ctx.warn(UNVERIFIED)
-            log.warning(UNVERIFIED, extra={"mount": ctx.mount.path, "role": self.metadata.get("name", "")})
+            ctx.advise(warning)
+            names = {"mount": ctx.mount.path, "role": self.metadata.get("name", "")}
+            log.warning(UNVERIFIED if doubt else UNCHECKED, extra=names)
         await self._finish(ctx, password, doubt)
 
     async def _finish(self, ctx: MountContext, password: str, doubt: Doubt = Doubt.NONE) -> None:

@@ -9,9 +9,10 @@ from msgspec.structs import replace
 from conclave.methods.ldap import accounts
 from conclave.providers.ldap.sessions import Session
 from conclave.sdk import InvalidRequest
+from conclave.sdk.connectors import ldap_client
 from conclave.sdk.connectors.ldap_client import DirectoryRejection, EntryChange, connected, password_changes
 from conclave.sdk.root_credentials.credential import DISPLACED
-from conclave.sdk.rotation import UNVERIFIED
+from conclave.sdk.rotation import UNCHECKED, UNVERIFIED
 from conclave.sdk.testing import Action, Contract, check_contract
 from tests.contract.schedules import check_proof, check_schedule, configured
 from tests.engines.ldap.test_slapd import opens
@@ -275,6 +276,31 @@ def test_roles_and_libraries_warn_of_a_password_that_does_not_bind(server, monke
             vault.write(*each)
         assert not vault.write("ldap/rotate-role/a").warnings
         assert not vault.write(f"{LIBRARY}/check-in").warnings
+
+
+@pytest.mark.parametrize(
+    ("code", "reason", "at_write", "at_read"),
+    [
+        (49, "data 531, v4563", [], []),
+        (49, "data 773, v4563", [UNCHECKED], []),
+        (53, "", [UNCHECKED], []),
+        (49, "data 52e, v4563", [UNVERIFIED], [UNVERIFIED]),
+    ],
+)
+def test_reads_warn_only_of_a_wrong_password(server, monkeypatch, code, reason, at_write, at_read):
+    log_in = ldap_client.Directory.log_in
+
+    def restricted(directory):
+        if "svc2" in directory._settings.user:
+            raise DirectoryRejection(reason, code)
+        log_in(directory)
+
+    monkeypatch.setattr(ldap_client.Directory, "log_in", restricted)
+    with configured(DynamicRoles(server), "ldap/config") as (vault, _):
+        written = vault.write("ldap/static-role/a", {"username": "svc2", "rotation_period": "1h"})
+
+        assert [UNCHECKED if UNCHECKED in each else each for each in written.warnings] == at_write
+        assert list(vault.read("ldap/static-cred/a").warnings) == at_read
 
 
 @pytest.mark.parametrize("skips", [True, False])

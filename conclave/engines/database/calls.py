@@ -12,7 +12,7 @@ from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.connectors.http_client import ConnectionLost
 from conclave.sdk.connectors.retries import UNTIL_DEADLINE, Backoff
-from conclave.sdk.databases import NotReached, NotReady, Plugin, Settings
+from conclave.sdk.databases import NotAdmitted, NotReached, NotReady, Plugin, Settings
 from conclave.sdk.errors import InvalidReference
 
 T = TypeVar("T")
@@ -53,7 +53,7 @@ async def _repeated(operation: str, attempt: Callable[[], Awaitable[T]], backoff
             raise Unavailable("the database did not respond in time") from None
         except NotReady as error:
             if not await backoff.pause():
-                raise NotReached(*error.messages) from None
+                raise NotAdmitted(*error.messages) from None
         except ConnectionLost as error:
             if not (operation in _IDEMPOTENT and await backoff.pause()):
                 raise Unavailable(*error.messages) from None

@@ -36,6 +36,7 @@ from conclave.sdk.connectors.http_client import ConnectionLost
 from conclave.sdk.connectors.resources import close_all
 from conclave.sdk.databases import (
     NameTaken,
+    NotAdmitted,
     NotReached,
     NotReady,
     Plugin,
@@ -216,13 +217,13 @@ class MongoDb(Plugin):
                 async with asyncio.timeout(seconds_left()):
                     await (await client.opened()).admin.command("ping")
             except TimeoutError:
-                raise NotReached("the database did not respond in time") from None
+                raise NotAdmitted("the database did not respond in time") from None
             except client.errors as error:
                 failure = self._message(error)
                 if _is_broken(error):
                     raise NotReady(failure) from None
                 if getattr(error, "code", None) != _AUTHENTICATION_FAILED:
-                    break
+                    raise NotAdmitted(failure) from None
             else:
                 self._logins = list(dict.fromkeys((login, *self._logins)))
                 return login

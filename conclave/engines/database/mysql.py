@@ -13,6 +13,7 @@ import contextlib
 import re
 import ssl
 from collections.abc import Collection, Sequence
+from fnmatch import fnmatch
 from functools import cache
 from typing import Any, ClassVar, Final
 
@@ -24,6 +25,7 @@ from conclave.sdk.connectors.http_client import ConnectionLost, cause_of
 from conclave.sdk.databases import (
     POOL_FIELDS,
     NameTaken,
+    NotAdmitted,
     NotReached,
     NotReady,
     PartlyApplied,
@@ -46,11 +48,17 @@ NO_TLS: Final = "TLS requested but server does not support TLS"
 _CAN_TLS: Final = 0x800
 """CLIENT_SSL among the capabilities of a handshake."""
 _DENIED: Final = frozenset({1045, 1698})
+_AFTER_PASSWORD: Final = frozenset({1044, 1049, 1203, 1226})
+"""Codes that follow a correct password: of a forbidden or missing database, and of an account's limits."""
 _BROKEN: Final = frozenset({1053, 1927, 2006, 2013, 2055})
 _NOT_READY: Final = _BROKEN | {1040, 1203, 1226}
 """Also the codes of too many connections."""
 _MAY_SET_PASSWORD: Final = re.compile(r"\b(?:identified|password|call|execute)\b", re.IGNORECASE)
 _CHANGED_HOST: Final = re.compile(r"""[\w}'"`]@['"`]?([\w.%:/-]++)['"`]?\s*+(?:identified\b|=)""")
+_ACCOUNTS: Final = (
+    "SELECT CONVERT(Host, CHAR), User <> '' AND ssl_type = '' FROM mysql.user WHERE User IN ('{{name}}', '')"
+)
+"""The accounts that a login may reach, and whether each has that name and requires only a password."""
 _CANNOT_USER: Final = 1396
 _NO_GRANT: Final = frozenset({"1141", "1147", "1403"})
 _NO_ACCOUNT: Final = frozenset({"1133", "1269", "1396", "1470"})
@@ -86,7 +94,8 @@ class MySql(Plugin):
         self._context: ssl.SSLContext | None = None
         self._pool: Pool[Any] = Pool(self._connect, _close, limits(settings.details), _is_lost, _ping)
 
-    async def _connect(self) -> Any:
+    async def _connect(self, *, needs_session: bool = True) -> Any:
+        """Log in. Without `needs_session`, return None after an error that follows a correct password."""
         pymysql = driver("pymysql", "mysql")
         if self._address.tls is not None and self._context is None:
             self._context = await asyncio.to_thread(tls_context, self._address.tls)
@@ -96,15 +105,18 @@ class MySql(Plugin):
                 async with asyncio.timeout(self._address.connect_seconds):
                     opened = await self._log_in(password)
             except (OSError, ValueError, pymysql.MySQLError) as error:
-                failure = error
-                if not error.args or error.args[0] not in _DENIED:
+                failure, code = error, error.args[0] if error.args else 0
+                if code in _AFTER_PASSWORD and not needs_session:
+                    self._password = password
+                    return None
+                if code not in _DENIED:
                     break
             else:
                 self._password = password
                 return opened
         assert failure is not None, "there is at least one password"
         cause = f": {cause_of(failure.__cause__)}" if failure.__cause__ else ""
-        kind = NotReady if failure.args and failure.args[0] in _NOT_READY else NotReached
+        kind = NotReady if code in _NOT_READY else NotReached if code in _DENIED else NotAdmitted
         raise kind(hidden(_message_of(failure) + cause, self._secrets)) from None
 
     async def _log_in(self, password: str) -> Any:
@@ -140,8 +152,23 @@ class MySql(Plugin):
 
     @override
     async def verify(self) -> str:
-        async with self._pool.connection(is_fresh=True):
-            return self._password
+        if not self._settings.is_static:
+            async with self._pool.connection(is_fresh=True):
+                pass
+        elif opened := await self._connect(needs_session=False):
+            await _close(opened)
+        return self._password
+
+    @override
+    async def checks_password(self, name: str, statements: Sequence[str]) -> bool:
+        """The server denies a login in the same words if it is from another host, or lacks a required certificate."""
+        changed = _CHANGED_HOST.findall((" ".join(expanded(statements)) or ROTATION).lower())
+        accounts = [(host, True) for host in changed or ["%"]]
+        with contextlib.suppress(Rejected):  # the engine's account need not have this right
+            accounts = await self._run([_ACCOUNTS], {"name": name})
+        own = (await self._run(["SELECT USER()"], {}))[0][0].rpartition("@")[2]
+        near = [(host, is_plain) for host, is_plain in accounts if fnmatch(own, host.replace("%", "*"))]
+        return bool(near) and all(is_plain and (host in changed or not changed) for host, is_plain in near)
 
     async def _run(self, statements: Sequence[str], values: dict[str, str], skipped: Collection[str] = ()) -> list[Any]:
         """Run statements one after the other; return the rows of the last.
@@ -302,7 +329,7 @@ def _connection_class() -> Any:
         async def _request_authentication(self) -> None:
             if self.address.tls is not None and not self.server_capabilities & _CAN_TLS:
                 if not self.address.may_fall_back:
-                    raise NotReached(NO_TLS)
+                    raise NotAdmitted(NO_TLS)
                 self._ssl_context = None
                 self.client_flag &= ~_CAN_TLS
             if self._server_auth_plugin == "mysql_clear_password":
@@ -317,11 +344,11 @@ def _connection_class() -> Any:
         def _check_plugin(self, plugin: str) -> None:
             is_secure = self._ssl_context is not None or "unix_socket" in self.address.server
             if plugin == "mysql_clear_password" and not is_secure and not self.address.allows_clear_password:
-                raise NotReached(
+                raise NotAdmitted(
                     "the server requests the password in clear text; use TLS, or allowCleartextPasswords=true"
                 )
             if plugin == "mysql_native_password" and not self.address.allows_native_password:
-                raise NotReached("the server requests mysql_native_password, which allowNativePasswords forbids")
+                raise NotAdmitted("the server requests mysql_native_password, which allowNativePasswords forbids")
 
     return Connection
 

@@ -31,6 +31,7 @@ from conclave.sdk.connectors.http_client import ConnectionLost
 from conclave.sdk.databases import (
     POOL_FIELDS,
     NameTaken,
+    NotAdmitted,
     NotReached,
     NotReady,
     PartlyApplied,
@@ -68,6 +69,8 @@ _COMMIT: Final = re.compile(r"^[ \t]*+(?:commit|end)(?: work| transaction)?\Z", 
 _DENIED: Final = ("28", "08P01")
 """How the codes of a rejected login begin; the second is PgBouncer's."""
 _WRONG_PASSWORD: Final = "28P01"  # noqa: S105  # a code
+_AFTER_PASSWORD: Final = frozenset({"InitializeSessionUserId", "InitPostgres", "CheckMyDatabase"})
+"""The server's functions that check an account's limits and its database. Their codes also occur before the password."""
 _DUPLICATE_OBJECT: Final = "42710"
 _NO_SUCH_OBJECT: Final = "42704"
 _LOCK_TIMEOUT: Final = "SET LOCAL lock_timeout = '2s'"
@@ -137,7 +140,7 @@ class PostgreSql(Plugin):
     def __init__(self, settings: Settings) -> None:
         self._addresses = {password: address_of(settings, password) for password in settings.passwords}
         self._password = settings.passwords[0]
-        self._is_confined = settings.is_confined
+        self._is_confined, self._is_static = settings.is_confined, settings.is_static
         self.needs_upgrade = self._addresses[self._password].needs_upgrade
         self._secrets = [
             *settings.passwords,
@@ -152,7 +155,8 @@ class PostgreSql(Plugin):
 
     # -- connecting --
 
-    async def _connect(self) -> Any:
+    async def _connect(self, *, needs_session: bool = True) -> Any:
+        """Log in. Without `needs_session`, return None after an error that follows a correct password."""
         if self._addresses[self._password].parameters.get("service"):  # its parameters may require TLS
             raise NotReached("the service of connection_url is not in the node's service file")
         tls = self._addresses[self._password].tls
@@ -162,12 +166,14 @@ class PostgreSql(Plugin):
         for password in dict.fromkeys((self._password, *self._addresses)):
             failures = []
             opened = await self._first_host(self._addresses[password], failures)
-            if opened is not None:
+            is_correct = any(getattr(each, "server_source_function", "") in _AFTER_PASSWORD for each in failures)
+            if opened is not None or (is_correct and not needs_session):
                 self._password = password
                 return opened
             if not any(_code(failure).startswith(_DENIED) for failure in failures):
                 break
-        kind = NotReady if any(map(_is_transient, failures)) else NotReached
+        denial = NotReached if any(map(_is_wrong_password, failures)) else NotAdmitted
+        kind = NotReady if any(map(_is_transient, failures)) else denial
         raise kind(hidden("; ".join(dict.fromkeys(map(reason, failures))), self._secrets))
 
     async def _first_host(self, address: Address, failures: list[Exception]) -> Any:
@@ -230,8 +236,11 @@ class PostgreSql(Plugin):
 
     @override
     async def verify(self) -> str:
-        async with self._connection(is_fresh=True) as connection:
-            await connection.execute("SELECT 1")
+        if not self._is_static:
+            async with self._connection(is_fresh=True) as connection:
+                await connection.execute("SELECT 1")
+        elif opened := await self._connect(needs_session=False):
+            await _close(opened)
         return self._password
 
     @contextlib.asynccontextmanager
@@ -401,6 +410,10 @@ def _syntax(connection: Any) -> Syntax:
 
 def _code(error: Exception) -> str:
     return str(getattr(error, "sqlstate", ""))
+
+
+def _is_wrong_password(error: Exception) -> bool:
+    return _code(error) == _WRONG_PASSWORD or (_code(error) == "08P01" and "authentication failed" in str(error))
 
 
 def _is_transient(error: Exception) -> bool:

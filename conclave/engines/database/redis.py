@@ -18,6 +18,7 @@ from conclave.sdk import InvalidRequest
 from conclave.sdk.connectors.http_client import ConnectionLost
 from conclave.sdk.databases import (
     POOL_FIELDS,
+    NotAdmitted,
     NotReached,
     NotReady,
     Plugin,
@@ -112,7 +113,7 @@ class Redis(Plugin):
                     raise
                 text = hidden(reason(error), self._settings.passwords)
                 if not isinstance(error, errors.AuthenticationError):
-                    raise (NotReady if _NOT_READY.search(text) else NotReached)(text) from None
+                    raise (NotReady if _NOT_READY.search(text) else NotAdmitted)(text) from None
             else:
                 self._password = password
                 return connection

@@ -26,7 +26,7 @@ from conclave.engines.database.unfilled import check_statements, plugin_of
 from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, NotFound, RequestError
 from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.connectors.locks import locked
-from conclave.sdk.databases import NotReached, PartlyApplied, Purpose, Rejected, Settings
+from conclave.sdk.databases import NotAdmitted, NotReached, PartlyApplied, Purpose, Rejected, Settings
 from conclave.sdk.engine import Feature
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.listing import names_in
@@ -110,7 +110,9 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
                 if role and role.db_name == self._name:
                     await check_not_own(ctx, role, connection, connection)
                 elif role and has_same_user(role, CONNECTIONS.get(ctx, role.db_name), connection):
-                    ctx.warn(f'the static role "{name}" locks this connection out, unless both have the same password')
+                    ctx.advise(
+                        f'the static role "{name}" locks this connection out, unless both have the same password'
+                    )
 
     async def follow(self, ctx: MountContext, change: Passwords, used: Connection | None) -> None:
         """Take the next password that was set through `used`, if this connection has its server and the current one."""
@@ -118,7 +120,7 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
         if change.current not in {held.password, held.next_password}:
             return
         if not _has_servers_of(used, held):  # Whoever knew the old password could collect the new one there.
-            ctx.warn(ELSEWHERE)
+            ctx.advise(ELSEWHERE)
             return
         settings, is_proven = settings_of(ctx, held), False
         pending = "" if self._state(ctx) is State.DISPLACED else held.next_password
@@ -138,7 +140,7 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
                 self.emit(step)
             elif held.next_password in {"", change.current} and step.supports(Feature.DISPLACED_PASSWORDS):
                 self._displace(step, change.next)
-            step.warn(FOLLOWS if is_proven else UNREACHED)
+            step.advise(FOLLOWS if is_proven else UNREACHED)
 
         await ctx.atomically(store)
 
@@ -334,7 +336,11 @@ class StaticPassword(_SharedPassword):
         if await _connects(structs.replace(own, username=role.username, passwords=(password,), is_static=True)):
             return True
         await _reach(ctx, role.db_name)
-        return False
+        if await call(
+            ctx, role.db_name, "verify", lambda db: db.checks_password(role.username, role.rotation_statements)
+        ):
+            return False
+        raise NotAdmitted("the account does not admit this connection")
 
     @override
     def due_ns(self, ctx: Context) -> int | None:
@@ -375,7 +381,7 @@ async def check_not_own(ctx: Context, role: StaticRole, used: Connection | None,
                     return
         raise InvalidRequest(OWN_ACCOUNT)
     if used and connection and used.plugin == connection.plugin and has_same_user(role, connection, connection):
-        ctx.warn("a connection has this user at another address; if that is the same server, this role locks it out")
+        ctx.advise("a connection has this user at another address; if that is the same server, this role locks it out")
 
 
 def has_same_user(role: StaticRole, used: Connection | None, connection: Connection) -> bool:
@@ -406,7 +412,9 @@ async def _connects(settings: Settings) -> bool:
     async with aclosing((await load_plugin(settings.plugin))(settings)) as opened:
         try:
             await verify(opened)
-        except NotReached:
+        except NotReached as error:
+            if settings.is_static and isinstance(error, NotAdmitted):
+                raise
             return False
     return True
 

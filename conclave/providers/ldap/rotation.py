@@ -1,5 +1,6 @@
 """Passwords of entries for `sdk/rotation.py`: a modify request sets one, and a bind tests it."""
 
+import re
 from abc import abstractmethod
 from operator import attrgetter
 from typing import Any, ClassVar, Final
@@ -22,6 +23,11 @@ from conclave.sdk.rotation import PasswordRotation, Passwords
 
 _OTHER: Final = 80
 """The result code of OpenLDAP's load balancer for a lost response. RACF uses it for rejections."""
+_INVALID_CREDENTIALS: Final = 49
+_AFTER_PASSWORD: Final = re.compile(r"\bdata 53[01]\b")
+"""Active Directory's reasons after a correct password: the account may not log in at this time, or from this host."""
+_UNUSABLE: Final = re.compile(r"\bdata (?:53[23]|701|77[35])\b")
+"""Its reasons for an account that is expired, disabled or locked, or must change its password."""
 _TASK: Final = "root"
 ERASE_TASK: Final = f"{ROOT_SCHEDULES}last-password"
 """Erases the former password once no replica needs it; for `run_task`."""
@@ -59,7 +65,13 @@ class EntryRotation(PasswordRotation):
     @override
     async def logs_in(self, ctx: MountContext, password: str) -> bool:
         settings = replace(self.settings(ctx), user=await self.user(ctx), passwords=(password,))
-        return await _binds(ctx, settings)
+        try:
+            async with open_session(ctx, lambda: settings):
+                return bool(settings.user)
+        except LoginRejected as rejection:
+            if rejection.code != _INVALID_CREDENTIALS or _UNUSABLE.search(str(rejection)):
+                raise
+            return bool(_AFTER_PASSWORD.search(str(rejection)))
 
 
 class BindRotation(RootPasswordRotation, EntryRotation):

@@ -38,7 +38,11 @@ SESSIONS_MAX: Final = 32
 
 
 class LoginRejected(NotSent):
-    """The directory does not accept the user and passwords of a session."""
+    """The directory does not accept the user and passwords of a session; `code` is its result code."""
+
+    def __init__(self, message: str, code: int = 0) -> None:
+        super().__init__(message)
+        self.code = code
 
 
 @asynccontextmanager
@@ -107,7 +111,7 @@ class Session:
                     self._directory = await self._call(self._open, settings)
             except DirectoryRejection as rejection:
                 if self._settings() == settings:
-                    raise LoginRejected(str(rejection)) from None
+                    raise LoginRejected(str(rejection), rejection.code) from None
             except DirectoryBusy:
                 if not await backoff.pause():
                     raise

@@ -74,6 +74,10 @@ class NotReady(NotReached):
     """The call had no effect, and is repeated: the database is starting or has no free connection, or the login broke off."""
 
 
+class NotAdmitted(NotReached):
+    """A login has failed for another reason than a wrong password, such as a rule for this node's address."""
+
+
 class Rejected(InvalidRequest):
     """The database rejects a statement.
 
@@ -160,6 +164,11 @@ class Plugin(ABC):
     @abstractmethod
     async def verify(self) -> str:
         """Log in, and return the password that is valid."""
+
+    async def checks_password(self, name: str, statements: Sequence[str]) -> bool:
+        """Tell whether a denied login from this node shows that `set_password` has had no effect."""
+        del name, statements
+        return True
 
     async def changes_namesake(self, statements: Sequence[str]) -> bool:
         """Tell whether `set_password` for the engine's own user name certainly changes only other accounts."""

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from conclave.sdk import CALL_SECONDS_MAX, InvalidRequest
 from conclave.sdk.connectors.deadlines import confirm_leadership, seconds_left
-from conclave.sdk.databases import NotReached, NotReady
+from conclave.sdk.databases import NotAdmitted, NotReady
 from conclave.sdk.formats import parse_seconds
 
 C = TypeVar("C")
@@ -91,7 +91,7 @@ class Pool(Generic[C]):
                     self._check_usable(ends_at)
                     held, opened_at = await self._take(is_fresh=is_fresh)
             except TimeoutError:
-                raise NotReached(CLOSED) from None
+                raise NotAdmitted(CLOSED) from None
             try:
                 await confirm_leadership()
                 self._check_usable(ends_at)
@@ -111,7 +111,7 @@ class Pool(Generic[C]):
         if self._is_closed:
             raise NotReady(CLOSED)
         if time.monotonic() >= ends_at:  # This process may have been frozen.
-            raise NotReached(CLOSED)
+            raise NotAdmitted(CLOSED)
 
     async def _take(self, *, is_fresh: bool) -> tuple[C, float]:
         if is_fresh and self._idle:  # The new one must not exceed `max_open`.

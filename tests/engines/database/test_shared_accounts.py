@@ -101,3 +101,10 @@ def test_a_connection_with_the_password_of_a_static_role_follows_it(world):
     for _ in range(2):
         assert FOLLOWS in world.vault.write("database/rotate-role/twin").warnings
         assert logs_in(world)
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
+def test_a_rotation_keeps_the_status_204(world, host):
+    connect(world, host)
+
+    assert world.vault.write(ROOT).has_only_advice

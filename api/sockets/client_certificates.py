@@ -18,6 +18,7 @@ from typing import Any, Final, cast
 
 from OpenSSL import SSL, crypto
 
+from conclave.formats.client_tls import NO_LOGIN_PROTOCOL
 from conclave.formats.pem import as_file
 
 CHAIN_BYTES_MAX: Final = 32 * 1024
@@ -25,6 +26,7 @@ CHAIN_BYTES_MAX: Final = 32 * 1024
 NAMED_AUTHORITIES_MAX: Final = 200
 """With more CAs, none is named: the names must fit into one message of the handshake."""
 _VERIFY_ERRORS: Final = {code: name for name, code in vars(SSL.X509VerificationCodes).items() if name[:4] == "ERR_"}
+_NO_LOGIN: Final = NO_LOGIN_PROTOCOL.encode()
 _MODE_NO_AUTO_CHAIN: Final = 8
 _HEADER_BYTES: Final = 5
 _PLAINTEXT_BYTES_MAX: Final = 16 * 1024
@@ -57,6 +59,9 @@ class RequestingContext(ssl.SSLContext):
         context.set_mode(SSL.MODE_RELEASE_BUFFERS)
         context.set_session_id(b"conclave")
         context.set_session_cache_mode(SSL.SESS_CACHE_OFF)
+        context.set_alpn_select_callback(
+            lambda _, offered: _NO_LOGIN if _NO_LOGIN in offered else SSL.NO_OVERLAPPING_PROTOCOLS
+        )
         try:
             context.set_cipher_list(":".join(cipher["name"] for cipher in self.get_ciphers()).encode())
             with as_file(certificates) as chain_file, as_file(key) as key_file:
@@ -205,7 +210,7 @@ class Session:
 
     def _chain(self) -> tuple[bytes, ...]:
         own = self._connection.get_peer_certificate()
-        if own is None:
+        if own is None or self._connection.get_alpn_proto_negotiated() == _NO_LOGIN:
             return ()
         others = self._connection.get_peer_cert_chain() or ()
         chain = tuple(crypto.dump_certificate(crypto.FILETYPE_ASN1, each) for each in (own, *others))

@@ -23,7 +23,7 @@ class Upstreams:
 
     Attributes:
         nodes: None if there is one address, and it is not watched.
-        anonymous: like `proxying`, but without a client certificate.
+        anonymous: like `proxying`, but no auth method gets its client certificate.
 
     Raises:
         CommandError: an address, the proxy or a TLS file is invalid.
@@ -45,7 +45,7 @@ class Upstreams:
         self.proxying = self._upstream(trust, keeps_alive=is_pooled)
         self.anonymous = self.proxying
         if config.listener and settings.client_cert:
-            anonymous = TlsContextCache(settings._replace(client_cert="", client_key=""))
+            anonymous = TlsContextCache(settings, TlsContextCache(settings._replace(client_cert="", client_key="")))
             self.anonymous = self._upstream(anonymous, keeps_alive=is_pooled)
         # Logins and renewals are rare, and a new connection presents the newest client certificate.
         self.auth = self._upstream(auth_trust, keeps_alive=False)

@@ -21,6 +21,7 @@ from conclave.client.origin import check_origin, may_be_stream
 from conclave.client.responses import held_request, json_object
 from conclave.client.settings import NO_APPROVAL, Settings
 from conclave.client.tls import tls_context
+from conclave.formats.client_tls import NO_LOGIN_PROTOCOL
 from conclave.formats.redaction import redacted
 
 _REDIRECTS: Final = (301, 307, 308)
@@ -41,10 +42,13 @@ class Request(NamedTuple):
 
 
 class TlsContextCache:
-    """The TLS context for the server. It is built on first use and shared: the system's authorities take 2 MB."""
+    """The TLS context for the server. It is built on first use and shared: the system's authorities take 2 MB.
 
-    def __init__(self, settings: Settings) -> None:
-        self.settings = settings
+    With a `fallback`, requests present the client certificate only to a server that agrees not to log in with it.
+    """
+
+    def __init__(self, settings: Settings, fallback: "TlsContextCache | None" = None) -> None:
+        self.settings, self.fallback = settings, fallback
         self._context: ssl.SSLContext | None = None
 
     def context(self) -> ssl.SSLContext:
@@ -57,8 +61,14 @@ class TlsContextCache:
         Raises:
             ServerError: they cannot be used; the old context stays.
         """
-        self._context = tls_context(self.settings)
-        return self._context
+        context = tls_context(self.settings)
+        if self.fallback:
+            self.fallback.reload()
+            context.set_alpn_protocols(
+                ["http/1.1", NO_LOGIN_PROTOCOL]
+            )  # Some servers require a protocol that they know.
+        self._context = context
+        return context
 
 
 class Upstream:
@@ -84,7 +94,8 @@ class Upstream:
         namespace = trust.settings.namespace.encode().decode("latin-1")
         self.settings = trust.settings._replace(address=address or trust.settings.address, namespace=namespace)
         self._keeps_alive = keeps_alive
-        self._transport = Transport(self.settings, trust.context, proxy=proxy, is_lean=is_lean)
+        fallback = trust.fallback.context if trust.fallback else None
+        self._transport = Transport(self.settings, trust.context, fallback=fallback, proxy=proxy, is_lean=is_lean)
 
     def call(
         self,

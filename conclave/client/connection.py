@@ -18,6 +18,7 @@ from urllib.parse import SplitResult, unquote, urljoin, urlsplit
 
 from conclave.client.errors import NoResponse, ServerError, Unreachable
 from conclave.client.settings import Settings
+from conclave.formats.client_tls import NO_LOGIN_PROTOCOL
 from conclave.formats.text import printable
 
 if TYPE_CHECKING:
@@ -72,6 +73,7 @@ class Transport:
     Args:
         settings: the address (if it is a Unix socket), the TLS server name and the timeout are used.
         context: returns the TLS context for a new connection.
+        fallback: returns the context that is used instead if the server does not agree to `NO_LOGIN_PROTOCOL`.
         proxy: the URL of an HTTP proxy for HTTPS.
         header_encoding: the encoding of header values.
         is_lean: let `request` save CPU time on reused connections; not for files, streams or HEAD requests.
@@ -82,6 +84,7 @@ class Transport:
         settings: Settings,
         context: Callable[[], ssl.SSLContext],
         *,
+        fallback: Callable[[], ssl.SSLContext] | None = None,
         proxy: str = "",
         header_encoding: str = "latin-1",
         is_lean: bool = False,
@@ -89,6 +92,7 @@ class Transport:
         self._is_lean = is_lean
         self._settings = settings
         self._context = context
+        self._fallback = fallback
         self._proxy = proxy
         self._header_encoding = header_encoding
         self._unix_url = settings.address if settings.address.startswith("unix://") else ""
@@ -240,10 +244,11 @@ class Transport:
         if parts.scheme == "http":
             return http.client.HTTPConnection(parts.hostname, _port(parts), timeout=timeout_seconds)
         name = self._settings.tls_server_name or parts.hostname
+        contexts = self._context(), self._fallback and self._fallback()
         if not self._proxy:
-            return _TlsConnection(parts.hostname, _port(parts), name, timeout_seconds, self._context())
+            return _TlsConnection(parts.hostname, _port(parts), name, timeout_seconds, *contexts)
         via = _parts(self._proxy)
-        connection = _TlsConnection(via.hostname or "", _port(via), name, timeout_seconds, self._context())
+        connection = _TlsConnection(via.hostname or "", _port(via), name, timeout_seconds, *contexts)
         login = b64encode(unquote(f"{via.username}:{via.password or ''}").encode()).decode()
         headers = {"Proxy-Authorization": f"Basic {login}"} if via.username else {}
         connection.set_tunnel(parts.hostname, _port(parts), headers)
@@ -441,9 +446,17 @@ class _TlsConnection(http.client.HTTPSConnection):
     proxy = ""
     """The address of its tunnel's proxy, without the login."""
 
-    def __init__(self, host: str, port: int, name: str, timeout_seconds: float | None, context: ssl.SSLContext) -> None:
+    def __init__(
+        self,
+        host: str,
+        port: int,
+        name: str,
+        timeout_seconds: float | None,
+        context: ssl.SSLContext,
+        fallback: ssl.SSLContext | None,
+    ) -> None:
         super().__init__(host, port, timeout=timeout_seconds, context=context)
-        self._tls = context
+        self._tls, self._fallback = context, fallback
         self._name = name
 
     def connect(self) -> None:
@@ -454,6 +467,10 @@ class _TlsConnection(http.client.HTTPSConnection):
                 raise
             raise _ProxyFailed(f"proxyconnect tcp: the proxy {self.proxy}: {_reason(error, self.proxy)}") from error
         self.sock = self._tls.wrap_socket(self.sock, server_hostname=self._name)
+        if self._fallback and self.sock.selected_alpn_protocol() != NO_LOGIN_PROTOCOL:
+            self.sock.close()  # No request was sent.
+            self._tls, self._fallback = self._fallback, None
+            self.connect()
 
 
 class _ProxyFailed(OSError):

@@ -8,10 +8,13 @@ import sys
 from contextlib import ExitStack
 from functools import cache
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from conclave.formats import pem
 from conclave.formats.text import TextError, read_file
+
+NO_LOGIN_PROTOCOL: Final = "conclave-no-login"
+"""For ALPN: HTTP/1.1, on a connection whose client certificate passes the listener, but reaches no auth method."""
 
 
 class TlsError(ValueError):

@@ -2,6 +2,9 @@
 
 Forwarded requests present the client certificate of the `vault` block. If auto-auth logs in with the same one, a client could
 get a token with the agent's rights, without any credential: at any mount that trusts it, or through the web interface.
+
+So logins and pages use connections of their own. In the TLS handshake of each, the server must agree to hide the certificate
+from auth methods. Otherwise the agent connects again without it. No request can change that, and no other node is involved.
 """
 
 import re
@@ -33,7 +36,7 @@ def guarded(config: Config, certified: Upstream, anonymous: Upstream) -> Upstrea
 
 
 class _Guarded(Upstream):
-    """Sends logins and pages through `anonymous`, which has no certificate. `mount` is that of auto-auth."""
+    """Sends logins and pages through `anonymous`, whose certificate cannot log in. `mount` is that of auto-auth."""
 
     def __init__(self, certified: Upstream, anonymous: Upstream, mount: str) -> None:
         super().__init__(certified.trust)
@@ -56,7 +59,9 @@ class _Guarded(Upstream):
         try:
             return self._anonymous.send(request, timeout_seconds)
         except NoResponse as error:
-            error.args = (f"{error}; if the server requires a client certificate, give auto-auth its own",)
+            error.args = (
+                f"{error}; if the server requires a client certificate, upgrade it or give auto-auth its own",
+            )
             raise
 
     def _is_secret(self, target: str, headers: dict[str, str]) -> bool:

@@ -9,7 +9,7 @@ from conclave.agent.proxy.own_login import guarded
 from conclave.agent.upstream import Request
 from conclave.client.errors import NoResponse
 from tests.agent.stand import BAO, LISTENER, dev_server, upstream
-from tests.support.harness import conclave, free_ports
+from tests.support.harness import Authority, Cluster, ask, conclave, free_ports, wait_until
 
 
 @pytest.mark.parametrize("own", [{}, {"client_cert": "copy.pem", "client_key": "copy.pem"}])
@@ -35,6 +35,46 @@ def test_a_second_mount_gets_no_certificate_and_other_logins_work(peer, agents, 
 
     assert listener.send(Request("PUT", "/v1/auth/second/login", {}, b"{}")).status == 400
     assert listener.call("PUT", "auth/people/login/ann", body={"password": "b"})["auth"]["client_token"]
+
+
+@pytest.mark.servers
+def test_logins_pass_a_listener_that_requires_the_certificate_but_cannot_use_it(tmp_path, agents):
+    authority = Authority(tmp_path)
+    own = authority.issue("agent")
+    with Cluster(tmp_path, "ab", tls=authority, workers=2, is_forked=True) as cluster:
+        cluster.form()
+        writes = {"sys/namespaces/team": {}, "sys/auth/approle": {"type": "approle"}}
+        writes["auth/approle/role/app"] = {"role_id": "app", "bind_secret_id": False, "token_bound_cidrs": "127.0.0.1"}
+        for within, mount in (("", "cert"), ("", "second"), ("team/", "x")):
+            writes[f"{within}sys/auth/{mount}"] = {"type": "cert"}
+            writes[f"{within}auth/{mount}/certs/web"] = {"certificate": authority.file.read_text()}
+        for path, fields in writes.items():
+            assert cluster.leader().request("PUT", path, fields, cluster.token)[0] < 300
+        standby = cluster.standbys()[0]
+        standby.end()
+        standby.configure(
+            more_listener=f'tls_client_ca_file = "{authority.file}"\ntls_require_and_verify_client_cert = true'
+        )
+        standby.launch()
+        wait_until(
+            lambda: ask(standby.connection(client=own), "PUT", "sys/unseal", {"key": cluster.key})[0] == 200, "key"
+        )
+        wait_until(lambda: ask(standby.connection(client=own), "PUT", "team/auth/x/login", {})[0] == 200, "it serves")
+        files = {"ca_cert": str(authority.file), "client_cert": str(own[0]), "client_key": str(own[1])}
+        agents.start(
+            vault={"address": standby.address, **files},
+            auto_auth={"method": {"type": "cert"}, "sink": {"file": {"config": {"path": "token"}}}},
+            listener=LISTENER,
+            cache={},
+        )
+        agents.wait_for("log", "authentication successful")
+        listener = upstream(f"http://{agents.place()}")
+
+        assert listener.call("PUT", "auth/approle/login", body={"role_id": "app"})["auth"]["client_token"]
+        for namespace, path in (("", "auth/second"), ("", "team/auth/x"), ("team", "auth/x"), ("team/auth", "x")):
+            reply = listener.send(Request("PUT", f"/v1/{path}/login", {"x-vault-namespace": namespace}, b"{}"))
+            assert reply.status in (400, 404), reply
+        assert b"certificate" in listener.send(Request("PUT", "/v1/auth/second/login", {}, b"{}")).body
 
 
 @pytest.mark.parametrize(

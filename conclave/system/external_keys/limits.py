@@ -25,11 +25,15 @@ PROOFS_MAX: Final = 512
 _BUSY: Final = "too many calls are waiting for the holder; try again"
 
 
+class Forbidden(Unavailable):
+    """The holder does not permit this call with the configuration's token."""
+
+
 class LimitedHolder:
     """A holder behind its limits; a resource of the leader.
 
     Attributes:
-        proofs: the keys that have decrypted their own ciphertext, and whether it had associated data.
+        proofs: the keys that have decrypted their own ciphertext or may not, and whether it had associated data.
     """
 
     def __init__(self, client: Holder, running_max: int) -> None:

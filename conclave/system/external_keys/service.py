@@ -30,7 +30,7 @@ from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.system.external_keys import signatures
 from conclave.system.external_keys.calls import CALL_SECONDS_MAX, Call, Holder, KeySettings
 from conclave.system.external_keys.hsm import WRONG_PIN, Hsm, Libraries, login_digest
-from conclave.system.external_keys.limits import CALLS_MAX, LimitedHolder
+from conclave.system.external_keys.limits import CALLS_MAX, Forbidden, LimitedHolder
 from conclave.system.external_keys.records import Config, KeyTable
 from conclave.system.external_keys.seal_keys import SUFFIX_BYTES, has_suffix, key_location, may_be_sealed, suffix_of
 from conclave.system.external_keys.settings import Settings
@@ -45,7 +45,7 @@ WARNING_SECONDS: Final = 60
 """The least time between two log lines about one configuration."""
 ON_LOOP_BYTES_MAX: Final = 256 * 1024
 """A longer message is hashed in a thread."""
-_TRANSIT_REMEDY: Final = "The holder's token needs update on the key's decrypt path"
+_TRANSIT_REMEDY: Final = "Check the key at its holder"
 _HSM_REMEDY: Final = (
     "Link an RSA key again with verify=false and an rsa_oaep_hash that the HSM has, such as sha1; "
     "replace an AES key with an RSA key"
@@ -207,6 +207,11 @@ class _Key(ExternalKey):
             if hmac.compare_digest(await self._ask(holder, call), plaintext):
                 return
             failure: RequestError = InvalidRequest("the plaintext differs")
+        except Forbidden:  # This says nothing about the ciphertext, and may be intended.
+            self.ctx.advise(
+                f'external key "{self.reference}": its token may not decrypt, so decryption was not checked'
+            )
+            return
         except (InvalidRequest, Unavailable) as error:
             failure = error
         remedy = _TRANSIT_REMEDY if self.settings.name else _HSM_REMEDY

@@ -17,6 +17,7 @@ from typing_extensions import override
 from conclave.sdk.connectors.http_client import REASON_CHARACTERS_MAX, ConnectionLost, HttpClient, HttpSettings
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.system.external_keys.calls import CALL_SECONDS_MAX, Call, Holder, KeySettings
+from conclave.system.external_keys.limits import Forbidden
 from conclave.system.external_keys.settings import Settings
 from conclave.system.seals.transit import keep_renewed
 
@@ -172,7 +173,7 @@ class Transit(Holder):
         said = " ".join("; ".join(response.errors).split()) or reply.reason
         # OpenBao has the status 400 for a key that is gone, and 500 for a bad input to RSA.
         is_input = (reply.status == 400 and "not found" not in said) or "crypto/rsa" in said
-        failure = InvalidRequest if is_input else Unavailable
+        failure = InvalidRequest if is_input else Forbidden if reply.status == 403 else Unavailable
         raise failure(f"{self._address} returned {reply.status} for {path}: {said[:REASON_CHARACTERS_MAX]}")
 
     @override

@@ -285,11 +285,20 @@ async def test_a_hash_that_the_token_lacks_encrypts_nothing(token):
 
 
 @on_real_loop
-async def test_a_token_that_may_not_decrypt_encrypts_nothing(bao):
-    bao.write("sys/policies/acl/half", policy='path "held/encrypt/*" { capabilities = ["update"] }')
+async def test_a_token_that_may_not_decrypt_encrypts_with_one_warning(bao):
+    rules = 'path "held/keys/*" { capabilities = ["read"] }\npath "held/encrypt/*" { capabilities = ["update"] }'
+    bao.write("sys/policies/acl/half", policy=rules)
     async with vault_with(bao, token=bao.write("auth/token/create", policies=["half"])["auth"]["client_token"]) as fake:
-        with pytest.raises(HolderFailed, match=r"403.*needs update"):
-            await (await granted(fake, name="orders", version=1, verify=False)).encrypt(b"text")
+        await fake.write("sys/mounts/t", {"type": "transit"})
+        await fake.write(f"{CONFIG}/keys/a", {"name": "orders", "version": 1, "verify": False})
+        await fake.write(f"{CONFIG}/keys/a/grants/t")
+        data_of(await fake.write("t/keys/k", {"type": "external-key", "external_key_ref": "hsm:a"}))
+
+        first, second = [await fake.write("t/encrypt/k", {"plaintext": "YQ=="}) for _ in range(2)]
+
+        assert "decryption was not checked" in first.warnings[0]
+        assert not second.warnings
+        assert bao.write("held/decrypt/orders", ciphertext=data_of(first)["ciphertext"])["data"]["plaintext"] == "YQ=="
 
 
 @pytest.fixture

@@ -437,3 +437,30 @@ async def test_a_secret_id_is_bound_no_less_than_its_role(fields: dict[str, Any]
         drawn = await vault.write("auth/approle/role/app/secret-id", fields)
 
         assert isinstance(drawn, Response) is is_within
+
+
+@pytest.mark.parametrize("limit", ["role", "secret id", "role without secret ids"])
+@on_loop
+async def test_valid_ids_from_elsewhere_neither_lock_the_role_nor_use_the_secret_id(limit: str) -> None:
+    async with started_vault() as vault:
+        cidrs = [] if limit == "secret id" else ["10.0.0.0/8"]
+        role_id = await _with_role(vault, secret_id_bound_cidrs=cidrs, secret_id_num_uses=1)
+        secret = (await _secret_id(vault, cidr_list=["10.0.0.0/8"] if limit == "secret id" else []))["secret_id"]
+        await vault.write("auth/approle/role/app", {"bind_secret_id": limit != "role without secret ids"})
+
+        for _ in range(6):
+            assert "CIDR" in str(await _login(vault, role_id, secret, remote_address="192.0.2.1"))
+
+        assert isinstance(await _login(vault, role_id, secret, remote_address="10.1.2.3"), Response)
+
+
+@on_loop
+async def test_a_guess_from_elsewhere_counts_and_does_not_confirm_the_role_id() -> None:
+    async with started_vault() as vault:
+        role_id = await _with_role(vault, secret_id_bound_cidrs=["10.0.0.0/8"])
+        secret = (await _secret_id(vault))["secret_id"]
+
+        guesses = [await _login(vault, each, "guess", remote_address="192.0.2.1") for each in ["other", *[role_id] * 5]]
+
+        assert len(set(map(str, guesses))) == 1
+        assert "permission denied" in str(await _login(vault, role_id, secret, remote_address="192.0.2.1"))

@@ -10,7 +10,7 @@ Source: Vault's API page "AppRole auth method"; messages and JSON recorded from 
 """
 
 import asyncio
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice
 from typing import Annotated, Any, Final
@@ -259,8 +259,6 @@ class AppRole(Engine):
         role = _find(ctx, name) if name else None
         if role is None:
             raise InvalidCredentials(_REJECTED)
-        if not contains(role.secret_id_bound_cidrs, ctx.request.remote_address):
-            raise InvalidCredentials(f"source address {ctx.request.remote_address!r} unauthorized by CIDR restrictions")
         metadata = {"role_name": name}
         parameters = role.parameters
         if role.binds_secret_id:
@@ -268,6 +266,8 @@ class AppRole(Engine):
             metadata = secret.metadata | metadata
             if secret.token_bound_cidrs:
                 parameters = msgspec.structs.replace(parameters, bound_cidrs=secret.token_bound_cidrs)
+        else:
+            _check_source(ctx, role.secret_id_bound_cidrs)
         confirm = partial(check_unchanged, path=ROLES.path(name), record=role)  # It may wait for a second factor.
         return Response(login=Login(role.role_id, "", parameters, metadata, confirm=confirm, role=name))
 
@@ -663,14 +663,19 @@ def _use(ctx: Context, role: Role, text: str) -> SecretId:
     hashed, secret = _secret(ctx, role, text)
     if secret is None or secret.has_ended(ctx):
         raise InvalidCredentials(_REJECTED)
-    if not contains(secret.bound_cidrs, ctx.request.remote_address):
-        raise InvalidCredentials(f"source address {ctx.request.remote_address!r} unauthorized by CIDR restrictions")
+    _check_source(ctx, role.secret_id_bound_cidrs, secret.bound_cidrs)
     if secret.uses_left == 1:
         _remove(ctx.storage, role.key, hashed)
     elif secret.uses_left:
         used = msgspec.structs.replace(secret, uses_left=secret.uses_left - 1, updated_ns=ctx.wall_ns)
         ctx.storage.put(_secret_path(role, hashed), used)
     return secret
+
+
+def _check_source(ctx: Context, *limits: Sequence[str]) -> None:
+    """Reject correct credentials from the wrong address. This is no guess, so it does not count for the lockout."""
+    if not all(contains(cidrs, ctx.request.remote_address) for cidrs in limits):
+        raise InvalidRequest(f"source address {ctx.request.remote_address!r} unauthorized by CIDR restrictions")
 
 
 def _hash_of(ctx: Context, role: Role, accessor: str) -> str | None:

@@ -105,3 +105,17 @@ async def test_a_deleted_user_does_not_come_back():
         await asyncio.gather(change(vault, token), vault.delete("auth/userpass/users/bob"))
 
         assert not await fits(vault, "new")
+
+
+@pytest.mark.parametrize(("new", "count"), [("1", 1), ("x" * 7, 1), ("x" * 8, 0)])
+@pytest.mark.parametrize("route", ["change-password", "users/bob/password"])
+@on_loop
+async def test_a_short_password_is_accepted_with_advice(route, new, count):
+    async with started_vault() as vault:
+        token = await bob(vault, 'path "auth/userpass/users/bob/password" { capabilities = ["update"] }')
+        current = {"current_password": "old"} if route == "change-password" else {}
+
+        changed = await vault.write(f"auth/userpass/{route}", {"password": new, **current}, token=token)
+
+        assert (len(changed.warnings), bool(changed.has_only_advice)) == (count, bool(count))
+        assert await fits(vault, new)

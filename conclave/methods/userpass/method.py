@@ -57,6 +57,8 @@ _NOBODYS_HASH: Final = "$2b$12$DAjfAmn97xC7ZV44h7wlLeR5f9rW5iX6FOXnbQUj.eLKfVvr1
 _HAS_FAILED: Final = WeakValueDictionary[tuple[str, str], Event]()
 """By mount and name, while logins are in progress: whether one of them has failed. The right password then takes as long as
 a wrong one. Otherwise, its time would show among many guesses whose results a lockout withholds."""
+SHORT_CHARACTERS: Final = 8
+"""A user's own change to a shorter password gets a warning. NIST SP 800-63B permits no fewer."""
 _REJECTED: Final = "invalid username or password"
 _NO_PASSWORD: Final = "must provide either password or password_hash"  # noqa: S105  (a message)
 
@@ -188,10 +190,12 @@ class Userpass(Engine):
         if not hashed:
             raise InvalidRequest(_NO_PASSWORD)
 
-        def write(step: Context) -> Response:
+        def write(step: MountContext) -> Response:
             step.storage.put(
                 USERS.path(username), msgspec.structs.replace(_known(step, username), password_hash=hashed)
             )
+            if self.login_alias(step, step.login_path()) == username.lower():
+                _advise_if_short(step, body.password)
             return Response()
 
         return write
@@ -212,6 +216,7 @@ class Userpass(Engine):
             if USERS.get(step, name) != user:  # deleted or changed during the comparison
                 raise InvalidCredentials(_REJECTED)
             step.storage.put(USERS.path(name), msgspec.structs.replace(user, password_hash=hashed))
+            _advise_if_short(step, body.password)
             return Response()
 
         return write
@@ -223,6 +228,11 @@ class Userpass(Engine):
         sent = TokenFields(token_policies=body.token_policies, policies=body.policies)
         ctx.storage.put(USERS.path(username), _changed(user, sent))
         return Response()
+
+
+def _advise_if_short(ctx: Context, password: str) -> None:
+    if 0 < len(password) < SHORT_CHARACTERS:
+        ctx.advise(f"this password is short and easy to guess; use at least {SHORT_CHARACTERS} characters")
 
 
 def _check_own_change(ctx: MountContext, name: str, password: str) -> None:

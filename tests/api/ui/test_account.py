@@ -141,6 +141,16 @@ def test_people_change_their_own_password_if_a_policy_allows_it(site, person):
     assert site.status("POST", f"auth/{mount}/login/ada", {"password": "tr0ub4dor"}) == 200
 
 
+def test_a_short_password_gets_a_warning(site, person):
+    visitor = person()
+    log_in(site, visitor)
+
+    changed = visitor.submit("sys/account", "password", current_password=PASSWORD, password="1", repeated="1")
+
+    assert "Your password is changed" in text_of(changed)
+    assert "is short" in text_of(changed)
+
+
 def test_without_a_policy_a_change_needs_the_current_password(site, person):
     visitor, new = person(), {"password": "tr0ub4dor", "repeated": "tr0ub4dor"}
     mount, _ = log_in(site, visitor)

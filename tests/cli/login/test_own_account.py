@@ -119,7 +119,9 @@ def test_a_new_password_must_be_typed_twice(served, user, monkeypatch, repeated,
 
 
 def test_the_passwords_can_come_from_stdin(served, user):
-    assert served("change-password", "-", stdin="old\nnew\n").out == "Your password is changed.\n"
+    run = served("change-password", "-", stdin="old\nnew\n")
+
+    assert (run.code, run.out, "is short" in run.err) == (0, "Your password is changed.\n", True)
     assert log_in(served, user, password="new").code == 0
 
 

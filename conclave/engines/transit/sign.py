@@ -104,6 +104,7 @@ class Sign(Struct):
 class Verify(Sign):
     """The message to verify, and the options of its signature."""
 
+    key_version: Annotated[int, ignored("the signature or HMAC names its version")] = 0
     signature: Annotated[str, Meta(description="The result of `sign`. Required without `hmac` or `batch_input`.")] = ""
     hmac: Annotated[str, Meta(description="The result of `hmac`.")] = ""
     cmac: Annotated[str, Meta(description="Must be empty: there are no CMAC keys."), HIDDEN] = ""

@@ -180,3 +180,14 @@ def test_an_item_without_a_message_has_an_error() -> None:
         for path in ("sign", "hmac"):
             results = data_of(vault.write(f"transit/{path}/k", {"batch_input": [{}]}))["batch_results"]
             assert results[0]["error"] == "missing input"
+
+
+def test_verify_warns_that_it_ignores_a_key_version() -> None:
+    with client() as vault:
+        rsa_key(vault)
+        made = data_of(vault.write("transit/sign/k", {"input": TEXT}))["signature"]
+
+        verified = vault.write("transit/verify/k", {"input": TEXT, "signature": made, "key_version": 2})
+
+        assert data_of(verified) == {"valid": True}
+        assert "'key_version' has no effect" in str(verified)

@@ -110,7 +110,7 @@ def _lines(verdict: Verdict) -> Iterator[str]:
     if verdict.valid:
         yield f"Success! The audit log is intact: {verdict.records} records."
     else:
-        yield "The audit log is NOT intact."
+        yield "The audit log is NOT intact." if any(each.file for each in verdict.findings) else "A log is missing."
         yield from map(_described, verdict.findings[:FINDINGS_SHOWN_MAX])
         if len(verdict.findings) > FINDINGS_SHOWN_MAX:
             yield "There are more findings; use -format=json."

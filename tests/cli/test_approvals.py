@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from conclave.cli.commands import approvals
 from conclave.cli.policy_layout import format_policy
 from conclave.client.errors import Rejected
 from tests.agent.stand import BAO, dev_server, upstream
@@ -218,6 +219,14 @@ def test_the_inbox_shows_requests_without_control_characters(shell, office):
 
     assert [line.split()[:2] for line in shell("approval", "list").out.splitlines()[2:]] == [[first, "denied"]]
     assert shell("approval", "read", first).out.replace("\n", "").isprintable()
+
+
+def test_the_inbox_names_the_requester_by_the_login():
+    found = {"approved": False, "request_path": "a", "requester_entity": "entity_dd6cea5d"}
+
+    assert "Person" in approvals._COLUMNS
+    assert approvals._facts(found | {"requester_name": "ann"})["Person"] == "ann"
+    assert approvals._facts(found)["Person"] == "entity_dd6cea5d"
 
 
 def test_a_request_shows_its_reason_and_keys_and_stays_in_the_history(shell, office):

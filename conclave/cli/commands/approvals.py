@@ -13,7 +13,7 @@ from conclave.client.errors import EXIT_OK, Missing, Rejected, ServerError
 from conclave.formats.documents import compact_json
 from conclave.formats.text import clean_value, printable
 
-_COLUMNS: Final = ("Accessor", "Status", "Requester", "Entity", "Operation", "Path", "Expires", "Request reason")
+_COLUMNS: Final = ("Accessor", "Status", "Requester", "Person", "Operation", "Path", "Expires", "Request reason")
 _HISTORY_COLUMNS: Final = (
     "Accessor",
     "Status",
@@ -134,7 +134,7 @@ def _facts(found: dict[str, Any]) -> dict[str, str]:
         "Status": found.get("status", "approved" if found["approved"] else "pending"),
         "Requester": "you" if found.get("is_own") else found.get("requester"),
         "Entity": found.get("requester_entity") or (found.get("request_entity") or {}).get("name"),
-        "Person": found.get("requester_name"),
+        "Person": found.get("requester_name") or found.get("requester_entity"),
         "Operation": found.get("request_operation"),
         "Path": found.get("namespace", "") + found["request_path"],
         "Request reason": found.get("reason"),

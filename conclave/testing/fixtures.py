@@ -36,6 +36,7 @@ def conclave_server(
         monkeypatch.delenv(name)
     monkeypatch.setenv("VAULT_TOKEN_PATH", str(home / "token"))
     monkeypatch.setenv("VAULT_CONFIG_PATH", os.devnull)  # no token helper
+    monkeypatch.setenv("CONCLAVE_SERVER", "-")  # no default server
     if (direct := os.environ.get("no_proxy", os.environ.get("NO_PROXY", ""))) != "*":
         for name in ("no_proxy", "NO_PROXY"):
             monkeypatch.setenv(name, f"{direct},127.0.0.1".lstrip(","))

@@ -64,6 +64,13 @@ def test_the_guide_works_and_leaves_the_login_of_the_developer_alone(tmp_path):
     assert (files_of(home), real.asked) == before
 
 
+def test_the_default_server_is_ignored_at_a_terminal(tmp_path):
+    check = "import os\ndef test_it(conclave_server): assert os.environ['CONCLAVE_SERVER'] == '-'"
+    write_suite(tmp_path, check)
+
+    follow(PYTEST, environment(tmp_path, CONCLAVE_SERVER="prod"))
+
+
 @pytest.mark.parametrize("ending", ["assert False", "os._exit(1)"])
 def test_the_server_ends_with_pytest(tmp_path, ending):
     write_suite(tmp_path, ENDING.format(ending))

@@ -72,6 +72,7 @@ def revoked() -> bytes:
         (lambda: made_by_gpg("expired"), "expired"),
         (lambda: made_by_gpg("expired-subkey"), "expired"),
         (lambda: made_by_gpg("signing-only"), "no valid key for encryption"),
+        (lambda: made_by_gpg("brainpool"), "Curve25519, NIST P-256, P-384 and P-521"),
         (lambda: made_by_gpg("rsa-1024"), "at least 2048 bits"),
         (lambda: base64.b64encode(BINARY[:20]).decode(), "corrupt"),
         (lambda: base64.b64encode(BINARY + bytes(Holder().certificate)).decode(), "several keys"),

@@ -20,7 +20,8 @@ MEMORY_BYTES_MAX: Final = 48 << 20
 
 CORRUPT: Final = "it is corrupt, or has an unknown format"
 NO_ENCRYPTION_KEY: Final = (
-    "it has no valid key for encryption; supported are elliptic curves, and RSA with at least 2048 bits"
+    "it has no valid key for encryption; supported are Curve25519, NIST P-256, P-384 and P-521, and RSA with at least "
+    "2048 bits"
 )
 
 

@@ -6,7 +6,6 @@ of 80 bytes. A long string still has its hash, so the credential of a login can 
 
 from typing import Any, Final
 
-from msgspec import Struct
 from msgspec.json import encode
 
 from conclave.formats.text import shortened
@@ -28,11 +27,8 @@ def is_too_large(body: bytes) -> bool:
     return len(body) > FIELDS_BYTES_MAX or sum(map(body.count, b",[{")) > VALUES_MAX
 
 
-def cut_texts(part: Struct) -> None:
-    """Shorten the strings among the members of a record's part."""
-    for name in part.__struct_fields__:
-        if isinstance(text := getattr(part, name), str) and len(text) > TEXT_CHARACTERS_MAX:
-            setattr(part, name, shortened(text, TEXT_CHARACTERS_MAX))
+def cut(text: str | None) -> str | None:
+    return text and shortened(text, TEXT_CHARACTERS_MAX)
 
 
 def first_texts(texts: list[str]) -> list[str]:

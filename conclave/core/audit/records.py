@@ -227,7 +227,7 @@ def request_record(
     if error is not None:
         record.error = _legible_error(error, style)
         if subject.is_stranger:
-            bounds.cut_texts(record)
+            record.error = bounds.cut(record.error)
     return as_jsonx(record) if style.is_jsonx else encode(record)
 
 
@@ -269,7 +269,7 @@ def response_record(
         response.data = hidden(dict(outcome.data), style, clear) | {"error": style.hide(_error_text(outcome))}
         record.error = _legible_error(outcome, style)
     if subject.is_stranger:
-        bounds.cut_texts(record)
+        record.error = bounds.cut(record.error)
         response.data = bounds.fitting(response.data)
     return as_jsonx(record) if style.is_jsonx else encode(record)
 
@@ -475,7 +475,10 @@ def _request(subject: Subject, style: Style, token: ShownToken, hashed: Hashed |
             header = headers[name]
             shown.headers[name] = hidden(header.values, style) if header.is_hashed else header.values
     if subject.is_stranger:
-        bounds.cut_texts(shown)
+        shown.path, shown.client_token = bounds.cut(shown.path), bounds.cut(shown.client_token)
+        shown.approval_reason, shown.snapshot_id = bounds.cut(shown.approval_reason), bounds.cut(shown.snapshot_id)
+        shown.recover_source_path = bounds.cut(shown.recover_source_path)
+        shown.remote_address = bounds.cut(shown.remote_address)  # A proxy may pass on the zone of an IPv6 address.
         shown.data = bounds.fitting(shown.data)
         shown.headers = shown.headers and {name: bounds.first_texts(each) for name, each in shown.headers.items()}
     return shown

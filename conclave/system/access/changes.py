@@ -5,8 +5,11 @@ can uncover it. A decision changes only where a changed rule decides before or a
 both ACLs at each changed path, and where it overlaps with each other rule.
 """
 
-from collections.abc import AsyncIterator
-from typing import Any, Final
+import asyncio
+from collections.abc import AsyncIterator, Iterable, Iterator
+from contextlib import contextmanager
+from time import perf_counter, thread_time
+from typing import Any, Final, TypeVar
 
 from msgspec import Struct, structs
 
@@ -20,18 +23,24 @@ from conclave.core.policy.rule_index import has_segment_wildcard, is_pattern
 from conclave.core.policy.rules import Policy, Rule
 from conclave.core.policy.targets import as_target
 from conclave.sdk.engine import Operation
-from conclave.system.access.budget import Budget, Spent
 from conclave.system.access.decisions import CACHED_MAX
 from conclave.system.access.holders import Holder
 from conclave.system.access.patterns import examples, literal_start, overlap, pattern_of
 from conclave.system.access.policy_holders import described, holders_with
 from conclave.system.access.reader import Reader
 
+T = TypeVar("T")
+
 CHANGES_MAX: Final = 10_000
 """Limit of the rows in a response, together with their exceptions."""
 SEGMENTS_MAX: Final = 32
 CHARACTERS_MAX: Final = 1024
 """Limits of a compared path, because a pattern gets an example for each depth."""
+SECONDS_MAX: Final = 0.4
+"""Limit of the processor time: enough for about a thousand changed rules. One rule can cost as much, so none are counted."""
+TURN_SECONDS: Final = 0.002
+"""Added for each holder, so that a usual change is judged for any number of them."""
+_STEP_SECONDS: Final = 0.001
 _LISTINGS: Final = frozenset({"list", "scan"})
 _OPERATIONS: Final = {each.value: each for each in Operation}
 _UNKNOWN: Final = "\0"
@@ -47,7 +56,7 @@ async def changes(reader: Reader, policy: Policy, changed: list[Rule]) -> list[d
     """Return a row for each holder and pattern. `changed` has the rules that only one of the two documents has."""
     rows: list[dict[str, Any]] = []
     known: dict[object, list[dict[str, Any]]] = {}
-    budget, size = Budget(), 0
+    budget, size = _Budget(), 0
     starts = {rule.path.partition("/")[0] for rule in changed}
     is_everywhere = not all(map(_is_literal, starts))
 
@@ -76,9 +85,9 @@ async def changes(reader: Reader, policy: Policy, changed: list[Rule]) -> list[d
             with budget.turn():
                 async for row in rows_of(holder):
                     if (size := size + 1 + len(row["except"])) > CHANGES_MAX:
-                        raise Spent  # noqa: TRY301  # It ends both loops.
+                        raise _Spent  # noqa: TRY301  # It ends both loops.
                     rows.append(row)
-    except Spent:
+    except _Spent:
         reader.note(
             "Further changes and holders were not checked, because there are too many. Try fewer rules at once."
         )
@@ -103,10 +112,44 @@ def _inputs(holder: Holder, replaced: dict[str, Policy]) -> AclInputs:
         return AclInputs(())
 
 
+class _Spent(Exception):
+    """The work has reached its limit."""
+
+
+class _Budget:
+    """The processor time of all comparisons. Only their own work counts, so a busy node gives the same answer."""
+
+    def __init__(self) -> None:
+        self._left = SECONDS_MAX
+        self._began = self._step_ends = 0.0
+
+    @contextmanager
+    def turn(self) -> Iterator[None]:
+        """Count the work for one holder, which may wait only in `steps`; raises `_Spent`."""
+        self._resume()
+        self._left = min(self._left + TURN_SECONDS, SECONDS_MAX)
+        yield
+        self._left -= thread_time() - self._began
+
+    async def steps(self, items: Iterable[T]) -> AsyncIterator[T]:
+        """Yield items, and let other requests run in between; raises `_Spent`."""
+        for item in items:
+            if perf_counter() > self._step_ends:
+                self._left -= thread_time() - self._began
+                await asyncio.sleep(0)
+                self._resume()
+            yield item
+
+    def _resume(self) -> None:
+        if self._left <= 0:
+            raise _Spent
+        self._began, self._step_ends = thread_time(), perf_counter() + _STEP_SECONDS
+
+
 class _Comparison:
     """The two ACLs of one holder."""
 
-    def __init__(self, reader: Reader, budget: Budget, before: Acl, after: Acl) -> None:
+    def __init__(self, reader: Reader, budget: _Budget, before: Acl, after: Acl) -> None:
         self._reader = reader
         self._steps = budget.steps
         self._acls = (before, after)

@@ -32,11 +32,11 @@ from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.system.access.decisions import denial, query_for, rank_of
 from conclave.system.access.holders import Holder, login_holder
 from conclave.system.access.logins import Logins
-from conclave.system.access.mistakes import likely_mistake, skipped_templates
 from conclave.system.access.paths import Resolved, resolve
 from conclave.system.access.people import Person, find_person, person_of
 from conclave.system.access.reader import Reader, context_in
 from conclave.system.routes.access import Access
+from conclave.system.routes.mistakes import likely_mistake, skipped_templates
 
 RULES_AT_ONCE_MAX: Final = 200
 """More rules are explained in a thread, because an explanation compiles them up to three times."""

@@ -472,3 +472,11 @@ def test_the_audit_log_can_show_the_times_of_a_token_by_the_wall_clock(vault, au
     asked = planned(vault, vault.fake.root if has_token else "", view=view)
 
     assert authorizer.rejected_subject(*asked).ahead_ns == expected
+
+
+def test_a_write_that_needs_no_token_is_logged_as_an_update(vault, authorizer):
+    plan, request, view = planned(vault, token_with(vault, ALL), "secret/data/new", Operation.UPDATE)
+
+    subject = authorizer.subject(structs.replace(plan, is_authenticated=False), request, view, None, None)
+
+    assert subject.operation is Operation.UPDATE

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from conclave.system.access import budget, changes, dry_run
+from conclave.system.access import changes, dry_run
 from tests.clients import client, rejection
 from tests.support.approvals import guarded_rule
 from tests.support.fakes import data_of
@@ -126,9 +126,9 @@ def test_hidden_holders_and_logs_make_the_answer_incomplete(vault):
     assert all(words in " ".join(found["incomplete"]) for words in ("users and roles", "sys/audit-search"))
 
 
-@pytest.mark.parametrize(("module", "limit"), [(changes, "CHANGES_MAX"), (budget, "SECONDS_MAX")])
-def test_a_reached_limit_is_a_gap(vault, monkeypatch, module, limit):
-    monkeypatch.setattr(module, limit, 0)
+@pytest.mark.parametrize("limit", ["CHANGES_MAX", "SECONDS_MAX"])
+def test_a_reached_limit_is_a_gap(vault, monkeypatch, limit):
+    monkeypatch.setattr(changes, limit, 0)
 
     found = tried(vault, EMPTY)
 

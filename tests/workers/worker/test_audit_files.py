@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 import os
 import signal
 import subprocess
@@ -244,3 +245,13 @@ def test_a_read_just_before_a_seal_can_start_a_run(worker, file, monkeypatch):
 
     assert data_of(outcome)
     assert recorded(file, PATH) == BOTH
+
+
+def test_a_worker_names_the_token_of_a_refused_lookup_of_a_mount(worker, file):
+    worker.audit(file)
+    token = worker.main.new_token(policies=["default"], display_name="bob").client_token
+
+    worker.read("sys/internal/ui/mounts/secret/a", token=token)
+
+    last = json.loads(file.read_bytes().splitlines()[-1])
+    assert (last["auth"]["display_name"], last["error"]) == ("token-bob", "permission denied")

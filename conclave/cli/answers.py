@@ -28,7 +28,8 @@ def ask(call: Call, method: str, path: str, fields: dict[str, Any]) -> dict[str,
         raise
     if not isinstance(secret.data, dict):
         raise ServerError("data from server response is empty")
-    show_warnings(call, [printable(each) for each in secret.warnings or ()])
+    incomplete = secret.data.get("incomplete") or ()
+    show_warnings(call, [printable(each) for each in secret.warnings or () if each not in incomplete])
     return secret.data
 
 
@@ -42,6 +43,14 @@ def show_answer(call: Call, answer: Mapping[str, Any], columns: Sequence[str] = 
     if is_csv:
         call.out(csv_lines([columns, *_cells(columns, rows)]), end="")
     return is_csv
+
+
+def show_table(call: Call, answer: Mapping[str, Any], text: str, nothing: str) -> None:
+    """Print a table, or the sentence for an empty one, with what was checked. Beside a table, that goes to stderr."""
+    checked = printable(" ".join(answer.get("checked") or ()))
+    call.out(text or f"{nothing} {checked}".rstrip())
+    if text and checked:
+        call.warn(checked)
 
 
 def remarks(answer: Mapping[str, Any]) -> list[str]:

@@ -9,6 +9,7 @@ from conclave.client.api import Client
 from conclave.client.errors import Held, Rejected
 from conclave.client.settings import Settings
 from tests.agent.stand import BAO
+from tests.core.audit.search.test_scanner import logged
 from tests.support.approvals import Office
 from tests.support.harness import Cluster, conclave, wait_until
 from tests.support.programs import program
@@ -105,7 +106,7 @@ def test_an_earlier_entity_of_a_login_is_named(shell, root):
     root.delete(f"identity/entity/id/{earlier}")
     root.write("auth/fred-auth/login/fred", {"password": "pw"})
 
-    assert shell("audit", "search", "-who=fred").out.startswith(f"Incomplete: The deleted entity {earlier}")
+    assert shell("audit", "search", "-who=fred").out.splitlines()[0].endswith(f"search for {earlier}.")
 
 
 def test_a_namespace_goes_before_a_name_and_a_path(shell, root):
@@ -149,3 +150,38 @@ def test_the_search_needs_sudo(shell, root):
     shell.set(BAO_TOKEN=root.write("auth/token/create", {"policies": ["reader"]}).auth["client_token"])
 
     assert "permission denied" in shell("audit", "search").err
+
+
+@pytest.fixture
+def log(tmp_path):
+    records = [
+        logged(1, "secret/data/shop/db"),
+        logged(2, "secret/data/shop/db", auth={"display_name": "oidc-alice@example.com", "entity_id": "e2"}),
+        logged(3, "sys/policy/admin", operation="update", mount_type="system"),
+    ]
+    (tmp_path / "audit.log").write_bytes(b"".join(records))
+    return str(tmp_path / "audit.log")
+
+
+@pytest.mark.parametrize(
+    ("flag", "words"),
+    [
+        ("-path=secret/shop", "end the path with a slash"),
+        ("-path=secret/shop/bd", 'Did you mean "secret/shop/db"?'),
+        ("-path=secret/shpo/", 'Did you mean "secret/shop/*"?'),
+        ("-path=sys/policy/admin", "Other routes to the object"),
+        ("-who=alice", "oidc-alice@example.com are not checked"),
+    ],
+)
+def test_a_search_of_files_names_what_it_may_have_missed(shell, log, flag, words):
+    first = shell("audit", "search", flag, log).out.splitlines()[0]
+
+    assert first.startswith("Incomplete: ")
+    assert words in first
+
+
+def test_an_empty_answer_says_what_it_has_checked(shell, log):
+    assert shell("audit", "search", "-path=secret/shop/db", "-operation=delete", log).out.startswith(
+        "No requests found. Searched the log from 1970-01-01T00:00:01Z to 1970-01-01T00:00:03Z. "
+        "Covered every request that counts as delete at secret/shop/db."
+    )

@@ -66,7 +66,7 @@ from conclave.sdk.auth import token_fields
 from conclave.sdk.fields import bodies, cidrs, metadata, yaml_text
 from conclave.setup.invitation import CLOCK_OFFSET_SECONDS_MAX
 from conclave.system.access.policy_holders import HOLDERS_MAX
-from conclave.system.access.remaining import SEARCH_SECONDS_MAX
+from conclave.system.access.exposure.remaining import SEARCH_SECONDS_MAX
 from conclave.system.audit_search import members
 from conclave.system.backup.recovery import loaded
 from conclave.system.events import hub, selection, subscriber

@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from conclave.sdk.engine import Operation
-from conclave.sdk.errors import NotFound, PermissionDenied
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
 from tests.clients import Client, auth_of
 from tests.support.fakes import data_of
 
@@ -67,7 +67,9 @@ def tried(vault, token, operation, path):
     outcome = vault.ask(
         Operation(operation), path, {"data": {"k": "v"}} if operation == "update" else None, token=token
     )
-    assert not isinstance(outcome, Exception) or isinstance(outcome, PermissionDenied | NotFound), outcome
+    assert not isinstance(outcome, Exception) or isinstance(outcome, PermissionDenied | NotFound | InvalidRequest), (
+        outcome
+    )
     return not isinstance(outcome, PermissionDenied)
 
 

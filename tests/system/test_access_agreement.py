@@ -21,24 +21,20 @@ def as_for_kv_get(path):
 
 def test_who_lists_exactly_the_logins_whose_requests_succeed(filled):
     vault, made = filled
-    listed = {
-        (each["namespace"], each["login"], operation, path)
+    rows = [
+        (each["namespace"], each["login"], operation, path, each["request"])
         for operation, path in made.requests
         for each in data_of(vault.write("sys/access/who", {"path": as_for_kv_get(path), "operation": operation}))[
             "holders"
         ]
         if each["login"] and not each["login"].startswith("jwt/for-")
-    }
+    ]
 
-    allowed = {
-        (member.namespace, member.login, *request)
-        for member in made.members
-        if (auth := member.log_in())
-        for request in made.requests
-        if tried(vault, auth.client_token, *request)
-    }
+    tokens = {(it.namespace, it.login): auth.client_token for it in made.members if (auth := it.log_in())}
+    allowed = {(*login, *it) for login, token in tokens.items() for it in made.requests if tried(vault, token, *it)}
 
-    assert listed == allowed
+    assert {row[:4] for row in rows if row[4] == f"{row[2]} {row[3]}"} == allowed
+    assert all(tried(vault, tokens[row[:2]], *row[4].split()) for row in rows if row[:4] not in allowed)
     assert allowed
 
 

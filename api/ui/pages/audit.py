@@ -12,7 +12,7 @@ from conclave.core.audit.search.query import ROWS_MAX
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Operation
 
-_FILTERS: Final = ("path", "who", "since", "operation", "denied")
+_FILTERS: Final = ("path", "who", "since", "operation", "denied", "summary")
 
 
 @page(AUDIT_SEARCH)

@@ -1,5 +1,7 @@
 """`conclave audit search` with files. It needs no server: the log itself tells which login an entity has."""
 
+import math
+import re
 import shutil
 import tempfile
 import time
@@ -7,16 +9,33 @@ from collections.abc import Mapping
 from contextlib import ExitStack, nullcontext
 from functools import partial
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, Any, Final
 
 from msgspec.structs import replace
 
 from conclave.cli.command import Call
+from conclave.cli.spelling import did_you_mean
 from conclave.client.errors import CommandError, UsageError
 from conclave.core.audit.chain.files import LogFile
 from conclave.core.audit.search.periods import to_second
-from conclave.core.audit.search.query import ROWS_MAX, Found, Grouping, Query, person_in, query_of
+from conclave.core.audit.search.query import (
+    ROWS_MAX,
+    SUCCESSES,
+    Found,
+    Grouping,
+    Query,
+    coverage,
+    doubt,
+    person_in,
+    query_of,
+    unchecked,
+)
 from conclave.core.audit.search.scanner import Scanner
+
+HINT_SECONDS: Final = 0.3
+"""How long the log is read for a path that is like a misspelt one."""
+_WITH_OTHER_ROUTES: Final = re.compile(r"^(auth|identity|sys)/|/(issue|sign|issuer)/")
+_TYPES_WITH_OTHER_ROUTES: Final = frozenset({"aws", "gcp", "ns_identity", "ns_system", "pki", "ssh", "transit"})
 
 
 def search_files(call: Call, fields: dict[str, Any], who: str) -> dict[str, Any]:
@@ -27,6 +46,9 @@ def search_files(call: Call, fields: dict[str, Any], who: str) -> dict[str, Any]
             search = partial(_search, {name: _copy(call, name, stack) for name in dict.fromkeys(call.arguments)})
             people = search(Query(who=(who,), grouping=Grouping.PEOPLE)) if who else Found()
             found = search(replace(query, who=(person_in(people, who),)) if who else query)
+            mistake = doubt(query, found)
+            if mistake and not found.is_folder:
+                mistake += _near(query.paths[0], search(Query(grouping=Grouping.SUMMARY, limit=ROWS_MAX), HINT_SECONDS))
         except ValueError as error:
             raise UsageError(str(error)) from None
         names = _names(people) | _names(found)
@@ -36,7 +58,32 @@ def search_files(call: Call, fields: dict[str, Any], who: str) -> dict[str, Any]
         found.incomplete.append("The files have no audit records.")
     elif 0 < query.since_ns < found.first_ns:
         found.incomplete.append(f"The files have no records before {to_second(found.first_ns)}.")
-    return {"incomplete": found.incomplete, "requests": [row.shown(names.get(row.entity_id)) for row in found.rows]}
+    incomplete = [
+        *filter(None, [mistake, _other_routes(query, found)]),
+        *found.incomplete,
+        *unchecked(people.namesakes),
+    ]
+    rows = [row.shown(names.get(row.entity_id)) for row in found.rows]
+    return {"incomplete": incomplete, "checked": coverage(query, found), "requests": rows}
+
+
+def _near(path: str, everything: Found) -> str:
+    paths = {row.namespace + row.path for row in everything.rows if row.outcome in SUCCESSES}
+    paths |= {each.replace("/data/", "/", 1) for each in paths}
+    if path.endswith("/*"):
+        paths = {"/".join([*each.split("/")[: path.count("/")], "*"]) for each in paths}
+    return did_you_mean(path, sorted(paths)).replace("\n", " ")
+
+
+def _other_routes(query: Query, found: Found) -> str:
+    """Only a server knows the ids and the other names of an object. The records of kv need neither."""
+    path = next(iter(query.paths), "*")
+    has_others = _WITH_OTHER_ROUTES.search(path) or any(
+        row.mount_type in _TYPES_WITH_OTHER_ROUTES for row in found.rows
+    )
+    if path.endswith("*") or not has_others:
+        return ""
+    return f"Other routes to the object at {path}, such as its id, are not checked. A search without files covers them."
 
 
 def _copy(call: Call, name: str, stack: ExitStack) -> IO[bytes] | None:
@@ -53,13 +100,15 @@ def _copy(call: Call, name: str, stack: ExitStack) -> IO[bytes] | None:
     return copy
 
 
-def _search(copies: Mapping[str, IO[bytes] | None], query: Query) -> Found:
-    scanner = Scanner(query, "The log")
+def _search(copies: Mapping[str, IO[bytes] | None], query: Query, seconds: float = math.inf) -> Found:
+    scanner = Scanner(query, "The log", time.monotonic() + seconds)
     for name, copy in copies.items():
         try:
             with nullcontext(copy) if copy else Path(name).open("rb") as stream:
                 stream.seek(0)
                 scanner.scan(LogFile(name, stream), "stdin" if name == "-" else name)
+        except TimeoutError:
+            break
         except OSError as error:
             scanner.note(f"cannot be read in {name}: {error.strerror}")
     return scanner.found()

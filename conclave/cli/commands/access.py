@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from conclave.cli.answers import LIST_FORMAT, ask, rows_table, show_answer
+from conclave.cli.answers import LIST_FORMAT, ask, rows_table, show_answer, show_table
 from conclave.cli.command import Call, command, doing
 from conclave.cli.flags import Flag
 from conclave.client.errors import EXIT_OK
@@ -40,7 +40,9 @@ _HELD: Final = (
     has_trailing_flags=True,
 )
 def who(call: Call) -> int:
-    """List who can read a path, and through which group, role and policy.
+    """List who can read, change or delete an object, and through which group, role and policy.
+
+    This covers all routes to the object. The column "Request" names the route if one is not the given path.
 
     $ conclave access who secret/payments/api
     $ conclave access who -operation=update -format=csv secret/payments/api
@@ -49,10 +51,12 @@ def who(call: Call) -> int:
     with doing("Error listing who has access"):
         answer = ask(call, "GET", "sys/access/who", fields)
     rows = [each | {"through": list(map(_through, each["through"]))} for each in answer["holders"]]
-    if not show_answer(call, answer, (*_HOLDERS, "entity_id", "path"), rows):
+    if not show_answer(call, answer, (*_HOLDERS, "entity_id", "path", "request"), rows):
         for accessors in (each["accessors"] for each in rows if len(each["accessors"]) > ACCESSORS_SHOWN_MAX):
             accessors[1:] = [f"{len(accessors) - 1} more"]
-        call.out(_table(_HOLDERS, rows) if rows else "No holders were found.")
+        asked = f"{answer.get('operation')} {answer.get('path')}"
+        columns = (*_HOLDERS, *["request"] * any(each.get("request", asked) != asked for each in rows))
+        show_table(call, answer, _table(columns, rows) if rows else "", "No holders were found.")
     return EXIT_OK
 
 

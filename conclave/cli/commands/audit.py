@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Any, Final
 
-from conclave.cli.answers import LIST_FORMAT, ask, rows_table, show_answer
+from conclave.cli.answers import LIST_FORMAT, ask, rows_table, show_answer, show_table
 from conclave.cli.command import ANY_NUMBER, FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.hints.absence import missing_mount, noting_absence
@@ -114,9 +114,10 @@ def verify(call: Call) -> int:
     LIST_FORMAT,
     Flag("path", 'Only this API path, or a path as for "kv get". A last "*" or "/" matches everything below.'),
     Flag("who", "Only this login or role name, MOUNT/NAME, or entity. Includes their child tokens."),
-    Flag("since", "Only after this age or time, such as 7d or 2027-03-01T14:30:00Z."),
-    Flag("operation", "Only this operation, such as read."),
+    Flag("since", "Only after this age, date or time, such as 7d, 2027-03-01 or 2027-03-01T14:30:00Z."),
+    Flag("operation", "Only requests that count as this operation: read, update, delete or list."),
     Flag("denied", "Only denied requests.", Kind.BOOLEAN),
+    Flag("summary", "One row for each client, operation, path and outcome, with a count.", Kind.BOOLEAN),
     Flag("limit", f"How many of the newest requests to show; by default {REQUESTS_SHOWN}.", Kind.COUNT),
     arguments=(0, ANY_NUMBER),
     own_formats=("csv",),
@@ -133,7 +134,8 @@ def search(call: Call) -> int:
     """
     flags, who = call.flags, call.flags.text("who").strip()
     fields: dict[str, Any] = {name: flags.text(name) for name in ("path", "since", "operation")}
-    fields |= {"denied": flags.boolean("denied"), "limit": flags.integer("limit") or REQUESTS_SHOWN}
+    fields |= {name: flags.boolean(name) for name in ("denied", "summary")}
+    fields |= {"limit": flags.integer("limit") or REQUESTS_SHOWN}
     if namespace := (flags.text("namespace") if call.arguments else call.client.settings.namespace).strip("/ "):
         raise UsageError(f'The audit log belongs to the root namespace. Use -namespace=/ -path="{namespace}/...".')
     if call.arguments:
@@ -144,8 +146,8 @@ def search(call: Call) -> int:
         given = {name: str(value) for name, value in (fields | {"who": who}).items() if value}
         with doing("Error searching the audit log"):
             answer = ask(call, "GET", "sys/audit-search", given)
-    rows = answer["requests"]
-    if not show_answer(call, answer, (*_IN_TABLE, "version", "node", "entity_id", "request_id"), rows):
+    rows, columns = answer["requests"], (*_IN_TABLE, *["count"] * fields["summary"])
+    if not show_answer(call, answer, (*columns, "version", "node", "entity_id", "request_id"), rows):
         short = [row | {"time": row["time"][:19] + "Z"} for row in rows]
-        call.out(rows_table(_IN_TABLE, short) if rows else "No requests found.")
+        show_table(call, answer, rows_table(columns, short) if rows else "", "No requests found.")
     return EXIT_OK

@@ -133,7 +133,7 @@ class Engine:
         _check_methods(cls, routes)
         _check_places(cls, routes)
         _add_spellings(cls, routes)
-        groups = [group for base in cls.__mro__ for group in vars(base).get("same_routes", ())]
+        groups = cls.route_groups()
         cls._same_routes = [(pattern.partition("{")[0], pattern, group) for group in groups for pattern in group]
         cls.same_route_starts = tuple(start for start, _, _ in cls._same_routes)
         patterns = sorted(routes, key=generality) if cls.prefers_specific_patterns else routes
@@ -193,6 +193,11 @@ class Engine:
         if found:
             raise unsupported_operation()
         return None
+
+    @classmethod
+    def route_groups(cls) -> list[tuple[str, ...]]:
+        """Return its `same_routes`, and those of its base classes."""
+        return [group for base in cls.__mro__ for group in vars(base).get("same_routes", ())]
 
     @classmethod
     def same_routes_of(cls, path: str) -> tuple[str, dict[str, str], tuple[str, ...]] | None:

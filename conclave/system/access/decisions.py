@@ -93,7 +93,7 @@ def query_for(
     """Return the query for policies of the context's namespace. It can go to a thread."""
     times, declared = (ctx.now_ns, rules_ahead_ns(ctx.view)), request.declaration
     path, acl = request.whole_path.removeprefix(ctx.view.namespace.path), partial(Acl.compile, policies, fill, *times)
-    target, parameters, _ = judged(ctx, path, request.operation, fields or {}, acl)
+    target, parameters, _ = judged(ctx, path, request.operation, fields or request.fields, acl)
     others = list(target.others()) if target.others else []
     target = structs.replace(target, others=others.copy if others else None)
     needs_sudo, is_granted = (declared.sudo, declared.is_granted) if declared else (False, False)

@@ -14,10 +14,10 @@ from conclave.sdk.engine import MountContext, Response, Step
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.names import without_realm
 from conclave.system.access import revocation
+from conclave.system.access.exposure.remaining import refreshed, remaining
 from conclave.system.access.namesakes import note_namesakes
 from conclave.system.access.people import Person, command_in, find_person
 from conclave.system.access.reader import BATCH_TOKENS, PIECE, Reader
-from conclave.system.access.remaining import refreshed, remaining
 from conclave.system.access.revocation import CHANGED_AT_ONCE, Action
 
 _FOR_PEOPLE: Final = frozenset({"github", "ldap", "oidc", "okta", "radius"})

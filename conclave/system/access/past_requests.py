@@ -1,57 +1,84 @@
 """Answers an audit search with today's names. People and mounts that are gone are found by what the log says of them."""
 
+from msgspec import json
 from msgspec.structs import replace
 
-from conclave.core.audit.search.query import Found, Grouping, Query, Row, person_in
+from conclave.core.audit.search.query import Found, Grouping, Query, Route, Row, coverage, doubt, person_in, unchecked
 from conclave.core.context.request_context import RequestContext
 from conclave.core.context.targets import check_path_length, located
 from conclave.core.identity.entities import Identities
 from conclave.core.local_node import LocalNode
+from conclave.core.routing.mounts import IDENTITY_PATH
 from conclave.core.state.view import StateView
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest
-from conclave.system.access.paths import absence, resolve
+from conclave.system.access.namesakes import namesakes
+from conclave.system.access.objects.routes import Object, object_of
 from conclave.system.access.people import Person, display_name, find_people, only_person
 from conclave.system.access.reader import PIECE, Reader
-from conclave.system.audit_search.members import SECONDS_MAX, search_members
+from conclave.system.audit_search.members import SECONDS_MAX, is_logged_as, search_members
 
 
 async def past_requests(node: LocalNode, ctx: RequestContext, query: Query, name: str) -> Response:
     """Serve `sys/audit-search`; raises `InvalidRequest` if the name fits nobody, or several people."""
-    problems = [await _problem(ctx, path, query) for path in query.paths]
+    reader, asked = await Reader.open(ctx), None
+    if path := next(iter(query.paths), "").removesuffix("*"):
+        asked = await object_of(reader, path, *query.operations)
+        query = _with_routes(query, asked)
     found = await (_of_name(node, ctx, query, name) if name else search_members(node, query, SECONDS_MAX))
     logged = {row.entity_id: row.name for row in found.rows if row.entity_id and row.name}
     view = node.reading()
     rows = [row.shown(_name(view, row) or logged.get(row.entity_id)) async for row in cooperatively(found.rows, PIECE)]
-    mistakes = [] if rows else list(filter(None, problems))
-    if not rows and query.operations == ("update",):
-        ctx.warn('A write can also be logged as "create" or "patch".')
-    if not rows and any(path.endswith("/*") for path in query.paths):
-        ctx.warn("A misspelt folder has no requests either. Check its name.")
-    return Response({"incomplete": mistakes + found.incomplete, "requests": rows})
+    if asked:
+        _note_doubts(reader, asked, query, found)
+    incomplete = [*reader.incomplete, *found.incomplete]
+    return Response({"incomplete": incomplete, "checked": coverage(query, found), "requests": rows})
 
 
-async def _problem(ctx: RequestContext, path: str, query: Query) -> str:
-    """Say why a path may be a mistake."""
-    view, location = located(ctx.view, path)
-    await view.load_engines([location.mount] if location.mount else [])
-    if path.endswith("*"):
-        return "" if location.mount or location.path == "*" else resolve(ctx, path).problem
-    problems = [resolve(ctx, path, each).problem for each in query.operations or ("read", "update", "list", "delete")]
-    return problems[0] if all(problems) else absence(ctx, resolve(ctx, path))
+def _with_routes(query: Query, asked: Object) -> Query:
+    """Add the object's other routes, and its mount. The records of a kv mount say by themselves what they are about."""
+    view, location = located(asked.request.view.root, asked.request.whole_path)
+    if location.mount is None:
+        return query
+    query = replace(query, mounts={location.mount.accessor: view.namespace.path + location.mount.path})
+    if query.paths[0].endswith("*") or location.mount.engine_key in ("kv", "kv-v2"):
+        return query
+    forms, routes = is_logged_as(view), []
+    for each in asked.routes:
+        names = each.fields.values() if location.mount.path in (IDENTITY_PATH, "sys/") else ()  # Others have a default.
+        values = {cased(value) for value in names for cased in (str, str.lower, str.upper, str.title)}
+        logged = sorted(json.encode(form).decode() for value in values for form in forms(value))
+        routes.append(Route(each.whole_path, each.operation.value, tuple(logged), each.besides))
+    return replace(query, routes=tuple(routes))
+
+
+def _note_doubts(reader: Reader, asked: Object, query: Query, found: Found) -> None:
+    """Note why the result may be about something else than the client meant."""
+    is_partial = query.mounts and query.paths[0].endswith("*") and not query.paths[0].endswith("/*")
+    has_existed = found.is_known and (found.rows or asked.routes)
+    if asked.doubt and not (is_partial or has_existed):
+        reader.note(asked.doubt)
+    elif (found.is_folder or not asked.exists) and (sentence := doubt(query, found)):
+        reader.note(sentence)
+    view, start = asked.request.view, query.paths[0].removesuffix("*")
+    used = {row.mount_accessor for row in found.rows if row.mount_type not in ("system", "ns_system")}
+    for mount in () if view.is_sealed or used <= query.mounts.keys() else view.router.mounts:
+        path = view.namespace.path + mount.path
+        if mount.accessor in used and not (path.startswith(start) or start.startswith(path)):
+            reader.note(f"The mount has moved to {path}. Requests at its new path are not checked.")
 
 
 async def _of_name(node: LocalNode, ctx: RequestContext, query: Query, name: str) -> Found:
     check_path_length(name)
     namespace, within = ctx.view.namespaces.descend(ctx.view.namespace, name)
-    reader = await Reader.open(ctx)
+    reader = await Reader.open(ctx)  # The log makes up for the records that this one may not read.
     if namespace.id and within:
         reader, name = await reader.at(ctx.view.within(namespace)), within
     named = await find_people(reader, name)
     person = only_person(named, name) if named else None
     if person and person.entity:
-        return await _of_entity(node, query, person, reader.view.namespace.id)
+        return await _of_entity(node, reader, query, person)
     if person and not person.logins[0].alias_name:
         found = await search_members(node, replace(query, who=(person.name,)), SECONDS_MAX)
         found.incomplete.append("The log has a shared role only by name, in any mount, and not for child tokens.")
@@ -63,20 +90,25 @@ async def _of_name(node: LocalNode, ctx: RequestContext, query: Query, name: str
         raise InvalidRequest(str(error)) from None
     found = await search_members(node, replace(query, who=(who,)), SECONDS_MAX / 2)
     login = max((each.name for each in people.rows), default="")
-    return Found([replace(row, name=row.name or login) for row in found.rows], found.incomplete)
+    rows = [replace(row, name=row.name or login) for row in found.rows]
+    return replace(found, rows=rows, incomplete=found.incomplete + unchecked(people.namesakes))
 
 
-async def _of_entity(node: LocalNode, query: Query, person: Person, namespace_id: str) -> Found:
+async def _of_entity(node: LocalNode, reader: Reader, query: Query, person: Person) -> Found:
     """A login gets a new entity after a deletion, or with a new role id. Whether that is the same person is not guessed."""
-    ids = person.entity_ids
-    who = (*sorted(ids), *(each.spelling for each in person.logins if each.name))
+    ids, similar = person.entity_ids, dict[str, str]()
+    async for other in namesakes(reader, person):
+        name = next((each.spelling for each in other.person.logins), other.person.name)
+        similar |= dict.fromkeys(other.person.entity_ids, other.reader.view.namespace.path + name)
+    who = (*sorted(ids), *similar, *(each.spelling for each in person.logins if each.name))
     found = await search_members(node, replace(query, who=who), SECONDS_MAX)
-    view, others = node.reading(), {row.entity_id: row for row in found.rows if row.entity_id not in ids}
-    for entity_id, row in others.items():
-        if entity_id and row.token_namespace_id == namespace_id:
-            state = "other" if _name(view, row) else "deleted"
-            found.incomplete.append(f"The {state} entity {entity_id} had the login {row.name}, too; search for its id.")
-    return Found([row for row in found.rows if row.entity_id in ids], found.incomplete)
+    others = {  # The log also has the logins of deleted entities.
+        row.entity_id: similar.get(row.entity_id) or f"{row.name}, with a deleted or hidden entity,"
+        for row in found.rows
+        if row.entity_id in similar or (row.entity_id and row.token_namespace_id == reader.view.namespace.id)
+    }
+    found.incomplete += reader.incomplete + unchecked({each: others[each] for each in others.keys() - ids})
+    return replace(found, rows=[row for row in found.rows if row.entity_id in ids])
 
 
 def _name(root: StateView, row: Row) -> str:

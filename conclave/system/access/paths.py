@@ -1,21 +1,18 @@
 """The request that a question means. People spell a kv path as for `kv get`, and a misspelt path must not look safe."""
 
-import re
+from collections.abc import Mapping
 from contextlib import suppress
-from typing import Final
 
 from msgspec import Struct
 
-from conclave.core.context.equivalents import judged, permits
+from conclave.core.audit.search.spellings import operation_of, path_of
+from conclave.core.context.equivalents import judged
 from conclave.core.context.request_context import RequestContext
 from conclave.core.context.targets import check_path_length, located, match_of
 from conclave.core.policy.lint import may_be_kv_path
 from conclave.core.state.view import StateView
 from conclave.sdk.engine import Declaration, Operation
 from conclave.sdk.errors import InvalidRequest, RequestError
-
-OPERATIONS: Final = {"get": "read", "put": "update", "post": "update", "write": "update"}
-"""Other names that clients have for operations."""
 
 
 class Resolved(Struct, frozen=True):
@@ -28,10 +25,12 @@ class Resolved(Struct, frozen=True):
     declaration: Declaration | None = None
     correction: str = ""  # a sentence, if the path was spelt as for `kv get`
     problem: str = ""  # a sentence, if no route serves it
+    fields: Mapping[str, str] = {}  # name the object, if the path does not
+    besides: tuple[str, ...] = ()  # whole paths that a last "+" does not stand for, because they have their own routes
 
 
-def resolve(ctx: RequestContext, given: str, operation: str = "read") -> Resolved:
-    """Return the request for a path in the client's namespace or below it.
+def resolve(ctx: RequestContext, given: str, operation: str = "read", *, is_exact: bool = False) -> Resolved:
+    """Return the request for a path in the client's namespace or below it; with `is_exact`, only for an API path.
 
     Raises:
         InvalidRequest: the path is missing or too long, or the operation is unknown.
@@ -42,7 +41,7 @@ def resolve(ctx: RequestContext, given: str, operation: str = "read") -> Resolve
     if mount is None:
         problem = f"The namespace of {path!r} is sealed." if view.is_sealed else f"Nothing is mounted at {path!r}."
         return Resolved(path, ctx.view.namespace.path + path, requested, view, problem=problem)
-    if mount.engine_key == "kv-v2" and _is_name_of_secret(relative, requested):
+    if mount.engine_key == "kv-v2" and not is_exact and _is_name_of_secret(relative, requested):
         start = path.removesuffix(relative).removesuffix("/") + "/"
         relative = ("metadata/" if requested.is_listing else "data/") + relative
         path = start + relative
@@ -62,18 +61,6 @@ def resolve(ctx: RequestContext, given: str, operation: str = "read") -> Resolve
     return Resolved(path, ctx.view.namespace.path + path, requested, view, declared, correction, problem)
 
 
-def absence(ctx: RequestContext, request: Resolved) -> str:
-    """Return a sentence if a kv path names no secret, and the client may know that."""
-    mount, path = located(ctx.view, request.path)[1].mount, request.path
-    if mount is None or mount.engine_key not in ("kv", "kv-v2") or request.operation.is_listing:
-        return ""
-    with suppress(RequestError):
-        exists = judged(ctx, path, Operation.UPDATE, {})[2]
-        if exists and permits(ctx, path, Operation.READ, {}) and exists() is False:
-            return f"There is no secret at {path!r} now. If it is a folder, this leaves out the secrets in it."
-    return ""
-
-
 def _is_name_of_secret(relative: str, requested: Operation) -> bool:
     """Whether a path in a kv-v2 mount is no API path. A folder may have the name of a route that cannot be meant."""
     is_write = requested in (Operation.CREATE, Operation.UPDATE)
@@ -82,16 +69,14 @@ def _is_name_of_secret(relative: str, requested: Operation) -> bool:
 
 
 def _path(given: str) -> str:
-    path = re.sub("//+", "/", given.strip()).removeprefix("/").removeprefix("v1/")  # as the listener redirects
-    if not path:
+    if not (path := path_of(given)):
         raise InvalidRequest("missing path")
     check_path_length(path)
     return path
 
 
 def _operation(name: str) -> Operation:
-    cleaned = name.strip().lower()
     try:
-        return Operation(OPERATIONS.get(cleaned, cleaned))
-    except ValueError:
-        raise InvalidRequest(f"unknown operation {name!r}; there are {', '.join(Operation)}") from None
+        return Operation(operation_of(name))
+    except ValueError as error:
+        raise InvalidRequest(str(error)) from None

@@ -1,46 +1,93 @@
-"""The response of `sys/access/who`: everybody who can make a request, and through which policies."""
+"""The response of `sys/access/who`: everybody who can read, change or delete an object, and through which policies."""
 
+from collections.abc import AsyncIterator
 from heapq import heappop, heappush
 from typing import Any, Final
 
-from msgspec import Raw
+from msgspec import Raw, structs
 
 from conclave.core.policy.explain import Explanation
 from conclave.core.request.outcomes import json_text
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.names import ROOT
-from conclave.system.access.decisions import Judge, result_of
+from conclave.system.access.decisions import Judge, rank_of, result_of
 from conclave.system.access.holders import Holder, holders
+from conclave.system.access.objects.routes import ANY, Object
 from conclave.system.access.paths import Resolved
-from conclave.system.access.reader import Reader
+from conclave.system.access.patterns import overlap, pattern_of
+from conclave.system.access.reader import PIECE, Reader
 
 _ORDER: Final = ("user", "role", "token", "entity", "token role", "auth method", "directory group", "group")
 _SORTED_AT_ONCE: Final = 1024
+NAMES_MAX: Final = 32
+"""For one open segment of a route, such as the issuer of a certificate. Each is judged for each holder."""
 
 
-async def who_can(reader: Reader, request: Resolved, limit: int) -> Raw:
+async def who_can(reader: Reader, asked: Object, limit: int) -> Raw:
     """Return the data of the response; a limit of 0 is none."""
+    request, is_named = asked.request, False
     rows: list[bytes] = []  # Encoding all at the end would be one long step.
     order: list[tuple[str, int]] = []  # a heap, which sorts in steps
     async for there in (await reader.at(request.view)).upwards():
-        judge = Judge(there, request)
+        judges = [(each, Judge(there, each)) async for each in _requests(there, asked.routes or [request])]
         async for holder in holders(there):
-            found = judge.decide(holder)
-            if holder.caveat and _may_grant(judge, holder, request):
+            hopeful = [(route, judge) for route, judge in judges if _may_grant(judge, holder, route)]
+            if holder.caveat and hopeful:
                 reader.caveat(holder.caveat)
+            route, found = _widest(hopeful or judges[:1], holder)
             if result_of(found) != "deny":
+                is_named |= any(not rule.path.endswith(("*", "+")) for rule in found.deciding)
                 key = f"{_ORDER.index(holder.kind)}{holder.name}\0{there.view.namespace.path}\0{holder.path}"
                 heappush(order, (key, len(rows)))
-                rows.append(json_text(_row(holder, found)))
+                rows.append(json_text(_row(holder, found) | {"request": _spelt(route)}))
+    if asked.exists is None and asked.routes and not is_named:
+        reader.note(f"No rule names {request.path!r}, and it is not checked that it exists. Check its spelling.")
     count = min(limit or len(rows), len(rows))
     if count < len(rows):
         reader.note(f"Only the first {count} of {len(rows)} holders are shown.")
     text = bytearray(b'{"holders":[')
     async for position in cooperatively(range(count), _SORTED_AT_ONCE):
         text += b"," * bool(position) + rows[heappop(order)[1]]
-    others = {**reader.remarks, "path": request.path, "operation": request.operation.value}
+    checked = judged_routes(request, asked.routes or [request])
+    others = {**reader.remarks, "checked": checked, "path": request.path, "operation": request.operation.value}
     text += b"]," + json_text(others).removeprefix(b"{")
     return Raw(text)
+
+
+def judged_routes(request: Resolved, routes: list[Resolved]) -> list[str]:
+    """Return the sentences of the field `checked`."""
+    return [*([f"{request.correction}."] if request.correction else ()), f"Judged: {', '.join(map(_spelt, routes))}."]
+
+
+async def _requests(reader: Reader, routes: list[Resolved]) -> AsyncIterator[Resolved]:
+    """Yield the routes, and where one is open for any name, also the names that rules have there."""
+    for route in routes:
+        yield route
+        path, named = route.whole_path.removeprefix(reader.view.namespace.path), set[str]()
+        if route is routes[0] or ANY not in path.split("/"):
+            continue
+        async for policy in reader.policies():
+            async for rule in cooperatively(policy.rules, PIECE):
+                named.add(overlap(path, rule.path) or path)
+        if len(named := named - {path}) > NAMES_MAX:
+            reader.note(f"The rules have too many names for {route.path}. Only the first {NAMES_MAX} are checked.")
+        for whole in (reader.view.namespace.path + each for each in sorted(named)[:NAMES_MAX]):
+            if whole not in route.besides:
+                yield structs.replace(route, path=whole[len(route.whole_path) - len(route.path) :], whole_path=whole)
+
+
+def _widest(judges: list[tuple[Resolved, Judge]], holder: Holder) -> tuple[Resolved, Explanation]:
+    """Return the first request with the widest access."""
+    decided = []
+    for route, judge in judges:
+        decided.append((route, found := judge.decide(holder)))
+        if found.is_allowed:
+            break
+    return min(decided, key=lambda each: rank_of(each[1]))
+
+
+def _spelt(request: Resolved) -> str:
+    return f"{request.operation.value} {pattern_of(request.path)}"
 
 
 def _may_grant(judge: Judge, holder: Holder, request: Resolved) -> bool:

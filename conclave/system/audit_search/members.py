@@ -77,11 +77,13 @@ async def search_members(node: LocalNode, query: Query, seconds: float) -> Found
     results = await asyncio.gather(_search_here(node, query, seconds), *asked)
     parts, rows = dict(zip([node.node_id, *others], results, strict=True)), Rows(query)
     for part in parts.values():
-        incomplete += part.incomplete
         for row in part.rows:
             rows.add(row)
         await asyncio.sleep(0)  # Each member can send thousands of rows.
-    return rows.found([*incomplete, *_unlogged(node, parts, query.since_ns)])
+    found = rows.found_in(parts.values())
+    found.incomplete = [*incomplete, *found.incomplete, *_unlogged(node, parts, query.since_ns)]
+    found.last_ns = max(found.last_ns, node.store.wall_ns())
+    return found
 
 
 def is_logged_as(view: StateView) -> Callable[[str], set[str]]:
@@ -150,6 +152,8 @@ def _unlogged(node: LocalNode, parts: dict[str, Found], since_ns: int) -> Iterat
         if since_ns or not is_from_setup:
             yield f"There is no log before {to_second(oldest.first_ns)}."
     for name, part in sorted(parts.items()):
+        if part.first_ns and not part.last_ns:
+            yield f"Node {name} runs an older version, whose search misses refused look-ups and an object's other routes."
         if part.first_ns > expected_ns:
             yield f"There is no log before {to_second(part.first_ns)} of node {name}, or of a node that it replaced."
         elif not part.first_ns and not part.incomplete and node.store.wall_ns() > expected_ns:

@@ -8,12 +8,12 @@ from conclave.core.context.request_context import RequestContext
 from conclave.core.request.namespace_routing import check_open
 from conclave.sdk.engine import Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.system.access.paths import Resolved, absence, resolve
+from conclave.system.access.objects.routes import Object, object_of
 from conclave.system.access.people import find_person
 from conclave.system.access.reader import Reader
 from conclave.system.access.show import described
 from conclave.system.access.survey import Survey
-from conclave.system.access.who import who_can
+from conclave.system.access.who import judged_routes, who_can
 
 SURVEYED_PATH_CHARACTERS_MAX: Final = 4096
 """The path is compared with the rules of every policy."""
@@ -49,10 +49,8 @@ class AccessOperations:
 
     @operation("access/who", read=Who, update=Who, writes=False, works=Works.IN_NAMESPACES)
     def list_holders(self, ctx: RequestContext, body: Who) -> Later:
-        """List the users, roles, groups and tokens that may make a request. Only those that you may read are shown."""
-        request = _request(ctx, body)
-        check_open(request.view)
-        return _who(ctx, request, body.limit)
+        """List who may read, change or delete an object, by any route. Only records that you may read are shown."""
+        return _who(ctx, body)
 
     @operation("access/show", read=PersonName, update=PersonName, writes=False, works=Works.IN_NAMESPACES)
     def show_person(self, ctx: RequestContext, body: PersonName) -> Later:
@@ -62,44 +60,38 @@ class AccessOperations:
     @operation("policies/access", update=Access, writes=False, works=Works.IN_NAMESPACES)
     def survey_access(self, ctx: RequestContext, body: Access) -> Later:
         """Show which policies decide a request, and who has them. Only records that you may list and read are shown."""
-        request = _request(ctx, body)
-        if request.problem:
-            ctx.warn(request.problem)
-        return _survey(ctx, request)
+        return _survey(ctx, body)
 
 
-def _request(ctx: RequestContext, body: Access) -> Resolved:
+async def _object(ctx: RequestContext, reader: Reader, body: Access) -> Object:
+    """Return the object of a question, and note how the question may be mistaken."""
     if len(body.path) > SURVEYED_PATH_CHARACTERS_MAX:
         raise InvalidRequest(f"the path has more than {SURVEYED_PATH_CHARACTERS_MAX} characters")
-    request = resolve(ctx, body.path, body.operation)
-    if request.correction:
-        ctx.warn(request.correction)
-    if missing := absence(ctx, request):
-        ctx.warn(missing)
+    found = await object_of(reader, body.path, body.operation or "read")
+    request, path = found.request, found.request.path
+    ctx.warnings += reader.ctx.warnings
     if (declared := request.declaration) and (declared.is_granted or not declared.authenticated):
         ctx.warn("this request needs no policy that allows it")
-    return request
-
-
-async def _reader(ctx: RequestContext, request: Resolved) -> Reader:
-    reader = await Reader.open(ctx)
-    if request.problem:
-        reader.note(request.problem)
-    if (
-        request.path.endswith("*")
-        or "/+/" in request.path
-        or (request.path.endswith("/") and not request.operation.is_listing)
-    ):
+    if path.endswith("*") or "/+/" in path or (path.endswith("/") and not request.operation.is_listing):
         reader.note("The path counts as one name, not as a folder or a pattern. Others may have access below it.")
-    return reader
+    elif found.doubt:
+        ctx.warn(found.doubt)
+        if found.is_mistake:  # Otherwise it may be a question about a future object, and the answer is complete.
+            reader.note(found.doubt)
+    return found
 
 
-async def _who(ctx: RequestContext, request: Resolved, limit: int) -> Response:
-    return Response(await who_can(await _reader(ctx, request), request, limit))
+async def _who(ctx: RequestContext, body: Who) -> Response:
+    reader = await Reader.open(ctx)
+    found = await _object(ctx, reader, body)
+    check_open(found.request.view)
+    return Response(await who_can(reader, found, body.limit))
 
 
-async def _survey(ctx: RequestContext, request: Resolved) -> Response:
-    return Response(await Survey(await _reader(ctx, request), request).run())
+async def _survey(ctx: RequestContext, body: Access) -> Response:
+    reader = await Reader.open(ctx)
+    request = (await _object(ctx, reader, body)).request
+    return Response(await Survey(reader, request).run() | {"checked": judged_routes(request, [request])})
 
 
 async def _show(ctx: RequestContext, name: str) -> Response:

@@ -22,9 +22,16 @@ class AuditSearch(Struct):
     who: Annotated[
         str, Meta(description="A user or role, as `kate` or `userpass/kate`; or an entity's name or id.")
     ] = ""
-    since: Annotated[str, Meta(description="Only requests since then: an age, such as `7d`, or RFC 3339.")] = ""
-    operation: Annotated[str, Meta(description="Only this operation, such as `read`, `list` or `update`.")] = ""
+    since: Annotated[
+        str, Meta(description="Only requests since then: an age, such as `7d`, a date in UTC, or RFC 3339.")
+    ] = ""
+    operation: Annotated[
+        str, Meta(description="Only requests that count as this operation: `read`, `update`, `delete` or `list`.")
+    ] = ""
     denied: Annotated[bool, Meta(description="Only denied requests.")] = False
+    summary: Annotated[
+        bool, Meta(description="One row for each client, operation, path and outcome, with a count and the last time.")
+    ] = False
     limit: Annotated[int, Meta(description="How many of the newest requests to return; at most 10,000.")] = ROWS
 
 
@@ -37,7 +44,7 @@ class AuditSearchOperations:
     @operation("audit-search", read=AuditSearch, sudo=True)
     @hints(title="Search the audit log")
     def search_audit(self, ctx: RequestContext, body: AuditSearch) -> Later:
-        """Search the audit log files of every member. The response's `incomplete` says what could not be searched."""
+        """Search the audit log files of every member. `checked` says what was searched, and `incomplete` what was not."""
         from conclave.system.access.past_requests import past_requests  # noqa: PLC0415  (on demand)
 
         try:
@@ -46,6 +53,7 @@ class AuditSearchOperations:
                 since=body.since,
                 operation=body.operation,
                 denied=body.denied,
+                summary=body.summary,
                 limit=body.limit,
                 now_ns=ctx.wall_ns,
             )

@@ -6,7 +6,7 @@ A release empties the table.
 
 from typing import Final
 
-from tests.repo.stored_types.rules import Change, Harmless
+from tests.repo.stored_types.rules import Change, Harmless, NotStored
 
 CHANGES: Final[dict[str, Change]] = {
     "core.audit.search.query:Row.first_ns": Harmless("only sent; without it, a group counts as its last request"),
@@ -15,4 +15,15 @@ CHANGES: Final[dict[str, Change]] = {
         "without it, the archive counts as written"
     ),
     "system.backup.archive_settings:ArchiveSettings.reports_loss": Harmless("older leaders show only the gap"),
+    "core.audit.search.parsing:_Request": NotStored("it only reads the lines of a log"),
+    **dict.fromkeys(
+        (
+            f"core.audit.search.query:{name}"
+            for name in (
+                *("Found.is_folder", "Found.is_known", "Found.last_ns", "Found.namesakes"),
+                *("Query.mounts", "Query.routes", "Row.mount_accessor", "Grouping.SUMMARY"),
+            )
+        ),
+        Harmless("only sent; the answer names a member that searches in the older way, or does not respond"),
+    ),
 }

@@ -82,7 +82,7 @@ def test_the_keys_of_a_secret_do_not_hide_its_read(keys):
 
 def test_a_copy_from_a_snapshot_has_the_path_of_its_source():
     line = b'{"type":"response","request":{"path":"kv/data/mine","recover_source_path":"kv/data/db"}}'
-    assert {"kv/db", "kv/data/db", "kv/mine"} <= set(record_of(line).paths())
+    assert {"kv/db", "kv/data/db", "kv/mine"} <= {path for path, _ in record_of(line).objects({})}
 
 
 def test_a_new_role_id_does_not_revive_secret_ids(vault):

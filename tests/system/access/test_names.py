@@ -57,4 +57,4 @@ def test_a_search_finds_or_names_the_entity_of_an_earlier_role_id(vault, tmp_pat
     answer = vault.read("sys/audit-search", {"who": "shop", "path": "auth/token/lookup-self"}).data
 
     assert len(answer["requests"]) == 1
-    assert (f"The other entity {ids[0]} had the login" in str(answer["incomplete"])) == ("second" in used)
+    assert (f"search for {ids[0]}" in str(answer["incomplete"])) == ("second" in used)

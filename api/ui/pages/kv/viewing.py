@@ -58,7 +58,9 @@ async def show_secret(ctx: PageContext, name: str) -> Response:
         lifetimes=LIFETIMES_SECONDS if secret.may.read and secret.permissions.allows(_WRAP, "update") else (),
         can_copy=await may_copy(secret.store, secret.may),
         recovery_url=await secret.store.recovery_url(name),
-        readers_address=await answers.search_address(ctx, secret.permissions, "path", secret.path(), operation="read"),
+        readers_address=await answers.search_address(
+            ctx, secret.permissions, "path", secret.path(), operation="read", summary="true"
+        ),
         can_explain=secret.permissions.allows(WHO, "read")
         or any(secret.permissions.allows(path, "update") for path in _EXPLANATIONS),
     )

@@ -4,22 +4,31 @@ Source: `audit/records.py`, and logs of Vault and OpenBao.
 """
 
 import re
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from itertools import islice
+from itertools import islice, product
 from typing import Any, Final
 
 from msgspec import Raw, Struct, json
 
 from conclave.core.audit.search.query import SUCCESSES, Outcome, Row
+from conclave.core.audit.search.spellings import counts_as
 from conclave.formats.timestamps import parse_rfc3339
 
 TEST_PATH: Final = "sys/audit/test"
+LOOKUP: Final = "sys/internal/ui/mounts/"
+"""Clients look up the mount of a kv path here, and stop if that is refused."""
+_LOOKUP_SEGMENTS_MAX: Final = 8
+"""Of the mount in such a path."""
 _STARTS_MAX: Final = 8
 _START: Final = re.compile(r'\{\s*"(?:time|type|auth|request)"')
 _KV_TYPES: Final = ("kv", "generic", "cubbyhole", "ns_cubbyhole")
-_KV_SECTION: Final = re.compile(r"/(data|metadata|detailed-metadata|delete|undelete|destroy|rotate)/")
+_KV_SECTION: Final = re.compile(r"/(data|metadata|detailed-metadata|subkeys|delete|undelete|destroy|rotate)/")
 _ISSUING: Final = re.compile(r"/(issue|sign|sign-verbatim|sign-intermediate)(/|$)")
-_DENIAL: Final = re.compile(r"permission ?denied|invalid token", re.IGNORECASE)
+_STORED: Final = re.compile(r"/((static-)?roles?|config|keys?|certs?|users|groups|name|id|acl|policy)/[^/]+$")
+"""A read here has data unless the object is missing. Elsewhere, a certificate or a snapshot is logged without data."""
+_DENIAL: Final = re.compile(r"permission ?denied|invalid token|preflight capability", re.IGNORECASE)
+_WRONG_PATH: Final = "Invalid path for a versioned"
 _HELD: Final = "this request needs an approval"
 
 
@@ -52,6 +61,8 @@ class _Request(Struct, frozen=True):
     namespace: _Namespace = _Namespace()
     mount_point: str = ""
     mount_type: str = ""
+    mount_accessor: str = ""
+    data: Raw = Raw()
     remote_address: str = ""
     approved: bool = False
     recover_source_path: str = ""
@@ -107,19 +118,34 @@ class Record(Struct):
         """Whether the server wrote it to try a new device."""
         return self.request.path == TEST_PATH and not self.request.mount_type and not self.request.remote_address
 
-    def paths(self) -> list[str]:
-        """Return its path from the root namespace, and as for `kv get`. This needs no mount, which may be gone."""
+    def objects(self, mounts: Mapping[str, str]) -> Iterator[tuple[str, set[str]]]:
+        """Yield each path of its object from the root namespace, with the operations that it counts as there.
+
+        This needs no mount, which may be gone. `mounts` has today's paths of those that may have moved, by accessor.
+        """
         request, namespace = self.request, self.request.namespace.path
-        paths = [namespace + request.path]
+        mount = request.mount_point
+        mount = mount if request.path.startswith(mount) else mount.removeprefix(namespace)
+        section = None
         if request.mount_type in ("kv", ""):
-            mount = request.mount_point
-            mount = mount if request.path.startswith(mount) else mount.removeprefix(namespace)
-            found = _KV_SECTION.match(request.path, len(mount) - 1) if mount else _KV_SECTION.search(request.path)
-            if found and (found[1] == "data" or request.operation != "read"):
-                paths.append(f"{namespace}{request.path[: found.start()]}/{request.path[found.end() :]}")
+            section = _KV_SECTION.match(request.path, len(mount) - 1) if mount else _KV_SECTION.search(request.path)
+        if section:
+            mount = request.path[: section.start() + 1]
+        relative, operations = request.path[len(mount) :], counts_as(request.operation, section[1] if section else "")
+        for start in {namespace + mount, mounts.get(request.mount_accessor, namespace + mount)}:
+            yield start + relative, operations
+            # To read metadata is not to read the secret. But a page starts with that, and stops if it is refused.
+            if section and (request.operation != "read" or section[1] == "data" or self.error):
+                for folder in ("", "data/") if request.operation == "read" else ("", "data/", "metadata/"):
+                    yield start + folder + request.path[section.end() :], operations
         if source := request.recover_source_path:  # A copy from a snapshot can be read at its new path.
-            paths += [source, _KV_SECTION.sub("/", source, count=1)]
-        return paths
+            yield from ((each, {"read", *operations}) for each in (source, _KV_SECTION.sub("/", source, count=1)))
+        if self.error and request.path.startswith(LOOKUP):  # Nothing tells what the client would have sent next.
+            segments = request.path.removeprefix(LOOKUP).split("/", _LOOKUP_SEGMENTS_MAX)
+            anything = {"read", "list", "scan", "create", "update", "patch", "delete"}
+            yield namespace + "/".join(segments), anything
+            for at, folder in product(range(1, len(segments) + 1), ("data", "metadata")):
+                yield namespace + "/".join([*segments[:at], folder, *segments[at:]]), anything
 
     def names(self) -> list[str]:
         """Return the names of its login, the most exact one first. A child token's creator can claim any, so it has none."""
@@ -128,8 +154,9 @@ class Record(Struct):
             return []
         if name := metadata.get("username" if shown.endswith(f"-{metadata.get('username')}") else "role_name"):
             mount = shown.removesuffix(f"-{name}")
-        elif shown:
-            return [shown, shown.partition("-")[2], metadata.get("role", "")]
+        elif shown:  # Nothing tells where the name of the mount ends.
+            ends = (shown[at + 1 :] for at, character in enumerate(shown) if character == "-")
+            return [shown, *islice(ends, _STARTS_MAX), metadata.get("role", "")]
         else:
             name, mount = metadata.get("username"), ""
         mount = mount or self.request.mount_point.removeprefix("auth/").rstrip("/")  # the login itself
@@ -163,12 +190,13 @@ class Record(Struct):
             version=version,
             created=created,
             handle=handle,
+            mount_accessor=request.mount_accessor,
         )
 
     def _outcome(self, data: _Data, version: int) -> Outcome:
         request, response = self.request, self.response
-        is_kv_read = request.mount_type in _KV_TYPES and request.operation in ("read", "list", "scan")
-        if self.error or (data.error and request.operation != "read"):
+        is_kv, is_read = request.mount_type in _KV_TYPES, request.operation == "read"
+        if self.error or (data.error and not (is_kv and is_read)):  # Only a secret can have its own key "error".
             return Outcome.DENIED if _DENIAL.search(self.error or "") else Outcome.FAILED
         if self.type != "response":
             return Outcome.UNKNOWN
@@ -178,7 +206,11 @@ class Record(Struct):
             return Outcome.APPROVED if request.approved else Outcome.WRAPPED
         is_deleted = data.http_status_code == 404 or (version and data.data == Raw(b"null"))
         is_versioned = "/data/" in request.path or "/subkeys/" in request.path  # Otherwise these are a secret's keys.
-        if is_kv_read and (response.data is None or (is_versioned and is_deleted)):
+        needs_data = request.operation in ("list", "scan") or (is_read and (is_kv or _STORED.search(request.path)))
+        needs_data |= request.operation == "patch" and is_versioned
+        if is_kv and any(each.startswith(_WRONG_PATH) for each in response.warnings or ()):
+            return Outcome.NOT_FOUND
+        if needs_data and (response.data is None or (is_deleted and (is_versioned or not is_kv))):
             return Outcome.NOT_FOUND
         return Outcome.APPROVED if request.approved else Outcome.OK
 
@@ -209,3 +241,8 @@ def record_of(line: bytes) -> Record | None:
         with suppress(ValueError, RecursionError):
             return _decode(text[start.start() :])
     return None
+
+
+def is_cut(line: bytes) -> bool:
+    """Tell whether a line starts a record, and does not end it."""
+    return not line.rstrip().endswith(b"}") and _START.search(line.decode(errors="replace")) is not None

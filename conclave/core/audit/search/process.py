@@ -31,7 +31,7 @@ class Task(Struct, frozen=True):
 
 def search_devices(task: Task) -> Found:
     """Search every device, because a record may be in only one of them."""
-    rows, incomplete, starts = Rows(task.query), [], []
+    parts = []
     for device, file in task.files.items():
         scanner = Scanner(task.query, f"The log of device {device} on node {task.node_id}", task.deadline)
         try:
@@ -40,16 +40,12 @@ def search_devices(task: Task) -> Found:
             scanner.note("was not searched to its end in time; choose a shorter period, or search its files")
         except OSError as error:
             scanner.note(f"cannot be read: {error.strerror}")
-        part = scanner.found()
-        for row in part.rows:
-            row.node = task.node_id
-            rows.add(row, is_copy=True)
-        incomplete += part.incomplete
-        if part.first_ns:
-            starts.append((part.first_ns, part.enabled_ns))
-    found = rows.found(incomplete)
-    found.first_ns, found.enabled_ns = min(starts, default=(0, 0))
-    return found
+        parts.append(scanner.found())
+    rows = Rows(task.query)
+    for row in (row for part in parts for row in part.rows):
+        row.node = task.node_id
+        rows.add(row, is_copy=True)
+    return rows.found_in(parts)
 
 
 def _scan_files(scanner: Scanner, current: Path, since_ns: int) -> None:

@@ -1,19 +1,21 @@
 """The question of a search and its bounded result. Pure. Members send these types: new fields need defaults."""
 
-import re
-from collections.abc import Hashable, Iterable
+from collections.abc import Collection, Hashable, Iterable, Mapping
 from enum import Enum, StrEnum
 from typing import Any, ClassVar, Final
 
-from msgspec import Struct, structs
+from msgspec import Raw, Struct, structs
 
-from conclave.formats.timestamps import parse_moment, rfc3339
+from conclave.core.audit.search.periods import to_second
+from conclave.core.audit.search.spellings import operation_of, path_of
+from conclave.formats.durations import NANOSECONDS
+from conclave.formats.timestamps import parse_deadline, parse_moment, rfc3339
 
 ROWS: Final = 1000
 ROWS_MAX: Final = 10_000
+NAMESAKES_MAX: Final = 20
 CHARACTERS_MAX: Final = 4 << 20
 """Limit of the paths and names in a result, because clients choose their lengths."""
-OPERATIONS: Final = ("read", "list", "scan", "create", "update", "patch", "delete", "recover")
 
 
 class Outcome(StrEnum):
@@ -41,6 +43,23 @@ class Grouping(Enum):
     READS = "reads"  # a path's successful reads with a version, those without one, or its writes
     REQUESTS = "requests"  # the served requests with the same entity, policies, operation and path
     PEOPLE = "people"  # the requests of one login of an entity
+    SUMMARY = "summary"  # the requests with the same client, operation, path and outcome
+
+
+class Route(Struct, frozen=True):
+    """Another request about the object of a question."""
+
+    path: str  # from the root namespace; "+" is any segment
+    operation: str
+    values: tuple[str, ...] = ()  # as logged; the body must have one of them, because the path names no object
+    besides: tuple[str, ...] = ()  # paths that a "+" does not stand for
+
+    def fits(self, path: str, operations: set[str], body: Raw) -> bool:
+        """Tell whether a logged request has this route."""
+        if self.operation not in operations or path.count("/") != self.path.count("/") or path in self.besides:
+            return False
+        is_here = all(own in (other, "+") for own, other in zip(self.path.split("/"), path.split("/"), strict=True))
+        return is_here and (not self.values or any(each.encode() in bytes(body) for each in self.values))
 
 
 class Query(Struct, frozen=True, kw_only=True):
@@ -54,6 +73,8 @@ class Query(Struct, frozen=True, kw_only=True):
     outcomes: tuple[str, ...] = ()
     grouping: Grouping = Grouping.NONE
     limit: int = ROWS
+    routes: tuple[Route, ...] = ()  # each fits in place of `paths` and `operations`
+    mounts: dict[str, str] = {}  # today's path by accessor, for the records from before a move
 
 
 class Row(Struct, kw_only=True, omit_defaults=True, gc=False):
@@ -79,6 +100,7 @@ class Row(Struct, kw_only=True, omit_defaults=True, gc=False):
     count: int = 1
     first_ns: int = 0  # of a group's first request; 0 if that is `time_ns`, or from release 0.5.0
     versions: tuple[int, ...] = ()  # of a group, sorted: the lowest `Row.VERSIONS_MAX`
+    mount_accessor: str = ""
 
     VERSIONS_MAX: ClassVar = 64
 
@@ -99,6 +121,7 @@ class Row(Struct, kw_only=True, omit_defaults=True, gc=False):
             "node": self.node,
             "entity_id": self.entity_id,
             "request_id": self.request_id,
+            "count": self.count,
         }
 
 
@@ -109,6 +132,10 @@ class Found(Struct):
     incomplete: list[str] = []
     first_ns: int = 0  # the oldest record, whether it fits or not; 0 without records
     enabled_ns: int = 0  # the same, if that is the test record of a new device
+    last_ns: int = 0  # the newest record; release 0.5.0 does not send it
+    is_known: bool = False  # a request with the query's path was served, whoever sent it and whenever
+    is_folder: bool = False  # a request had a path below it
+    namesakes: dict[str, str] = {}  # with `Grouping.PEOPLE`, the logins with a similar name, by their entities' ids
 
 
 class Rows:
@@ -143,6 +170,16 @@ class Rows:
         cut = ["There are too many results, so only the newest are shown."] if self._is_cut else []
         return Found(list(self._rows.values()), list(dict.fromkeys([*incomplete, *cut])))
 
+    def found_in(self, parts: Collection[Found]) -> Found:
+        """Return the result for several logs, whose rows were added."""
+        found = self.found(each for part in parts for each in part.incomplete)
+        starts = ((each.first_ns, each.enabled_ns) for each in parts if each.first_ns)
+        found.first_ns, found.enabled_ns = min(starts, default=(0, 0))
+        found.last_ns = max((each.last_ns for each in parts), default=0)
+        found.is_known, found.is_folder = any(it.is_known for it in parts), any(it.is_folder for it in parts)
+        found.namesakes = {key: name for each in parts for key, name in each.namesakes.items()}
+        return found
+
     def _trim(self) -> None:
         newest = sorted(self._rows.items(), key=lambda item: -item[1].time_ns)
         self._rows, self._characters = {}, 0
@@ -163,40 +200,91 @@ def _key(grouping: Grouping, row: Row) -> Hashable:
             return key if row.outcome in (*SUCCESSES, Outcome.NOT_FOUND) else None
         case Grouping.PEOPLE:
             return row.entity_id, row.name
+        case Grouping.SUMMARY:
+            client = row.entity_id or row.display_name
+            return (
+                None
+                if row.outcome is Outcome.UNKNOWN
+                else (client, row.namespace, row.path, row.operation, row.outcome)
+            )
         case Grouping.CREATED if not row.created:
             return None
     return row.request_id or row.time_ns, row.path  # An approved request has the id of its unwrapping.
 
 
-def query_of(*, path: str, since: str, operation: str, denied: bool, limit: int, now_ns: int) -> Query:
+def query_of(
+    *, path: str, since: str, operation: str, denied: bool, limit: int, now_ns: int, summary: bool = False
+) -> Query:
     """Return the query for a client's words; raises `ValueError`."""
     if not 0 < limit <= ROWS_MAX:
         raise ValueError(f"limit must be between 1 and {ROWS_MAX}")
-    if operation and operation not in OPERATIONS:
-        raise ValueError(f"operation must be one of {', '.join(OPERATIONS)}")
-    path = re.sub("//+", "/", path.strip()).lstrip("/").removeprefix("v1/")
+    path = path_of(path)
     if "*" in path[:-1] or "+" in path.split("/"):
         raise ValueError('the only wildcard in a path is a "*" at its end')
-    try:
-        since_ns = since and parse_moment(since if ":" in since else since.removesuffix(" ago") + " ago", now_ns)
-    except ValueError:
-        raise ValueError("since must be an age, such as 7d, or a time, such as 2027-03-01T14:30:00Z") from None
-    if since_ns and since_ns > now_ns:
+    if (since_ns := _moment(since.strip(), now_ns) if since else 0) > now_ns:
         raise ValueError("since is in the future")
     return Query(
         paths=(path + "*" * path.endswith("/"),) if path else (),
-        operations=(operation,) if operation else (),
-        since_ns=max(since_ns or 0, 0),
+        operations=(operation_of(operation),) if operation else (),
+        since_ns=max(since_ns, 0),
         outcomes=(Outcome.DENIED,) if denied else (),
+        grouping=Grouping.SUMMARY if summary else Grouping.NONE,
         limit=limit,
     )
+
+
+def _moment(since: str, now_ns: int) -> int:
+    try:
+        if since.count("-") > 1 and ":" not in since:
+            return parse_deadline(since) * NANOSECONDS
+        return parse_moment(since if ":" in since else since.removesuffix(" ago") + " ago", now_ns)
+    except ValueError:
+        raise ValueError("since must be an age, a date or a time: 7d, 2027-03-01 or 2027-03-01T14:30:00Z") from None
+
+
+def doubt(query: Query, found: Found) -> str:
+    """Return a sentence if the log suggests that the query's path is not the one that was meant."""
+    if not query.paths or found.is_known:
+        return ""
+    path = query.paths[0]
+    if found.is_folder:
+        return f"The requests in the folder {path}/ are left out. To include them, end the path with a slash."
+    return (
+        "" if found.rows else f"The log has no served request for {path}. Check its spelling; a folder ends in a slash."
+    )
+
+
+def coverage(query: Query, found: Found) -> list[str]:
+    """Return the sentences of the field `checked`: the period, and the requests that would have been found."""
+    if not found.first_ns:
+        return []
+    start_ns = max(found.first_ns, query.since_ns)
+    sentences = [f"Searched the log from {to_second(start_ns)} to {to_second(max(start_ns, found.last_ns))}."]
+    asked = " or ".join(query.operations)
+    if query.paths or asked:
+        operations = f"every request that counts as {asked}" if asked else "reads, changes and deletions"
+        others = ", ".join(dict.fromkeys(each.path for each in query.routes if each.path not in query.paths))
+        paths = f" at {query.paths[0]}{others and f', and at {others}'}" if query.paths else ""
+        sentences.append(f"Covered {operations}{paths}.")
+    if query.paths:
+        sentences.append("Copies, and names from before a move or a renaming, are not checked.")
+    return sentences
+
+
+def unchecked(namesakes: Mapping[str, str]) -> list[str]:
+    """Return a sentence for each login that may be the same person, from their names by their entities' ids."""
+    return [
+        f"The requests of {name} are not checked. If it is the same person, search for {key}."
+        for key, name in sorted(namesakes.items())[:NAMESAKES_MAX]
+    ]
 
 
 def person_in(people: Found, name: str) -> str:
     """Return the value for `Query.who` from the rows of `Grouping.PEOPLE`; raises `ValueError` unless there is one."""
     names = {row.entity_id or row.name or name: row.name for row in sorted(people.rows, key=lambda row: row.name)}
     if not names:
-        raise ValueError(" ".join([f'nobody is named "{name}" in the audit log.', *people.incomplete]))
+        hints = [f'Did you mean "{each}"?' for each in sorted(people.namesakes.values())[:1]]
+        raise ValueError(" ".join([f'nobody is named "{name}" in the audit log.', *hints, *people.incomplete]))
     if len(names) > 1:
         choices = ", ".join(f"{login} ({entity_id})" for entity_id, login in names.items())
         raise ValueError(f'"{name}" is ambiguous; use one of these names or ids: {choices}')

@@ -3,8 +3,12 @@
 Parsing costs far more than reading, so only lines with the query's words are parsed. A record about `secret/shop/db` has
 `secret/`, `shop/` and `db`, wherever its namespace ends and `data/` is inserted. Blocks are searched for the word that is
 rarest in a recent sample. JSON can spell a word with escapes, so every line with such an escape is parsed, too.
+
+Only the path's words count until a request with that path was served. That tells a misspelt path from one that the person
+in question has not used.
 """
 
+import io
 import math
 import re
 import time
@@ -14,10 +18,12 @@ from typing import Final, TypeAlias
 
 from conclave.core.audit.chain.files import LogFile
 from conclave.core.audit.chain.links import link_of
-from conclave.core.audit.search.parsing import TEST_PATH, Record, record_of
+from conclave.core.audit.search.parsing import LOOKUP, TEST_PATH, Record, is_cut, record_of
 from conclave.core.audit.search.periods import Edge, Period, gaps, to_second
-from conclave.core.audit.search.query import Found, Grouping, Outcome, Query, Rows
+from conclave.core.audit.search.query import SUCCESSES, Found, Grouping, Outcome, Query, Rows
+from conclave.core.audit.search.spellings import MEANT
 from conclave.formats.text import TextError
+from conclave.sdk.names import without_realm
 
 Words: TypeAlias = tuple[bytes, ...]
 """A line must have one of them."""
@@ -42,10 +48,14 @@ class Scanner:
         self._query, self._subject, self._deadline = query, subject, deadline
         self._who = frozenset(query.who) - {""}
         self._display_names = {each.replace("/", "-") for each in self._who}
-        self._required = _required_words(query)
+        self._short_names = set(map(_short, self._who)) if query.grouping is Grouping.PEOPLE else set()
+        self._namesakes: dict[str, str] = {}  # by the ids of entities
+        self._is_known, self._is_folder = False, False
+        self._required = _path_words(query) or _other_words(query)
         self._escapes = _escapes(query)
         self._paths = {each.rstrip("/") for each in query.paths if not each.endswith("*")}
         self._prefixes = tuple(each[:-1] for each in query.paths if each.endswith("*"))
+        self._folders = tuple(f"{each}/" for each in self._paths)
         self._rows = Rows(query)
         self._periods: list[Period] = []
         self._enabled_ns = 0
@@ -68,12 +78,17 @@ class Scanner:
                         self._take(record)
                     elif first and line.strip():
                         self.note(f"has damaged records in {label}")
+                if any(is_cut(line) for line in io.BytesIO(block) if line[-2:] != b"}\n" and line != b"\n"):
+                    self.note(f"has damaged records in {label}")  # The cut may be before the query's words.
         except TextError as error:
             self.note(f"cannot be read in {label}: {error.problem}")
         if first:
             self._periods.append(Period(file.name, first, _edge(reversed((previous + last).split(b"\n"))) or first))
         elif last.strip():
-            self.note(f"has no records in {label}; each must be one line of JSON")
+            self.note(
+                f"has no records in {label}. Each must be one line of JSON, as the server wrote it. Convert another "
+                "layout first, such as Docker's: `jq -j .log FILE | conclave audit search -`"
+            )
 
     def note(self, fault: str) -> None:
         """Add a reason why the result is incomplete."""
@@ -86,7 +101,11 @@ class Scanner:
         if first and self._enabled_ns > max(first.time_ns, self._query.since_ns):
             self.note(f"may lack records before {to_second(self._enabled_ns)}, when its device was enabled again")
         found = self._rows.found(self._incomplete)
+        known = {row.entity_id or row.name for row in found.rows}
+        found.namesakes = {key: name for key, name in self._namesakes.items() if key not in known}
+        found.is_known, found.is_folder = self._is_known, self._is_folder
         if first:
+            found.last_ns = max(each.last.time_ns for each in self._periods)
             found.first_ns, found.enabled_ns = first.time_ns, first.time_ns if first.is_test else 0
         return found
 
@@ -95,22 +114,41 @@ class Scanner:
         if record.is_test:
             self._enabled_ns = max(self._enabled_ns, record.time_ns)
             return
-        if query.operations and record.request.operation not in query.operations:
-            return
-        if query.policy and query.policy not in (auth.policies or ()):
-            return
-        if query.paths and not any(map(self._fits, record.paths())):
+        if not self._is_asked(record) or (query.policy and query.policy not in (auth.policies or ())):
             return
         entity_id = auth.entity_id or auth.creator_entity_id
         is_named = not query.who or entity_id in self._who or auth.display_name in self._display_names
-        if not is_named and self._who.isdisjoint(record.names()):
+        if not is_named and self._who.isdisjoint(names := record.names()):
+            similar = (*names, *(auth.metadata or {}).values()) if names and self._short_names else ()
+            if not self._short_names.isdisjoint(map(_short, similar)):
+                self._namesakes[entity_id or names[0]] = names[0]
             return
         row = record.row()
         if row.time_ns >= query.since_ns and (not query.outcomes or row.outcome in query.outcomes):
             self._rows.add(row)
 
+    def _is_asked(self, record: Record) -> bool:
+        """Tell whether a record has the query's object and operation, and note what it says about the query's path."""
+        query, request = self._query, record.request
+        if not (query.paths or query.operations):
+            return True
+        objects = list(record.objects(query.mounts))
+        fitting = [operations for path, operations in objects if not query.paths or self._fits(path)]
+        is_routed = any(route.fits(*each, request.data) for route in query.routes for each in objects)
+        if query.paths and not self._is_known:
+            self._is_folder |= any(path.startswith(self._folders) for path, _ in objects)
+            is_meant = self._prefixes or not request.path.endswith("/") or request.operation in query.operations
+            if (fitting or is_routed) and is_meant and record.row().outcome in SUCCESSES:
+                self._is_known = True
+                self._required += _other_words(query)
+        return is_routed or any(not query.operations or not each.isdisjoint(query.operations) for each in fitting)
+
     def _fits(self, path: str) -> bool:
         return path.rstrip("/") in self._paths or path.startswith(self._prefixes)
+
+
+def _short(name: str) -> str:
+    return without_realm(name.rpartition("/")[2]).lower()
 
 
 def _escapes(query: Query) -> Words:
@@ -119,18 +157,34 @@ def _escapes(query: Query) -> Words:
     return (b"\\",) if has_special else (b"\\u", b"\\/")
 
 
-def _required_words(query: Query) -> list[Words]:
-    segments = [set(re.findall("[^/]+/?", path.rstrip("*/"))) for path in query.paths] or [set()]
-    required = [[each] for each in sorted(set.intersection(*segments))]
-    required += [[query.policy], [f'"{each}"' for each in query.operations]]
+def _path_words(query: Query) -> list[Words]:
+    """Return the segments that all paths have. An accessor stands for those of a mount, which may have moved."""
+    paths = (*query.paths, *(each.path for each in query.routes))
+    segments = [set(re.findall("[^/]+/?", path.rstrip("*/"))) for path in paths] or [set()]
+    common = sorted(each for each in set.intersection(*segments) if each.rstrip("/") not in ("data", "metadata"))
+    return _encoded(
+        [each, *(accessor for accessor, path in query.mounts.items() if each.rstrip("/") in path.split("/"))]
+        for each in common
+    )
+
+
+def _other_words(query: Query) -> list[Words]:
+    asked = {*query.operations, *(each.operation for each in query.routes)} if query.operations else ()
+    operations = [f'"{each}"' for name in asked for each in MEANT.get(name, (name,))]
+    operations += ["delete/", "destroy/"] * ("delete" in asked) + ['"recover"'] * ("read" in asked)
+    required = [[query.policy], operations and [*operations, LOOKUP]]
     if len(query.who) <= _WORDS_MAX:
-        required.append([each.rpartition("/")[2] for each in query.who])
+        required.append([without_realm(each.rpartition("/")[2]) for each in query.who])
     elif query.grouping is Grouping.PEOPLE:  # The creation of a child token has the name of its parent.
         required.append(["auth/token/create"])
     if query.outcomes == (Outcome.DENIED,):
         required.append(['"error"'])
     if query.grouping not in (Grouping.NONE, Grouping.PEOPLE):
         required.append(['"response"'])
+    return _encoded(required)
+
+
+def _encoded(required: Iterable[list[str]]) -> list[Words]:
     return [tuple(each.encode(errors="replace") for each in words) for words in required if words and all(words)]
 
 

@@ -13,6 +13,7 @@ from conclave.core.audit.records import Style, Subject, request_record
 from conclave.core.audit.search.process import Task, search_devices
 from conclave.core.audit.search.query import Grouping, Query, person_in, query_of
 from conclave.core.audit.search.scanner import Scanner
+from conclave.engines.kv.v2 import _WRONG_PATH
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Operation, Request
 
@@ -166,3 +167,115 @@ def test_a_node_reports_an_obstacle_without_the_name_of_its_file(tmp_path, file,
 def test_a_mistaken_question_is_rejected(wrong):
     with pytest.raises(ValueError, match=next(iter(wrong))):
         query_of(**{"path": "", "since": "", "operation": "", "denied": False, "limit": 1} | wrong, now_ns=10**18)
+
+
+def refused(second, path, error="permission denied", **request):
+    lines = logged(second, path, **request).splitlines()
+    return b"".join(line[:-1] + b',"error":"%b"}\n' % error.encode() for line in lines)
+
+
+@pytest.mark.parametrize("error", ["permission denied", "preflight capability check returned 403"])
+@pytest.mark.parametrize("path", ["hr/a/pay", "hr/data/a/pay", "hr/metadata/a/pay", "hr/a/*", "hr/data/*"])
+@pytest.mark.parametrize("operations", [(), ("read",), ("update",), ("delete",)])
+def test_a_refused_look_up_of_a_mount_is_a_denial_for_the_path_behind_it(error, path, operations):
+    lookup = "sys/internal/ui/mounts/hr/a/pay"
+    log = refused(1, lookup, error, mount_type="system") + logged(2, lookup, mount_type="system")
+
+    assert ids(search(log, paths=(path,), operations=operations, who=("alice",), outcomes=("denied",))) == [1]
+    assert ids(search(log, paths=(path,), operations=operations)) == [1]
+
+
+def test_the_metadata_of_a_secret_count_as_its_read_only_if_they_are_refused():
+    log = refused(1, "secret/metadata/db") + logged(2, "secret/metadata/db")
+
+    assert ids(search(log, paths=("secret/db",), operations=("read",))) == [1]
+
+
+@pytest.mark.parametrize("paths", [(), ("secret/db",), ("secret/data/db",), ("secret/metadata/db",), ("secret/*",)])
+@pytest.mark.parametrize(("operation", "expected"), [("delete", [4, 3, 2, 1]), ("update", [8, 7, 6, 5, 3, 2])])
+def test_a_change_or_a_deletion_is_found_by_each_of_its_routes(paths, operation, expected):
+    sections = ["data", "delete", "destroy", "metadata", "data", "data", "rotate", "undelete"]
+    operations = ["delete", "update", "update", "delete", "create", "patch", "update", "update"]
+    requests = enumerate(zip(sections, operations, strict=True), 1)
+    log = b"".join(logged(number, f"secret/{section}/db", operation=each) for number, (section, each) in requests)
+
+    assert ids(search(log, paths=paths, operations=(operation,))) == expected
+
+
+@pytest.mark.parametrize(
+    ("path", "mount_type", "response", "outcome"),
+    [
+        ("transit/export/hmac-key/a", "transit", {"data": {"error": "hmac-sha256:00"}}, "failed"),
+        ("database/creds/shop", "database", {"data": {"error": "hmac-sha256:00"}}, "failed"),
+        ("old/db", "kv", {"data": {"error": "hmac-sha256:00"}}, "ok"),
+        ("database/roles/shop", "database", {"mount_type": "database"}, "not-found"),
+        ("sys/policies/acl/shop", "system", {"mount_type": "system"}, "not-found"),
+        ("pki/ca/pem", "pki", {"mount_type": "pki"}, "ok"),
+        ("sys/storage/raft/snapshot", "system", {"mount_type": "system"}, "ok"),
+    ],
+)
+def test_a_read_outside_kv_has_its_outcome_in_its_data(path, mount_type, response, outcome):
+    assert search(logged(1, path, response=response, mount_type=mount_type)).rows[0].outcome == outcome
+
+
+@pytest.mark.parametrize(
+    ("path", "operation", "response"),
+    [("secret/data/db", "patch", {"mount_type": "kv"}), ("secret/db", "update", {"warnings": [_WRONG_PATH]})],
+)
+def test_a_write_that_kv_has_answered_with_404_is_no_success(path, operation, response):
+    assert search(logged(1, path, response=response, operation=operation)).rows[0].outcome == "not-found"
+
+
+def test_a_name_is_found_after_a_mount_with_a_hyphen():
+    log = logged(1) + logged(2, auth={"display_name": "corp-sso-alice", "entity_id": "e2"})
+
+    with pytest.raises(ValueError, match="ambiguous"):
+        person_in(search(log, who=("alice",), grouping=Grouping.PEOPLE), "alice")
+
+
+@pytest.mark.parametrize(
+    ("asked", "other"),
+    [
+        ("alice", {"display_name": "oidc-alice@example.com"}),
+        ("alice", {"display_name": "oidc-1f0c", "metadata": {"email": "alice@example.com"}}),
+        ("userpass/alice", {"display_name": "azure-ad-alice@example.com"}),
+    ],
+)
+def test_a_login_with_a_similar_name_is_named(asked, other):
+    log = logged(1) + logged(2, auth=other | {"entity_id": "e2"})
+
+    found = search(log, who=(asked,), grouping=Grouping.PEOPLE)
+
+    assert (person_in(found, asked), found.namesakes) == ("e1", {"e2": other["display_name"]})
+
+
+@pytest.mark.parametrize("end", [b"\n", b"\r\n"])
+def test_a_line_that_is_cut_before_the_words_of_the_query_is_a_gap(end):
+    log = logged(1) + b"host vault: " + logged(2)[:90] + end + logged(3)
+
+    assert "damaged records" in search(log, paths=("secret/db",)).incomplete[0]
+    assert search(logged(1) + b"host vault: started" + end + logged(3), paths=("secret/db",)).incomplete == []
+
+
+def test_a_log_in_the_layout_of_docker_is_answered_with_its_conversion():
+    log = b"".join(json.dumps({"log": each.decode()}).encode() + b"\n" for each in logged(1).splitlines(keepends=True))
+
+    assert "jq -j .log" in search(log).incomplete[0]
+
+
+def test_a_summary_has_an_early_reader_after_many_reads_of_another():
+    shop = {"display_name": "token-shop"}
+    log = logged(1) + logged(2, auth={"display_name": "root"}) + b"".join(logged(it, auth=shop) for it in range(3, 50))
+
+    found = search(log, grouping=Grouping.SUMMARY, limit=3)
+
+    assert ([(it.display_name, it.count) for it in found.rows], found.incomplete) == (
+        [("token-shop", 47), ("root", 1), ("userpass-alice", 1)],
+        [],
+    )
+
+
+def test_a_date_starts_at_midnight_in_utc():
+    query = query_of(path="", since="1970-01-02", operation="write", denied=False, limit=1, now_ns=10**18)
+
+    assert (query.since_ns, query.operations) == (86_400 * 10**9, ("update",))

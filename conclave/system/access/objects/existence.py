@@ -1,0 +1,81 @@
+"""Whether the object of a question exists, and what may have been meant. Reads and listings show that for any engine.
+
+It uses only the reads and listings that the client may send.
+"""
+
+import re
+from difflib import get_close_matches
+from functools import partial
+from typing import Final
+
+from conclave.core.context.equivalents import permits
+from conclave.core.context.own_reads import OwnRead
+from conclave.core.context.targets import match_of
+from conclave.core.routing.mounts import Mount
+from conclave.sdk.engine import Engine, Operation
+from conclave.sdk.errors import RequestError
+from conclave.system.access.reader import Reader
+
+NAMES_MAX: Final = 10_000
+"""Names that are compared with a misspelt one."""
+CHARACTERS_MAX: Final = 256
+"""Of a compared name, because the work grows with the square."""
+_OF_USED_OBJECTS: Final = re.compile(r"[\w-]*(role|key)s?/?")
+"""The listings with the names that routes such as `creds/NAME` and `encrypt/NAME` use."""
+
+
+async def existence(reader: Reader, mount: Mount, engine: Engine, path: str) -> tuple[bool | None, str]:
+    """Tell whether a path in a mount names an object, or with a last slash a folder; None if that is unknown.
+
+    If it does not, the second value is the most similar path, or empty.
+    """
+    if (match := match_of(engine, path, None)) is None:
+        return None, ""
+    if not (name := next(reversed([*match.arguments.values()]), "")):
+        return True, ""
+    may_read = not path.endswith("/") and permits(reader.ctx, mount.path + path, Operation.READ, {})
+    data = OwnRead(reader.view, reader.ctx.runtime, mount, path).data() if may_read else {}
+    if data or len(name) > CHARACTERS_MAX:
+        return bool(data) or None, ""
+    start, _, end = path.rpartition(name)
+    exists, near = await _find(reader, mount, "metadata/" if mount.engine_key == "kv-v2" else start, name)
+    if exists is None and mount.engine_key in ("kv", "kv-v2"):
+        return (False if data is None else None), ""
+    if exists is None:
+        folders = {each.pattern for each in engine.declarations() if _OF_USED_OBJECTS.fullmatch(each.pattern)}
+        found = [await _find(reader, mount, each.rstrip("/") + "/", name) for each in sorted(folders)]
+        near = max((each for _, each in found), default="")
+        exists = True if any(each for each, _ in found) else False if near else None
+    return exists, near and start + near + end
+
+
+async def nearest(reader: Reader, typed: str, names: list[str]) -> str:
+    """Return the name that is most like a misspelt one; empty if none is near."""
+    by_lower = {each.lower(): each for each in names[:NAMES_MAX] if len(each) <= CHARACTERS_MAX}
+    near = await reader.ctx.in_thread(partial(get_close_matches, typed.lower()[:CHARACTERS_MAX], by_lower, 1))
+    return by_lower[near[0]] if near else ""
+
+
+async def _find(reader: Reader, mount: Mount, folder: str, name: str) -> tuple[bool | None, str]:
+    above = name[: name.rstrip("/").rfind("/") + 1]
+    last = name.removeprefix(above)
+    if (names := await _listed(reader, mount, folder + above)) is None:
+        return None, ""
+    if above and not names:  # The mistake is further up.
+        near = (await _find(reader, mount, folder, above))[1]
+        return False, near and near + last
+    if last in names:
+        return True, ""
+    near = f"{last}/" if f"{last}/" in names else await nearest(reader, last, names)
+    return False, near and above + near
+
+
+async def _listed(reader: Reader, mount: Mount, folder: str) -> list[str] | None:
+    engine = reader.view.engine_of(mount)
+    is_served = engine and any(each.operation is Operation.LIST for each in engine.declarations_of(folder.rstrip("/")))
+    if not (is_served and permits(reader.ctx, mount.path + folder, Operation.LIST, {})):
+        return None
+    try:
+        return list((await reader.call(mount, folder, Operation.LIST)).get("keys", ()))
+    except RequestError:
+        return None

@@ -10,6 +10,7 @@ from tests.repo.stored_types.rules import Change, Harmless, NotStored
 
 CHANGES: Final[dict[str, Change]] = {
     "core.audit.search.query:Row.first_ns": Harmless("only sent; without it, a group counts as its last request"),
+    "core.audit.search.query:Row.fingerprints": Harmless("only sent; without it, a secret is not checked"),
     "core.audit.search.query:Row.versions": Harmless("only sent; without it, a group has only its highest version"),
     "system.backup.archive_settings:ArchiveSettings.may_be_empty": Harmless(
         "without it, the archive counts as written"

@@ -85,7 +85,10 @@ def test_a_secret_stays_if_the_version_that_they_saw_is_gone(vault, dave):
     put(vault, vault, "again", password="newer")
     vault.write("secret/destroy/destroyed", {"versions": [1]})
 
-    assert left(vault) == dict.fromkeys(names, "not checked")
+    assert left(vault) == dict.fromkeys(names, "not checked") | {"pruned": "unchanged keys"}
+
+    vault.patch("secret/data/pruned", {"data": {"password": "new"}})
+    assert "pruned" not in left(vault)
 
 
 def test_only_a_row_that_is_not_checked_can_be_named_as_replaced(vault, dave):
@@ -104,7 +107,19 @@ def test_a_write_of_the_same_password_to_version_1_replaces_nothing(vault, dave)
     dave.read("old/a")
     vault.advance(1)
     vault.write("old/a", {"password": "pw", "host": "b"})
-    assert left(vault).keys() == {"old/a"}
+    assert left(vault) == {"old/a": "unchanged keys"}
+
+    vault.write("old/a", {"password": "new", "host": "b"})
+    assert left(vault) == {}
+
+
+def test_hashes_under_an_earlier_key_prove_nothing(vault, dave, tmp_path):
+    vault.mount("kv", "old")
+    dave.write("old/a", {"password": "pw"})
+    vault.advance(1)
+    vault.delete("sys/audit/file")
+    vault.write("sys/audit/file", {"type": "file", "options": {"file_path": str(tmp_path / "audit.log")}})
+    assert left(vault) == {"old/a": "not checked"}
 
 
 @pytest.mark.parametrize("successor", [None, "kv-v2", "transit"])
@@ -155,3 +170,6 @@ def test_lasting_keys_and_seeds_are_listed(vault, dave):
         dave.read(f"auth/approle/role/{role}/role-id")
 
     assert left(vault).keys() == {*got, "auth/approle/role/open/role-id"}
+
+    vault.write("auth/approle/role/open/role-id", {"role_id": "new"})
+    assert left(vault).keys() == got.keys()

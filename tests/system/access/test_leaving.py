@@ -247,9 +247,9 @@ def test_in_a_namespace_only_an_administrator_of_the_root_gets_the_log(audited):
 
 
 @pytest.mark.slow
-def test_a_secret_that_they_wrote_is_listed_until_another_replaces_it(audited, dave):
-    audited.mount("kv-v2", "secret")
-    folder = "secret/data/"
+@pytest.mark.parametrize(("engine", "folder"), [("kv-v2", "secret/data/"), ("kv", "secret/")])
+def test_a_secret_that_they_wrote_is_listed_until_another_replaces_it(audited, dave, engine, folder):
+    audited.mount(engine, "secret")
     for name in "new", "edited", "replaced":
         dave.write(folder + name, {"data": {"a": "1"}})
     dave.read(folder + "edited")

@@ -6,6 +6,7 @@ from typing import Any, ClassVar, Final
 
 from msgspec import Raw, Struct, structs
 
+from conclave.core.audit.search.fingerprints import FINGERPRINTS_MAX
 from conclave.core.audit.search.periods import to_second
 from conclave.core.audit.search.spellings import operation_of, path_of
 from conclave.formats.durations import NANOSECONDS
@@ -101,12 +102,15 @@ class Row(Struct, kw_only=True, omit_defaults=True, gc=False):
     first_ns: int = 0  # of a group's first request; 0 if that is `time_ns`, or from release 0.5.0
     versions: tuple[int, ...] = ()  # of a group, sorted: the lowest `Row.VERSIONS_MAX`
     mount_accessor: str = ""
+    fingerprints: tuple[str, ...] = ()  # of all data in a group of `READS`; none if a part is unknown
 
     VERSIONS_MAX: ClassVar = 64
 
     @property
     def characters(self) -> int:
-        return len(self.path) + len(self.name) + len(self.display_name) + sum(map(len, self.policies))
+        return (
+            len(self.path) + len(self.name) + len(self.display_name) + sum(map(len, self.policies + self.fingerprints))
+        )
 
     def shown(self, name: str | None) -> dict[str, Any]:
         """Return the fields for a client, with the name of the entity if that is known."""
@@ -163,6 +167,8 @@ class Rows:
         first_ns = min(known.first_ns or known.time_ns, row.first_ns or row.time_ns) if count > 1 else 0
         versions = sorted({*known.versions, known.version, *row.versions, row.version} - {0})
         lowest, highest = tuple(versions[: Row.VERSIONS_MAX]), max(known.version, row.version)
+        both = tuple({*known.fingerprints, *row.fingerprints}) if known.fingerprints and row.fingerprints else ()
+        last = structs.replace(last, fingerprints=both if len(both) <= FINGERPRINTS_MAX else ())
         self._rows[key] = structs.replace(last, count=count, version=highest, first_ns=first_ns, versions=lowest)
 
     def found(self, incomplete: Iterable[str]) -> Found:

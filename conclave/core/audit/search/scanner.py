@@ -18,6 +18,7 @@ from typing import Final, TypeAlias
 
 from conclave.core.audit.chain.files import LogFile
 from conclave.core.audit.chain.links import link_of
+from conclave.core.audit.search.fingerprints import logged_in
 from conclave.core.audit.search.parsing import LOOKUP, TEST_PATH, Record, is_cut, record_of
 from conclave.core.audit.search.periods import Edge, Period, gaps, to_second
 from conclave.core.audit.search.query import SUCCESSES, Found, Grouping, Outcome, Query, Rows
@@ -75,7 +76,7 @@ class Scanner:
                 first, last, previous = first or _edge(block.split(b"\n")), block, last
                 for line in _candidates(block, self._required, self._escapes):
                     if record := record_of(line):
-                        self._take(record)
+                        self._take(record, line)
                     elif first and line.strip():
                         self.note(f"has damaged records in {label}")
                 if any(is_cut(line) for line in io.BytesIO(block) if line[-2:] != b"}\n" and line != b"\n"):
@@ -104,12 +105,15 @@ class Scanner:
         known = {row.entity_id or row.name for row in found.rows}
         found.namesakes = {key: name for key, name in self._namesakes.items() if key not in known}
         found.is_known, found.is_folder = self._is_known, self._is_folder
+        for row in found.rows:
+            if (row.first_ns or row.time_ns) < self._enabled_ns:  # The device had another key then.
+                row.fingerprints = ()
         if first:
             found.last_ns = max(each.last.time_ns for each in self._periods)
             found.first_ns, found.enabled_ns = first.time_ns, first.time_ns if first.is_test else 0
         return found
 
-    def _take(self, record: Record) -> None:
+    def _take(self, record: Record, line: bytes) -> None:
         query, auth = self._query, record.auth
         if record.is_test:
             self._enabled_ns = max(self._enabled_ns, record.time_ns)
@@ -124,6 +128,8 @@ class Scanner:
                 self._namesakes[entity_id or names[0]] = names[0]
             return
         row = record.row()
+        if query.grouping is Grouping.READS and row.mount_type in ("kv", "generic", "approle"):
+            row.fingerprints = logged_in(line)
         if row.time_ns >= query.since_ns and (not query.outcomes or row.outcome in query.outcomes):
             self._rows.add(row)
 

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from msgspec import Struct, json
 
+from conclave.core.audit.search.fingerprints import KEY, fingerprints
 from conclave.core.audit.search.periods import to_second
 from conclave.core.audit.search.query import Row
 from conclave.core.context.equivalents import permits
@@ -123,7 +124,7 @@ class Exposure:
             for each in self._others(row, path):
                 yield each
         async for name, uses in cooperatively(secrets.items(), 1):
-            detail, command = await (self._unversioned(name) if engine == "kv" else self._versioned(name, uses))
+            detail, command = await (self._unversioned(name, uses) if engine == "kv" else self._versioned(name, uses))
             if detail:
                 yield self._left("secret", uses[0], detail, *((command, self._mount.path + name) if command else ()))
         for role, by_handle in secret_ids.items():
@@ -143,15 +144,26 @@ class Exposure:
                 return self._left("secret", row, "the password of a static role", "write", "-f", rotation)
         if engine == "approle" and path.endswith("/role-id"):
             role = await self._ask(path.removesuffix("/role-id"))
-            if role is not None and not role.get("bind_secret_id"):
+            if role is not None and not role.get("bind_secret_id") and self._by_log([row], await self._ask(path) or {}):
                 return self._left("credential", row, _unchecked("the role needs no secret id; give it a new role id"))
         return None
 
-    async def _unversioned(self, name: str) -> tuple[str, str]:
+    async def _unversioned(self, name: str, uses: list[Row]) -> tuple[str, str]:
         """Return a row's detail and command."""
-        if await self._ask(name) is None:
+        if (data := await self._ask(name)) is None:
             return _unchecked(_GONE), ""
-        return _unchecked("kv version 1 keeps no earlier values; replace each value"), "kv edit"
+        return self._by_log(uses, data), "kv edit"
+
+    def _by_log(self, uses: list[Row], data: dict[str, Any]) -> str:
+        """Compare with the hashes in the log. They cannot show a password that was only a part of a value."""
+        known = {each for row in uses for each in row.fingerprints}
+        spelt = {key: [*map(list, map(self._spellings, parts_of(value)))] for key, value in data.items()}
+        if kept := sorted(key for key in data if not known.isdisjoint(fingerprints(spelt[key]))):
+            return f"unchanged keys: {', '.join(kept)}"
+        has_keys = {each for each in known if each.startswith(KEY)}.issubset(fingerprints(data))
+        is_plain = not any(re.search(r"[\s:@]|=[^=]", each) for each in leaves(data))
+        is_certain = data and has_keys and is_plain and all(row.fingerprints for row in uses)
+        return "" if is_certain else _unchecked("the values that they saw cannot be compared; replace each value")
 
     async def _versioned(self, name: str, uses: list[Row]) -> tuple[str, str]:
         """Return a row's detail and command; no detail if each value that they saw is replaced."""
@@ -180,7 +192,9 @@ class Exposure:
             return f"unchanged keys: {', '.join(kept)}", "kv edit"
         if kept := sorted(key for key in data if not known.isdisjoint(parts_of(data[key]))):
             return _unchecked(f"a part of {', '.join(kept)} is unchanged; replace it if it is secret"), "kv edit"
-        return "" if is_whole else _unchecked("a version that they saw cannot be read; replace each value"), "kv edit"
+        if any(_is_after(metadata["created_time"], row.first_ns or row.time_ns) for row in uses):
+            return _unchecked(_GONE), ""
+        return "" if is_whole else self._by_log(uses, data), "kv edit"
 
     def _others(self, row: Row, path: str) -> Iterator[Left]:
         if row.created == "lease" and leases_of(self._view).lookup(row.handle):

@@ -206,8 +206,10 @@ class Record(Struct):
             return Outcome.APPROVED if request.approved else Outcome.WRAPPED
         is_deleted = data.http_status_code == 404 or (version and data.data == Raw(b"null"))
         is_versioned = "/data/" in request.path or "/subkeys/" in request.path  # Otherwise these are a secret's keys.
-        needs_data = request.operation in ("list", "scan") or (is_read and (is_kv or _STORED.search(request.path)))
-        needs_data |= request.operation == "patch" and is_versioned
+        is_stored = is_read and (is_kv or _STORED.search(request.path))
+        needs_data = (
+            is_stored or request.operation in ("list", "scan") or (request.operation == "patch" and is_versioned)
+        )
         if is_kv and any(each.startswith(_WRONG_PATH) for each in response.warnings or ()):
             return Outcome.NOT_FOUND
         if needs_data and (response.data is None or (is_deleted and (is_versioned or not is_kv))):

@@ -11,6 +11,7 @@ import msgspec
 from conclave.core.routing.mounts import SYSTEM_PATH
 from conclave.core.routing.places import Places
 from conclave.core.state.local_records import read_fixed, store_fixed
+from conclave.core.state.loss import require_no_stop
 from conclave.core.state.role import OPERATION_TOKENS_KEY
 from conclave.core.state.view import StateView
 from conclave.core.tokens.store import TokenRecord
@@ -49,6 +50,12 @@ def take_token_field(request: Request, places: Places) -> None:
 def is_operation_token(view: StateView, request: Request, places: Places, works: Works = Works.ON_SECONDARY) -> bool:
     """Tell whether a request has an operation token that is valid for its route."""
     return bool(works & places.of(request.path, request.operation)) and _hash(request.token) in _hashes(view)
+
+
+def require_trusted_token(view: StateView, token: TokenRecord | None) -> None:
+    """In a stopped cluster, accept only an operation token, because the lost writes may have revoked any other."""
+    if token is not OPERATION_TOKEN:
+        require_no_stop(view)
 
 
 def add_operation_token(view: StateView, text: str) -> None:

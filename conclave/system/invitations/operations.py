@@ -14,9 +14,8 @@ from conclave.config.addresses import join
 from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.core_node import CoreNode
-from conclave.core.state.loss import require_no_stop
 from conclave.core.state.view import StateView
-from conclave.core.tokens.operation_tokens import OPERATION_TOKEN
+from conclave.core.tokens.operation_tokens import require_trusted_token
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
@@ -65,8 +64,7 @@ class InvitationOperations:
     )
     def create_invitation(self, ctx: RequestContext, body: Invite) -> Response:
         """Invite one machine to join the cluster. This replaces an earlier invitation for its address."""
-        if ctx.token_record is not OPERATION_TOKEN:
-            require_no_stop(ctx.view)
+        require_trusted_token(ctx.view, ctx.token_record)
         host, port = machine.parse_address(body.address)
         ttl_ns = int((body.ttl or TTL_SECONDS_MAX) * NANOSECONDS)
         if not 0 < ttl_ns <= TTL_SECONDS_MAX * NANOSECONDS:

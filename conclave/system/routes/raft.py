@@ -20,6 +20,7 @@ from conclave.core.context.request_context import RequestContext
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.state.autopilot_rules import change_rules, read_rules
 from conclave.core.state.view import StateView
+from conclave.core.tokens.operation_tokens import require_trusted_token
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS, format_duration
 from conclave.formats.pem import certificates, private_key
@@ -390,18 +391,18 @@ class RaftOperations:
         update=ServerId,
         works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE | Works.REJECTING_HEADER,
     )
-    async def remove_peer(self, ctx: Context, body: ServerId) -> Response:
+    async def remove_peer(self, ctx: RequestContext, body: ServerId) -> Response:
         """Remove a member; it rejects all requests afterwards."""
-        del ctx
+        require_trusted_token(ctx.view, ctx.token_record)
         self._require_joins()
         _check_is_named(body)
         await _changed(self.lifecycle.vault.membership.remove(body.server_id))
         return Response()
 
     @operation("storage/raft/promote", update=ServerId, works=Works.ON_SECONDARY | Works.REJECTING_HEADER)
-    async def promote(self, ctx: Context, body: ServerId) -> Response:
+    async def promote(self, ctx: RequestContext, body: ServerId) -> Response:
         """Promote a member: it votes as soon as it has caught up."""
-        del ctx
+        require_trusted_token(ctx.view, ctx.token_record)
         self._require_joins()
         _check_is_named(body)
         if not await _changed(self.lifecycle.vault.membership.promote(body.server_id)):
@@ -409,9 +410,9 @@ class RaftOperations:
         return Response()
 
     @operation("storage/raft/demote", update=ServerId, works=Works.ON_SECONDARY | Works.REJECTING_HEADER)
-    async def demote(self, ctx: Context, body: ServerId) -> Response:
+    async def demote(self, ctx: RequestContext, body: ServerId) -> Response:
         """Demote a member: it keeps up, and has no vote until it is promoted."""
-        del ctx
+        require_trusted_token(ctx.view, ctx.token_record)
         self._require_joins()
         _check_is_named(body)
         if not await _changed(self.lifecycle.vault.membership.demote(body.server_id)):
@@ -484,6 +485,7 @@ class RaftOperations:
     )
     def configure_autopilot(self, ctx: RequestContext, body: Autopilot) -> Response:
         """Change the rules of autopilot."""
+        require_trusted_token(ctx.view, ctx.token_record)
         self._require_joins()
         given = {
             "cleanup_dead_servers": body.cleanup_dead_servers,

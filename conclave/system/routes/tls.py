@@ -8,8 +8,7 @@ from msgspec import Meta, Struct, structs
 
 from conclave.core.context.request_context import RequestContext
 from conclave.core.core_node import CoreNode
-from conclave.core.state.loss import require_no_stop
-from conclave.core.tokens.operation_tokens import OPERATION_TOKEN
+from conclave.core.tokens.operation_tokens import require_trusted_token
 from conclave.crypto.server_certificates import Ca, server_name
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.engine import Context, Feature, Response, Works, operation
@@ -91,8 +90,7 @@ class TlsOperations:
         return read_listener_ca(ctx.view, self.node.serving_keys())
 
     def _store(self, ctx: RequestContext, record: ListenerCa) -> Response:
-        if ctx.token_record is not OPERATION_TOKEN:
-            require_no_stop(ctx.view)
+        require_trusted_token(ctx.view, ctx.token_record)
         store_listener_ca(ctx.view, self.node.serving_keys(), record)
         return _shown(record)
 

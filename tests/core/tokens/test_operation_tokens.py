@@ -7,12 +7,15 @@ import pytest
 from conclave.cli.commands.generate_root import decode_token
 from conclave.core.routing.places import places_of
 from conclave.core.state.local_records import read_fixed
+from conclave.core.state.loss import Lack, Loss, store_loss
 from conclave.core.state.role import OPERATION_TOKENS_KEY, PATH_DISABLED
 from conclave.core.tokens.operation_tokens import (
+    OPERATION_TOKEN,
     OPERATION_TOKENS_MAX,
     add_operation_token,
     delete_operation_token,
     is_operation_token,
+    require_trusted_token,
     take_token_field,
 )
 from conclave.sdk.engine import Operation, Response
@@ -168,3 +171,14 @@ def test_the_field_leaves_the_body(path, operation):
 )
 def test_other_requests_stay_as_they_are(path, body, length):
     assert taken(path, body.ljust(length)) == ("header", body.ljust(length), Operation.UPDATE)
+
+
+def test_a_stopped_cluster_trusts_only_an_operation_token():
+    view = bare_view()
+    require_trusted_token(view, None)
+
+    store_loss(view, Loss({"main": Lack(1, 1)}))
+
+    require_trusted_token(view, OPERATION_TOKEN)
+    with pytest.raises(InvalidRequest, match="gone back"):
+        require_trusted_token(view, None)

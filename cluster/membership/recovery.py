@@ -42,6 +42,8 @@ from conclave.storage.wal.store import EntryTuple, LogStore
 
 TERM_STEP: Final = 1000
 """The jump of the term: more than the elections that the lost members can have held."""
+LOSSLESS_TERM_STEP: Final = 100 * TERM_STEP
+"""The jump if no member is removed. The remainder of a sum of jumps tells whether one of them has removed a member."""
 READ_BYTES: Final = 4 << 20
 """Size of the log entries read at a time."""
 
@@ -165,7 +167,7 @@ def recover(log: LogStore, machine: Machine, survivor: Survivor, cluster_address
         survivor: from `examine`.
         cluster_address: the node's new cluster address, "host:port"; empty to keep the old one.
     """
-    term = survivor.term + TERM_STEP
+    term = survivor.term + (TERM_STEP if survivor.removed else LOSSLESS_TERM_STEP)
     added: list[EntryTuple] = []
     for number, change in enumerate(changes(survivor, cluster_address), 1):
         kind, data = encode_conf_change(change)

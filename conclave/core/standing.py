@@ -54,7 +54,7 @@ STOPPED: Final = (
     "Without a valid token, get one with `conclave operator generate-root -dr-token`"
 )
 RECOVERED: Final = (
-    "expiry and scheduled rotations in external systems wait: after its recovery, this cluster may lack writes. "
+    "rotations and the expiry of older leases wait in external systems: after its recovery, this cluster may lack writes. "
     "If `conclave backup status` says that an archive has them, run `conclave backup restore`; "
     "otherwise, give them up with `conclave operator take-over`"
 )

@@ -36,8 +36,9 @@ Nothing has been changed. If a majority of these members is gone for good:
 """
 DONE: Final = """
 This node is the only member now. Start and unseal it. Wipe the data directories of all others, and let them join again.
-Expiry in external systems waits until you restore a newer backup, or run `conclave operator take-over`.
+Older leases do not expire in external systems until you restore a newer backup, or run `conclave operator take-over`.
 """
+ALONE: Final = "\nThis node was the only member already, so nobody is removed. Start and unseal it.\n"
 
 
 class _Peer(Struct):
@@ -61,7 +62,7 @@ def recover_stores(log: LogStore, state: StateStore, *, is_dry: bool) -> str:
     if is_dry:
         return describe(survivor) + "\n" + describe_outcome(survivor) + ADVICE
     _apply(log, overlay, survivor)
-    return describe(survivor) + DONE
+    return describe(survivor) + (DONE if survivor.removed else ALONE)
 
 
 def use_peers_file(directory: Path, log: LogStore, state: StateStore) -> bool:

@@ -123,11 +123,11 @@ class _CleanupStep:
 
 
 class Background:
-    """The background work of one node. For `may_have_successor`, see `core/node/role_gate.py`."""
+    """The background work of one node. For `spared_until_ns`, see `core/node/role_gate.py`."""
 
-    def __init__(self, node: CoreNode, may_have_successor: Callable[[], bool]) -> None:
+    def __init__(self, node: CoreNode, spared_until_ns: Callable[[], float]) -> None:
         self._node = node
-        self._may_have_successor = may_have_successor
+        self._spared_until_ns = spared_until_ns
         self._wake = asyncio.Event()
         self._sleeps_until_ns = 0
         self._throttle = Throttle(node.pacer)
@@ -290,9 +290,9 @@ class Background:
 
     def _expire(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
         size = self._throttle.share(size, view.now_ns)
-        if self._may_have_successor():
+        if until_ns := self._spared_until_ns():
             is_mixed = self._node.membership.cluster_version() < Feature.ARCHIVE_GENERATIONS.version
-            count = expire_or_spare(view, size, skip, keeps_rows=is_mixed)
+            count = expire_or_spare(view, size, skip, until_ns, keeps_rows=is_mixed)
         else:
             count = expire_due(view, size, skip)
         if count:
@@ -300,10 +300,10 @@ class Background:
         return count
 
     def _expire_spared(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
-        return 0 if self._may_have_successor() else expire_spared(view, size, skip)
+        return 0 if self._spared_until_ns() else expire_spared(view, size, skip)
 
     def _expire_stepped(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
-        return 0 if skip or self._may_have_successor() else self._stepped.step(view, size)
+        return 0 if skip or self._spared_until_ns() else self._stepped.step(view, size)
 
     def _trim(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
         return 0 if skip else self._trimming.step(view, size)
@@ -330,7 +330,7 @@ class Background:
         keys = node.keys
         if keys is None:
             return SLEEP_SECONDS_MAX
-        if node.store.is_frozen or self._may_have_successor():  # due work has to wait
+        if node.store.is_frozen or self._spared_until_ns():  # due work has to wait
             return RETRY_SECONDS
         now_ns = node.store.now_ns()
         # The steps see all proposals. Work that one of those has done must not count as due.

@@ -29,8 +29,8 @@ class _Visit(StrEnum):
     CHILDREN = "children"  # Its children, likewise.
 
 
-def expire_or_spare(view: StateView, limit: int, skip: int, *, keeps_rows: bool) -> int:
-    """Revoke or spare expired leases.
+def expire_or_spare(view: StateView, limit: int, skip: int, until_ns: float, *, keeps_rows: bool) -> int:
+    """Revoke or spare expired leases. Those that were issued after `until_ns` are never spared.
 
     Spared ones count for no quota, except with `keeps_rows`: a leader of release 0.3.0 finds them only in the expiry table.
     """
@@ -38,7 +38,7 @@ def expire_or_spare(view: StateView, limit: int, skip: int, *, keeps_rows: bool)
     expired, looked_at = leases_of(view).due(view.now_ns, limit, skip, walk.get(_ROW) or b"")
     for lease in expired:
         owner = view.above(namespace_id_in(lease.id))
-        if not (owner.is_sealed or _may_reach_outside(owner, lease)):
+        if not (owner.is_sealed or (lease.issued_ns <= until_ns and _may_reach_outside(owner, lease))):
             revoke_lease(owner, lease)
             continue
         view.area(AREA_SPARED).put(last_part(lease.id), lease.id.encode())

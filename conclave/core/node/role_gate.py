@@ -10,6 +10,7 @@ Jobs are all that the active node writes or sends by itself: the work of `Level.
 
 import asyncio
 import logging
+import math
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
@@ -249,9 +250,12 @@ class RoleGate:
         state = self.standing.holding(Waits.CALLS if is_requested else Waits.SCHEDULED)
         return state.message if state else ""
 
-    def may_have_successor(self) -> bool:
-        """Tell whether expiry and scheduled tasks must leave external systems alone."""
-        return self.standing.may_have_successor or bool(self.standing.loss or self.standing.look)
+    def spared_until_ns(self) -> float:
+        """Return the time up to which issued leases may have renewals that this cluster lacks; 0 if none has."""
+        standing = self.standing
+        if standing.may_have_successor or standing.look or standing.loss is State.STOPPED:
+            return math.inf
+        return self.loss.recovered_ns if standing.loss else 0
 
     def notice_stall(self, seconds_min: float = STALL_SECONDS) -> None:
         """Start a check after a stall. Each write calls this, because the event loop may read sockets before timers run."""

@@ -161,7 +161,7 @@ class Vault(CoreNode, Owner):
         self.rate_limiter = RateLimiter()
         self.rules = Rules(self, self.audit_broker, self.rate_limiter, self.http_rules)
         self.role_gate = RoleGate(self, services.check_for_claim, self._update_level, steady_seconds)
-        self.background = Background(self, self.role_gate.may_have_successor)
+        self.background = Background(self, self.role_gate.spared_until_ns)
         self.staged_records = StagedRecords(self)
         self.jobs = JobRunner(self, services.flush_archives, self.role_gate.reason_to_wait)
         self.comparison = Comparison(self)

@@ -3,6 +3,8 @@
 Both happen without keys, so they cannot write that down. But a recovery raises the term by `TERM_STEP`, and an accepted loss
 changes the consensus id. The active node compares both with a local record, which it renews long before ordinary elections
 could add up to that step.
+
+Scheduled work in external systems waits only if a recovery has removed members, which may have had later writes.
 """
 
 import asyncio
@@ -13,7 +15,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError
-from conclave.cluster.membership.recovery import TERM_STEP
+from conclave.cluster.membership.recovery import LOSSLESS_TERM_STEP, TERM_STEP
 from conclave.core.local_node import LocalNode
 from conclave.core.scope import Scope
 from conclave.core.state.clock import note_restore
@@ -62,6 +64,7 @@ def _note(view: StateView, now: Consensus) -> bool:
     store_fixed(view, CONSENSUS_KEY, now)
     if is_lost and not read_role(view).is_secondary:  # A secondary replays the lost writes.
         note_restore(view)
-        if now.cluster_id == known.cluster_id and not read_loss(view).lacks:  # A recovery ends no stop.
+        has_removed = now.cluster_id == known.cluster_id and (now.term - known.term) % LOSSLESS_TERM_STEP >= TERM_STEP
+        if has_removed and not read_loss(view).lacks:  # A recovery ends no stop.
             store_loss(view, Loss(is_recovered=True, recovered_ns=view.now_ns))
     return True

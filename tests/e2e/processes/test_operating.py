@@ -333,3 +333,19 @@ def test_a_node_saves_snapshots_by_itself_if_its_configuration_says_so(tmp_path:
         assert len(list(directory.glob("conclave-*.snap"))) in (2, 3)  # the oldest goes after the newest has come
     finally:
         node.end()
+
+
+@pytest.mark.slow
+def test_a_peers_file_that_moves_the_only_member_loses_nothing(tmp_path: Path) -> None:
+    with started(tmp_path, "a") as cluster:
+        (node,) = cluster.nodes
+        node.end()
+        assert "nobody is removed" in recover(node, "-apply")
+        peers = [{"id": node.name, "address": f"localhost:{node.cluster_port}"}]
+        (node.data / "peers.json").write_text(json.dumps(peers))
+
+        node.start()
+        cluster.unseal(node)
+
+        assert cluster.write(node, "after", value=1)[0] == 200
+        assert cluster.get(node, "sys/take-over")["effects"] == []

@@ -7,7 +7,7 @@ import pytest
 from msgspec import structs
 
 from conclave.cluster.health import Check
-from conclave.cluster.membership.recovery import TERM_STEP
+from conclave.cluster.membership.recovery import LOSSLESS_TERM_STEP, TERM_STEP
 from conclave.core.levels import Level
 from conclave.core.standing import CUT_OFF_SECONDS, RECOVERED, SILENT_SECONDS_MAX, STOPPED, UNCHECKED_SECONDS_MAX
 from conclave.core.state.loss import Lack, Loss
@@ -348,6 +348,57 @@ async def test_a_recovered_cluster_serves_but_drops_no_account_until_the_decisio
 
 
 @on_loop
+async def test_a_lease_from_after_the_recovery_expires_while_an_older_one_waits(tmp_path):
+    async with plain(tmp_path) as site:
+        async with restarting(site):
+            site.fake.replica.term += TERM_STEP
+        older = set(site.database)
+        site.fake.clock.advance(1)
+        await site.write("accounts/creds")
+        assert len(site.database) == 2
+
+        site.fake.clock.advance(90)
+
+        await until(lambda: site.database == older)
+        await asyncio.sleep(5)
+        assert (site.fake.vault.health.message(Check.LOST_WRITES), site.database) == (RECOVERED, older)
+
+
+@pytest.mark.parametrize(
+    ("later_terms", "is_ahead", "reason"),
+    [
+        (LOSSLESS_TERM_STEP, False, ""),
+        (2 * LOSSLESS_TERM_STEP, False, ""),
+        (TERM_STEP + LOSSLESS_TERM_STEP, False, RECOVERED),
+        (LOSSLESS_TERM_STEP, True, STOPPED),
+    ],
+    ids=["once", "twice", "after a lost quorum", "on an old disk"],
+)
+@on_loop
+async def test_a_new_address_of_the_only_member_is_no_loss_and_hides_none(tmp_path, later_terms, is_ahead, reason):
+    async with plain(tmp_path) as site:
+        async with restarting(site):
+            if is_ahead:
+                await append(site)
+            site.fake.replica.term += later_terms
+
+        await asyncio.sleep(10)
+
+        assert (site.fake.vault.health.message(Check.LOST_WRITES), bool(site.database)) == (reason, bool(reason))
+
+
+@pytest.mark.parametrize("route", ["remove-peer", "promote", "demote", "autopilot/configuration"])
+@on_loop
+async def test_only_an_operation_token_changes_the_members_of_a_stopped_cluster(tmp_path, route):
+    async with stopped(tmp_path) as site:
+        path, fields = f"sys/storage/raft/{route}", {"server_id": "other"}
+        await commit(site, lambda view: add_operation_token(view, "of-the-shares"))
+
+        assert "gone back" in str(await site.fake.write(path, fields))
+        assert "gone back" not in str(await site.fake.write(path, fields, token="of-the-shares"))
+
+
+@on_loop
 async def test_a_stopped_cluster_takes_no_archive_or_secondary_that_would_outlast_the_restore(tmp_path):
     async with stopped(tmp_path) as site:
         other = await site.read(CONFIG) | {"file_prefix": "other"}
@@ -504,7 +555,7 @@ async def test_the_answer_of_a_primary_without_its_bucket_outlasts_an_election_b
                 for clock in {site.fake.clock, standby.fake.clock}:
                     clock.advance(0.5)
                 await asyncio.sleep(0.5)
-            return leader.fake.vault.role_gate.may_have_successor()
+            return bool(leader.fake.vault.role_gate.spared_until_ns())
 
         standby.fake.node.archives.archiver._allowed_paths = [tmp_path]
         away = unmount(site)

@@ -287,11 +287,11 @@ async def test_a_standby_that_has_outlasted_its_leaders_absence_also_leaves_time
         await run_both(CONFIRMED_SECONDS_MAX + 3)
         site.fake.replica.lead()
         await run_both(3)
-        assert site.fake.vault.role_gate.may_have_successor()
+        assert site.fake.vault.role_gate.spared_until_ns()
 
         site.fake.replica.follow()
         standby.fake.replica.term = site.fake.replica.term
         standby.fake.replica.lead()
         await standby.put("a")
 
-        assert standby.fake.vault.role_gate.may_have_successor()
+        assert standby.fake.vault.role_gate.spared_until_ns()

@@ -24,6 +24,7 @@ _STARTS_MAX: Final = 8
 _START: Final = re.compile(r'\{\s*"(?:time|type|auth|request)"')
 _KV_TYPES: Final = ("kv", "generic", "cubbyhole", "ns_cubbyhole")
 _KV_SECTION: Final = re.compile(r"/(data|metadata|detailed-metadata|subkeys|delete|undelete|destroy|rotate)/")
+_LOGIN: Final = re.compile(r"auth/.+/(login|callback|auth_url)(/|$)|sys/mfa/validate$")
 _ISSUING: Final = re.compile(r"/(issue|sign|sign-verbatim|sign-intermediate)(/|$)")
 _STORED: Final = re.compile(r"/((static-)?roles?|config|keys?|certs?|users|groups|name|id|acl|policy)/[^/]+$")
 """A read here has data unless the object is missing. Elsewhere, a certificate or a snapshot is logged without data."""
@@ -117,6 +118,11 @@ class Record(Struct):
     def is_test(self) -> bool:
         """Whether the server wrote it to try a new device."""
         return self.request.path == TEST_PATH and not self.request.mount_type and not self.request.remote_address
+
+    @property
+    def is_before_login(self) -> bool:
+        """Whether its token is merely one that the client still had. Only the response says who has logged in."""
+        return self.type == "request" and _LOGIN.match(self.request.path) is not None
 
     def objects(self, mounts: Mapping[str, str]) -> Iterator[tuple[str, set[str]]]:
         """Yield each path of its object from the root namespace, with the operations that it counts as there.

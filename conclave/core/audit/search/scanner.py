@@ -120,6 +120,8 @@ class Scanner:
             return
         if not self._is_asked(record) or (query.policy and query.policy not in (auth.policies or ())):
             return
+        if query.who and record.is_before_login:
+            return
         entity_id = auth.entity_id or auth.creator_entity_id
         is_named = not query.who or entity_id in self._who or auth.display_name in self._display_names
         if not is_named and self._who.isdisjoint(names := record.names()):

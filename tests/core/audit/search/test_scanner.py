@@ -226,6 +226,13 @@ def test_a_write_that_kv_has_answered_with_404_is_no_success(path, operation, re
     assert search(logged(1, path, response=response, operation=operation)).rows[0].outcome == "not-found"
 
 
+def test_a_login_does_not_count_for_the_owner_of_a_token_that_the_client_still_had():
+    path, eve = "auth/userpass/login/eve", {"entity_id": "e2"}
+    log = logged(1, path).splitlines(keepends=True)[0] + logged(1, path, auth=eve).splitlines(keepends=True)[1]
+
+    assert (ids(search(log, who=("e1",))), ids(search(log, who=("e2",)))) == ([], [1])
+
+
 def test_a_name_is_found_after_a_mount_with_a_hyphen():
     log = logged(1) + logged(2, auth={"display_name": "corp-sso-alice", "entity_id": "e2"})
 

@@ -67,7 +67,7 @@ def test_the_guide_finds_a_person_in_rotated_files_and_behind_a_child_token(tmp_
 
 
 @pytest.mark.parametrize(
-    ("rule", "count"), [(RULE, 101), (RULE.replace("rotate -1", "rotate 90"), 90)], ids=["all", "90"]
+    ("rule", "count"), [(RULE, 101), (RULE.replace("rotate 36500", "rotate 90"), 90)], ids=["all", "90"]
 )
 def test_old_files_of_a_stopped_node_are_deleted_only_if_the_operator_asks(tmp_path, rule, count):
     for number in range(100):
@@ -83,3 +83,9 @@ def test_old_files_of_a_stopped_node_are_deleted_only_if_the_operator_asks(tmp_p
 def test_the_guide_shows_the_rule_and_the_example_writes_its_file():
     assert RULE in (ROOT / "docs/guides/operate/audit.md").read_text()
     assert f'"{RULE.split()[0]}"' in (ROOT / "deploy/conclave.hcl").read_text()
+
+
+def test_the_rule_has_a_count_that_logrotate_3_14_accepts():
+    [count] = [line.split()[1] for line in RULE.splitlines() if line.split()[0] == "rotate"]
+
+    assert int(count) > 0

@@ -68,6 +68,11 @@ def join(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
+def node_name(host: str, port: int) -> str:
+    """Return the name that `setup` gives the node at an address."""
+    return host if port == API_PORT else f"{host}-{port}"
+
+
 def _cluster(config: ServerConfig, api: str) -> tuple[str, int]:
     """Return host and port from `cluster_addr`, or from the API's URL with the next port."""
     api_host, api_port = _host_of(api)

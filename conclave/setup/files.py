@@ -5,11 +5,15 @@ import os
 import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
+from urllib.parse import urlsplit
 
 from conclave.client.errors import CommandError
-from conclave.config.addresses import API_PORT, join
+from conclave.config.addresses import addresses, join, node_name, split
+from conclave.config.reader import ConfigError, load
+from conclave.config.schema import Listener
 from conclave.formats.files import replacing
 from conclave.setup.machine import Machine, packaged
 from conclave.setup.progress import Progress, digest
@@ -35,8 +39,7 @@ def configuration(machine: Machine, progress: Progress) -> File:
         "ui": True,
         "pid_file": machine.pid_file,
     }
-    node_id = admission.node_id if admission else ""
-    storage = {"path": machine.data, "node_id": node_id or (host if port == API_PORT else f"{host}-{port}")}
+    storage = {"path": machine.data, "node_id": (admission and admission.node_id) or node_name(host, port)}
     joins = [
         block("retry_join", {"leader_api_addr": each, "leader_ca_cert_file": progress.ca_file})
         for each in (admission.api_addresses if admission else ())
@@ -57,6 +60,20 @@ def configuration(machine: Machine, progress: Progress) -> File:
         block("snapshots", {"allowed_paths": [machine.backups]}),
     ]
     return File(machine.config_file, "\n".join(parts).encode())
+
+
+def configured_address(machine: Machine, progress: Progress) -> tuple[str, int]:
+    """Return the node's host and port, which the operator may have changed since `setup` wrote them."""
+    with suppress(ConfigError):  # The server reports it.
+        config = load([machine.config], machine.environment).config
+        where = addresses(config, lambda: progress.host)
+        bound = {split(each.address) for each in config.listener if isinstance(each, Listener)}
+        host, port = urlsplit(where.api).hostname or "", urlsplit(where.api).port or 443
+        # An api_addr may also be a load balancer's, or another name for the old address.
+        is_own = (host, port) in bound or (host == split(where.cluster)[0] and port in {each for _, each in bound})
+        if is_own and (progress.host, progress.port) not in bound:
+            return host, port
+    return progress.host, progress.port
 
 
 def block(head: str, values: Mapping[str, object], *inner: str) -> str:

@@ -1,5 +1,6 @@
 """The operator's input to `setup`: from flags, files, an earlier run, or prompts. It is checked before anything changes."""
 
+import filecmp
 import re
 from pathlib import Path
 from typing import Final
@@ -7,7 +8,7 @@ from urllib.parse import urlsplit
 
 from conclave.cli import reading
 from conclave.cli.command import Call
-from conclave.client.errors import UsageError
+from conclave.client.errors import CommandError, UsageError
 from conclave.config.addresses import API_PORT
 from conclave.crypto.primitives import PASSWORD_BYTES_MAX
 from conclave.crypto.server_certificates import server_name
@@ -16,9 +17,10 @@ from conclave.formats.text import clean_value, read_file
 from conclave.setup import seal_files
 from conclave.setup.files import OWN_TLS_FILES, File
 from conclave.setup.machine import Machine
-from conclave.setup.progress import Progress
+from conclave.setup.progress import Progress, Stage
 
 PORT_MAX: Final = 65534
+FILE_FLAGS: Final = ("seal", *OWN_TLS_FILES)
 _OF_FOUNDER: Final = ("name", "admin", "password-file", "key-shares", "key-threshold", "pgp-keys", "keys-file")
 _EXCLUDES: Final = {"join": ("empty", *_OF_FOUNDER), "empty": _OF_FOUNDER}
 _NEEDS: Final = {"invitation-file": "join", "tls-cert": "tls-key", "tls-key": "tls-cert", "ca-cert": "tls-cert"}
@@ -105,17 +107,35 @@ def password(call: Call, user: str) -> str:
 
 def take_files(call: Call, machine: Machine, progress: Progress) -> list[File]:
     """Return the copies of the operator's seal and certificates, and set the kind of TLS."""
-    seal = call.flags.text("seal")
-    files = seal_files.of_file(machine, Path(seal).expanduser()) if seal else []
-    for flag, name in OWN_TLS_FILES.items():
-        if source := call.flags.text(flag):
-            path, is_key = machine.config / name, flag == "tls-key"
-            content = read_file(Path(source).expanduser())
-            plain = (pem.private_key if is_key else pem.certificates)(content, source).encode()
-            files.append(File(path, content if Path(source).resolve() == path.resolve() else plain, is_secret=True))
+    files = [file for flag in filter(call.flags.text, FILE_FLAGS) for file in _copies(call, machine, flag)]
+    certificate = machine.config / OWN_TLS_FILES["tls-cert"]
+    for flag, copy in (("seal", machine.seal_file), ("tls-cert", certificate)):
+        if copy.exists() and not call.flags.text(flag) and progress.stage < Stage.KEYS_SHOWN:
+            call.warn(f"Using the existing {copy}. To do without -{flag}, move that file away.")
     if call.flags.text("tls-cert"):
         progress.is_tls_managed = False
         progress.ca_file = str(machine.config / "ca.pem") if call.flags.text("ca-cert") else ""
-    elif progress.is_tls_managed:
-        progress.ca_file = str(machine.tls / "ca.pem")
+    elif progress.is_tls_managed or not certificate.exists():
+        progress.is_tls_managed, progress.ca_file = True, str(machine.tls / "ca.pem")
     return files
+
+
+def is_installed(call: Call, machine: Machine, flag: str) -> bool:
+    """Tell whether the node has a flag's file: as `setup` writes it, or as a plain copy."""
+    source = Path(call.flags.text(flag)).expanduser()
+    try:
+        copies = _copies(call, machine, flag)
+        return all(each.path.read_bytes() == each.content for each in copies) or filecmp.cmp(
+            source, copies[-1].path, shallow=False
+        )
+    except (CommandError, OSError, ValueError):
+        return False
+
+
+def _copies(call: Call, machine: Machine, flag: str) -> list[File]:
+    source = call.flags.text(flag)
+    if flag == "seal":
+        return seal_files.of_file(machine, Path(source).expanduser())
+    path, content = machine.config / OWN_TLS_FILES[flag], read_file(Path(source).expanduser())
+    plain = (pem.private_key if flag == "tls-key" else pem.certificates)(content, source).encode()
+    return [File(path, content if Path(source).resolve() == path.resolve() else plain, is_secret=True)]

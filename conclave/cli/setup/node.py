@@ -26,6 +26,8 @@ WAIT_SECONDS_MAX: Final = 120
 """For each step of the server."""
 ABSENCES_MAX: Final = 10
 """A starting server seems absent for a moment, while it rewrites its pid file."""
+SEAL_SECONDS_MAX: Final = 10
+"""For a seal that reports a problem. Meanwhile the server tries again, and catches up with a finished migration."""
 
 
 class Node:
@@ -122,7 +124,9 @@ class Node:
         if not status["sealed"]:
             return True
         if not status.get("recovery_seal"):
-            shares = list(dict.fromkeys(self.shares)) or self._ask_for_shares(status["t"])
+            shares = list(dict.fromkeys(self.shares))
+            if not shares and not status.get("migration"):  # That needs `operator unseal -migrate`.
+                shares = self._ask_for_shares(status["t"])
             if not shares:
                 return False
             if len(shares) < status["t"]:
@@ -130,9 +134,15 @@ class Node:
             self.client().write("sys/unseal", {"reset": True})
             for share in shares[: status["t"]]:
                 self.client().write("sys/unseal", {"key": share.hex()})
-        self.wait("unseal", lambda: not self.status()["sealed"])
-        self.did("Unsealed the node.")
-        return True
+        end = time.monotonic() + SEAL_SECONDS_MAX
+        self.wait(
+            "unseal", lambda: not (now := self.status())["sealed"] or (time.monotonic() > end and now.get("warnings"))
+        )
+        if not (status := self.status())["sealed"]:
+            self.did("Unsealed the node.")
+        elif not status.get("migration"):
+            raise ServerError("\n  ".join(["The node stays sealed:", *status.get("warnings", ())]))
+        return not status["sealed"]
 
     def _ask_for_shares(self, threshold: int) -> list[bytes]:
         if keys_file := self.call.flags.text("keys-file"):
@@ -149,11 +159,29 @@ class Node:
             self.call.warn("")
             return []
 
+    def follow_address(self) -> None:
+        """Adopt an address that the operator has written into the configuration, also for the named server and its login."""
+        environment, progress = self.call.environment, self.progress
+        old, servers = self._server_flags(), NamedServers(environment)
+        progress.host, progress.port = files.configured_address(self.machine, progress)
+        if progress.address == old["address"]:
+            return
+        for name in (each for each in servers.names() if servers.read(each) == old):
+            login = TokenStore(environment, Settings(old["address"], server=name))
+            if login.file and (token := login.read()):
+                TokenStore(environment, Settings(progress.address, server=name)).write(token)
+            servers.write(name, self._server_flags())
+        self.save()
+        self.did(f"The node has moved to {progress.address}. If it still runs at {old['address']}, restart it.")
+
+    def _server_flags(self) -> dict[str, str]:
+        progress = self.progress
+        return {"address": progress.address} | ({"ca-cert": progress.ca_file} if progress.ca_file else {})
+
     def register(self) -> str:
         """Make the node a named server, and return its name. It becomes the default unless the user has another server."""
         environment, progress = self.call.environment, self.progress
-        servers = NamedServers(environment)
-        flags = {"address": progress.address} | ({"ca-cert": progress.ca_file} if progress.ca_file else {})
+        servers, flags = NamedServers(environment), self._server_flags()
         known = servers.names()
         names = ["local", *(f"local-{number}" for number in range(2, len(known) + 2))]
         name = next(each for each in names if each not in known or servers.read(each) == flags)

@@ -31,6 +31,7 @@ def run(call: Call) -> None:
         elif _has_cluster(node):
             _compare_flags(node)
             node.start()
+            _compare_key_flags(node)
             _finish(node, call.flags.text("invitation-file"))
         elif call.flags.boolean("join"):
             joining.join(node)
@@ -54,6 +55,7 @@ def _has_cluster(node: Node) -> bool:
     """Tell whether the node has data that must stay."""
     if node.progress.stage is Stage.INITIALIZING or not data.entries(node.machine):
         return False
+    node.follow_address()
     if data.has_cluster(node.machine):
         return True
     try:  # The newest data may be only in the log.
@@ -72,7 +74,10 @@ def _compare_flags(node: Node) -> None:
     """Say which flags come too late."""
     call, progress, flags = node.call, node.progress, node.call.flags
     if flags.text("address") and answers.address_of(flags.text("address")) != (progress.host, progress.port):
-        raise CommandError(f"This node is already set up, at {progress.address}. Nothing is changed.")
+        raise CommandError(
+            f"This node is already set up, at {progress.address}. Nothing is changed.\nTo move it, stop the server, change "
+            f"api_addr, cluster_addr and the listener's addresses in {node.machine.config_file}, and repeat this."
+        )
     if flags.boolean("join") and not progress.admission:
         raise CommandError(f"This node already has a cluster of its own. Nothing is changed.\n{_how_to_empty(node)}")
     for flag in ("join", "empty"):
@@ -84,9 +89,23 @@ def _compare_flags(node: Node) -> None:
         call.warn("Warning: -name has no effect now; see `conclave operator tls -h`.")
     if progress.stage is Stage.MEMBER and flags.text("admin").lower() not in ("", progress.admin):
         call.warn("Warning: -admin has no effect now; add users at auth/userpass/users/.")
-    for flag, is_used in (("seal", node.machine.seal_file.exists()), ("tls-cert", not progress.is_tls_managed)):
-        if flags.text(flag) and not is_used:
-            call.warn(f"Warning: -{flag} has no effect now; the configuration is in {node.machine.config}.")
+    for flag in filter(flags.text, answers.FILE_FLAGS):
+        if not answers.is_installed(call, node.machine, flag):
+            call.warn(
+                f"Warning: -{flag} has no effect now, and differs from the configuration in {node.machine.config}."
+            )
+
+
+def _compare_key_flags(node: Node) -> None:
+    """Do the same for the keys. A password and PGP keys cannot be compared, and a script repeats them in each run."""
+    call, flags, status = node.call, node.call.flags, node.status()
+    for flag, number in (("key-shares", status["n"]), ("key-threshold", status["t"])):
+        if flags.is_given(flag) and flags.integer(flag) != number:
+            call.warn(f"Warning: -{flag} has no effect now; see `conclave operator rekey -h`.")
+    if flags.text("keys-file") and str(Path(flags.text("keys-file")).expanduser().resolve()) != node.progress.keys_file:
+        call.warn("Warning: -keys-file is not written, because the keys are handed over only once.")
+    for flag in filter(flags.text, () if node.progress.root_token else ("password-file", "pgp-keys")):
+        call.warn(f"Skipped -{flag}, which only a new cluster uses.")
 
 
 def _how_to_empty(node: Node) -> str:

@@ -13,7 +13,7 @@ def document(node: Node) -> dict[str, Any]:
     if not status["initialized"]:
         following = node.command("backup restore", "URL")
     elif status["sealed"]:
-        following = node.command("operator unseal")
+        following = node.command("operator unseal", "-migrate" if status.get("migration") else "")
     elif progress.admission:
         following = "conclave status -cluster"
     else:
@@ -34,6 +34,8 @@ def document(node: Node) -> dict[str, Any]:
 
 def show(node: Node) -> None:
     call, progress, found = node.call, node.progress, document(node)
+    for warning in node.status().get("warnings", ()) if found["sealed"] else ():
+        call.warn(f"Warning: {warning}")
     if show_document(call, found):
         return
     state = "empty" if not found["initialized"] else "sealed" if found["sealed"] else "ready"

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from itertools import count
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
@@ -10,7 +11,7 @@ from conclave.client.invitations import SECRET_BYTES
 from conclave.cluster.errors import RemovalRejected
 from conclave.cluster.membership.roster import RUNNING_CONTACT_SECONDS_MAX
 from conclave.cluster.replica import Peer
-from conclave.config.addresses import join
+from conclave.config.addresses import join, node_name
 from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.core_node import CoreNode
@@ -124,7 +125,9 @@ class InvitationOperations:
                 "ca_pem": ca.bundle if ca else "",
                 "certificate_pem": ca.active.issue(key, [invited.host], now, CERTIFICATE_LIFETIME) if ca else "",
             }
-            return Response(self._settings(view, invited) | {"node_id": replaced} | tls | seal)
+            return Response(
+                self._settings(view, invited) | {"node_id": replaced or self._other_name(invited)} | tls | seal
+            )
 
         return await ctx.conclude(lambda step: admit(core_context(step).view))
 
@@ -134,6 +137,12 @@ class InvitationOperations:
             await self.node.membership.remove(node_id)
         except RemovalRejected as error:
             raise InvalidRequest(f"the member {node_id} has this address: {error}") from error
+
+    def _other_name(self, invited: Invited) -> str:
+        """Return a free name if a member that has moved still has the usual one; else ""."""
+        usual, taken = node_name(invited.host, invited.port), {peer.node_id for peer in self.node.membership.peers()}
+        names = (f"{usual}-{number}" for number in count(2))
+        return next(each for each in names if each not in taken) if usual in taken else ""
 
     def _settings(self, view: StateView, invited: Invited) -> dict[str, Any]:
         info, (_, others) = cluster_info_of(view), self._members(invited)

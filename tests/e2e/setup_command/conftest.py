@@ -4,11 +4,13 @@ import json
 import os
 import subprocess
 import sys
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from itertools import pairwise
 
 import pytest
 
+from conclave.crypto.server_certificates import Ca, key_pem, new_key
 from conclave.setup.machine import Directory
 from tests.support.harness.clients import wait_until
 from tests.support.harness.ports import free_ports
@@ -35,6 +37,22 @@ class Box:
         )
         assert done.returncode == code, done.stdout + done.stderr
         return done.stderr if code else done.stdout
+
+    def said(self, *words):
+        """Return the messages of a `setup` that succeeds."""
+        command = [*CONCLAVE, *self.setup_words, *words]
+        return subprocess.run(command, input="", capture_output=True, text=True, check=True, **self.options).stderr
+
+    def own_certificates(self, *others):
+        """Give each machine a certificate from one CA, and return the flags for it."""
+        now, year = datetime.now(UTC), timedelta(days=365)
+        ca = Ca.generate("own", now, year)
+        for each in (self, *others):
+            key = new_key()
+            certificate = ca.issue(key.public_key(), [each.address.partition(":")[0]], now, year)
+            for name, text in {"cert": certificate, "key": key_pem(key), "ca": ca.certificate}.items():
+                (each.home / name).write_text(text)
+        return "-tls-cert=cert", "-tls-key=key", "-ca-cert=ca"
 
     def setup(self, *words, **options):
         return json.loads(self.run(*self.setup_words, "-format=json", *words, **options))

@@ -1,28 +1,14 @@
 """An invited node takes the data of no other cluster. Other nodes stay free."""
 
 import json
-from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from conclave.crypto.server_certificates import Ca, key_pem, new_key
 from conclave.setup.files import block
 from tests.e2e.setup_command.conftest import FOUND
 
 pytestmark = pytest.mark.slow
 REFUSED = "this node was invited"
-
-
-def own_certificates(*boxes):
-    """Give each machine a certificate from one CA, and return the flags for it."""
-    now, year = datetime.now(UTC), timedelta(days=365)
-    ca = Ca.generate("own", now, year)
-    for each in boxes:
-        key = new_key()
-        certificate = ca.issue(key.public_key(), [each.address.partition(":")[0]], now, year)
-        for name, text in {"cert": certificate, "key": key_pem(key), "ca": ca.certificate}.items():
-            (each.home / name).write_text(text)
-    return "-tls-cert=cert", "-tls-key=key", "-ca-cert=ca"
 
 
 def join_words(found, *more):
@@ -32,7 +18,7 @@ def join_words(found, *more):
 @pytest.mark.parametrize("has_own_ca", [False, True])
 def test_a_waiting_node_takes_no_other_data(box, new_box, has_own_ca):
     invited, stranger = new_box(), new_box()
-    flags = own_certificates(box, invited, stranger) if has_own_ca else ()
+    flags = box.own_certificates(invited, stranger) if has_own_ca else ()
     ours, theirs = box.found("-key-shares=1", *flags), stranger.found("-key-shares=1", *flags)
     stranger.run("operator", "raft", "snapshot", "save", str(invited.home / "snapshot"))
     invited.setup(*box.invite(invited), *flags)

@@ -27,7 +27,7 @@ WAIT_SECONDS_MAX: Final = 120
 ABSENCES_MAX: Final = 10
 """A starting server seems absent for a moment, while it rewrites its pid file."""
 SEAL_SECONDS_MAX: Final = 10
-"""For a seal that reports a problem. Meanwhile the server tries again, and catches up with a finished migration."""
+"""Until a problem of the seal is shown. Meanwhile the server tries again, and catches up with a finished migration."""
 
 
 class Node:
@@ -138,11 +138,13 @@ class Node:
         self.wait(
             "unseal", lambda: not (now := self.status())["sealed"] or (time.monotonic() > end and now.get("warnings"))
         )
-        if not (status := self.status())["sealed"]:
-            self.did("Unsealed the node.")
-        elif not status.get("migration"):
-            raise ServerError("\n  ".join(["The node stays sealed:", *status.get("warnings", ())]))
-        return not status["sealed"]
+        if (status := self.status())["sealed"]:
+            if status.get("migration"):
+                return False
+            self.call.warn("\n  ".join(["The node is still sealed, and keeps trying:", *status.get("warnings", ())]))
+            self.wait("unseal", lambda: not self.status()["sealed"])
+        self.did("Unsealed the node.")
+        return True
 
     def _ask_for_shares(self, threshold: int) -> list[bytes]:
         if keys_file := self.call.flags.text("keys-file"):

@@ -2,6 +2,7 @@
 
 import json
 import shlex
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -104,10 +105,14 @@ def test_a_seal_that_fails_later_is_reported(box):
     box.machine.stop()
     box.machine.seal_file.unlink()
 
-    said = box.refusal(code=2)
+    with subprocess.Popen([*CONCLAVE, *box.setup_words], stderr=subprocess.PIPE, text=True, **box.options) as setup:
+        said = setup.stderr.readline() + setup.stderr.readline()
+        is_waiting = setup.poll() is None  # A key service may still come up.
+        setup.kill()
 
-    assert "The node stays sealed" in said
+    assert "The node is still sealed" in said
     assert "static" in said
+    assert is_waiting
 
 
 def test_a_repeat_warns_of_the_flags_that_differ(box):

@@ -19,7 +19,7 @@ from conclave.cli.run.sources import FOLDER_NAMES_MAX
 from conclave.cli.run.variables import VARIABLE_BYTES_MAX
 from conclave.cluster.external.timing import StoreTiming
 from conclave.config.schema import REQUEST_SECONDS_MAX
-from conclave.core.audit import broker
+from conclave.core.audit import bounds, broker
 from conclave.core.audit.search import query as audit_query
 from conclave.core.events import demand
 from conclave.core.identity import attributes, mfa, templates
@@ -51,6 +51,7 @@ from conclave.engines.ssh import rules as ssh_rules
 from conclave.engines.transit import batches, keyset
 from conclave.engines.transit import external as transit_external
 from conclave.formats.gotemplate.budget import AGENT_BUDGET, SERVER_BUDGET
+from conclave.formats.network import responses
 from conclave.formats.text import FILE_BYTES_MAX
 from conclave.kubernetes.injector.containers import CONFIG_BYTES_MAX
 from conclave.kubernetes.injector.pods import CONTAINERS_MAX
@@ -63,10 +64,13 @@ from conclave.methods.jwt import roles as jwt_roles
 from conclave.migration.archive import RECORD_BYTES_MAX
 from conclave.sdk import body_check, jwt
 from conclave.sdk.auth import token_fields
+from conclave.sdk.auth.identity_provider import REDIRECTS_MAX
+from conclave.sdk.connectors.http_pool import HEADER_BYTES_MAX
 from conclave.sdk.fields import bodies, cidrs, metadata, yaml_text
 from conclave.setup.invitation import CLOCK_OFFSET_SECONDS_MAX
-from conclave.system.access.policy_holders import HOLDERS_MAX
+from conclave.system.access import changes
 from conclave.system.access.exposure.remaining import SEARCH_SECONDS_MAX
+from conclave.system.access.policy_holders import HOLDERS_MAX
 from conclave.system.audit_search import members
 from conclave.system.backup.recovery import loaded
 from conclave.system.events import hub, selection, subscriber
@@ -88,6 +92,7 @@ FIGURES: dict[str, list[float]] = {
     "body": [translate.REQUEST_BYTES_MAX, body_check.VALUES_MAX],
     "body without a token, or with only names and settings": [bodies.FIELDS_BYTES_MAX],
     "duration of a request": [REQUEST_SECONDS_MAX],
+    "response of an external system": [HEADER_BYTES_MAX, responses.FIELDS_BYTES_MAX, REDIRECTS_MAX],
     "connections": [capacity.CONNECTIONS_MAX],
     "queued requests": [
         admission.LONG_QUEUE,
@@ -102,6 +107,7 @@ FIGURES: dict[str, list[float]] = {
     "DR operation tokens": [OPERATION_TOKENS_MAX],
     "imported snapshot of Vault or OpenBao": [RECORD_BYTES_MAX],
     "audit devices": [broker.DEVICES_MAX],
+    "audit record of a client without a usable token": [bounds.DATA_BYTES_MAX, bounds.TEXT_CHARACTERS_MAX],
     "[audit search](audit.md#search)": [members.SECONDS_MAX, audit_query.ROWS_MAX, SEARCH_SECONDS_MAX],
     "request while the store is failing": [STORE_HOLD_SECONDS_MAX, StoreTiming().call_seconds],
     "namespaces": [namespaces.DEPTH_MAX],
@@ -112,6 +118,12 @@ FIGURES: dict[str, list[float]] = {
     "Go template: account names, LDIF, LDAP filters": [SERVER_BUDGET.steps, SERVER_BUDGET.value_characters],
     "YAML or JSON in a field": [yaml_text.TEXT_CHARACTERS_MAX],
     "identity templates in the policies of a token": [templates.VALUES_CHARACTERS_MAX],
+    "dry run of a policy": [
+        changes.SECONDS_MAX * 1000,
+        changes.TURN_SECONDS * 1000,
+        changes.SEGMENTS_MAX,
+        changes.CHARACTERS_MAX,
+    ],
     "`allowed_parameters`, `denied_parameters`": [parameter_rules.COMPARISONS_MAX],
     "kv secret": [bodies.VALUE_BYTES_MAX, kv_settings.CUSTOM_KEYS_MAX],
     "versions of a kv secret": [kv_records.VERSIONS_MAX],

@@ -106,7 +106,7 @@ def test_a_seal_that_fails_later_is_reported(box):
     box.machine.seal_file.unlink()
 
     with subprocess.Popen([*CONCLAVE, *box.setup_words], stderr=subprocess.PIPE, text=True, **box.options) as setup:
-        said = setup.stderr.readline() + setup.stderr.readline()
+        said = "".join(setup.stderr.readline() for _ in range(3))
         is_waiting = setup.poll() is None  # A key service may still come up.
         setup.kill()
 

@@ -129,12 +129,13 @@ def _from_here(command: str, settings: Settings, given: Callable[[str], bool]) -
     values |= {"client-cert": settings.client_cert, "client-key": settings.client_key}
     values["tls-skip-verify"] = "" if settings.is_tls_checked else "true"
     is_other = settings.server and own not in words
-    flags = [f"-{name}={value}" for name, value in values.items() if value and (is_other or given(name))]
+    flags = [f"-{name}={shlex.quote(text)}" for name, text in values.items() if text and (is_other or given(name))]
     if settings.namespace and "-namespace=" not in command:
         flags.append("-namespace=/")
     at = next(index for index, word in enumerate(words) if word.startswith("-address="))
-    words[at : at + 1] = [*flags, f"-server={settings.server}" if settings.server and not is_other else words[at]]
-    return shlex.join(words)
+    if settings.server and not is_other:
+        words[at] = f"-server={settings.server}"
+    return " ".join([shlex.join(words[:at]), *flags, shlex.join(words[at:])])
 
 
 def _lines(problem: Problem, call: Call) -> Iterator[str]:

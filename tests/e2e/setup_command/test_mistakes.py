@@ -123,7 +123,7 @@ def test_a_proposed_command_for_another_node_names_the_ca():
 
     command = _from_here("conclave operator unseal -address=https://b:8200", settings, lambda _: False)
 
-    assert command == "conclave operator unseal '-ca-cert=/the node/ca.pem' -address=https://b:8200"
+    assert command == "conclave operator unseal -ca-cert='/the node/ca.pem' -address=https://b:8200"
 
 
 def test_a_proposed_command_repeats_the_tls_flags_but_no_variables():

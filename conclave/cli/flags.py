@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 from enum import Enum
 from typing import Final, NamedTuple, TypeAlias
 
-from conclave.cli.spelling import did_you_mean
 from conclave.client.errors import UsageError
+from conclave.client.spelling import did_you_mean
 from conclave.formats.durations import parse_strict_duration_ns
 from conclave.formats.text import variable
 

@@ -9,9 +9,9 @@ from typing import Any, Final
 
 from conclave.cli import table
 from conclave.cli.command import Call, Command
-from conclave.cli.spelling import did_you_mean
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, Held, ServerError, UsageError
 from conclave.client.responses import Secret, secret_of
+from conclave.client.spelling import did_you_mean
 from conclave.formats.documents import Fields, cell, compact_json, pretty_json, quoted_list, scalar, yaml_document
 from conclave.formats.durations import format_short
 from conclave.formats.text import shortened

@@ -12,11 +12,11 @@ from contextlib import suppress
 from typing import Final
 
 from conclave.cli.flags import Values, setting
-from conclave.cli.spelling import did_you_mean
 from conclave.client import http_proxy
 from conclave.client.errors import UsageError
 from conclave.client.named_servers import FLAGS, SERVER_VARIABLE, NamedServers
 from conclave.client.settings import TIMEOUT_SECONDS, Settings
+from conclave.client.spelling import did_you_mean
 from conclave.client.stored_token import ForeignToken, TokenStore
 from conclave.formats.durations import NANOSECONDS, format_duration_ns, parse_strict_duration_ns
 from conclave.formats.text import clean_value, variable

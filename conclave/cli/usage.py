@@ -6,8 +6,8 @@ from typing import Final
 from conclave.cli.command import HTTP_FLAGS, Command
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.registry import COMMON, GROUPS, REGISTRY, load
-from conclave.cli.spelling import nearest
 from conclave.cli.table import wrapped
+from conclave.client.spelling import nearest
 
 PROGRAM: Final = "conclave"
 _WORD_CHARACTERS_MAX: Final = 24

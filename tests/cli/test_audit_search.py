@@ -169,7 +169,7 @@ def log(tmp_path):
         ("-path=secret/shop", "end the path with a slash"),
         ("-path=secret/shop/bd", 'Did you mean "secret/shop/db"?'),
         ("-path=secret/shpo/", 'Did you mean "secret/shop/*"?'),
-        ("-path=sys/policy/admin", "Other routes to the object"),
+        ("-path=sys/policy/admin", "Other routes to the same objects"),
         ("-who=alice", "oidc-alice@example.com are not checked"),
     ],
 )

@@ -14,8 +14,8 @@ from typing import IO, Any, Final
 from msgspec.structs import replace
 
 from conclave.cli.command import Call
-from conclave.cli.spelling import did_you_mean
 from conclave.client.errors import CommandError, UsageError
+from conclave.client.spelling import did_you_mean
 from conclave.core.audit.chain.files import LogFile
 from conclave.core.audit.search.periods import to_second
 from conclave.core.audit.search.query import (
@@ -45,7 +45,8 @@ def search_files(call: Call, fields: dict[str, Any], who: str) -> dict[str, Any]
             query = query_of(**fields, now_ns=time.time_ns())
             search = partial(_search, {name: _copy(call, name, stack) for name in dict.fromkeys(call.arguments)})
             people = search(Query(who=(who,), grouping=Grouping.PEOPLE)) if who else Found()
-            found = search(replace(query, who=(person_in(people, who),)) if who else query)
+            logins = {row.name for row in people.rows if row.name}  # for failed logins
+            found = search(replace(query, who=(person_in(people, who), *logins)) if who else query)
             mistake = doubt(query, found)
             if mistake and not found.is_folder:
                 mistake += _near(query.paths[0], search(Query(grouping=Grouping.SUMMARY, limit=ROWS_MAX), HINT_SECONDS))
@@ -64,7 +65,11 @@ def search_files(call: Call, fields: dict[str, Any], who: str) -> dict[str, Any]
         *unchecked(people.namesakes),
     ]
     rows = [row.shown(names.get(row.entity_id)) for row in found.rows]
-    return {"incomplete": incomplete, "checked": coverage(query, found), "requests": rows}
+    return {
+        "incomplete": incomplete,
+        "checked": coverage(replace(query, who=(who,) * bool(who)), found),
+        "requests": rows,
+    }
 
 
 def _near(path: str, everything: Found) -> str:
@@ -81,9 +86,9 @@ def _other_routes(query: Query, found: Found) -> str:
     has_others = _WITH_OTHER_ROUTES.search(path) or any(
         row.mount_type in _TYPES_WITH_OTHER_ROUTES for row in found.rows
     )
-    if path.endswith("*") or not has_others:
+    if (path.endswith("*") and path.count("/") < 2) or not has_others:
         return ""
-    return f"Other routes to the object at {path}, such as its id, are not checked. A search without files covers them."
+    return f"Other routes to the same objects as {path}, such as an id, are not checked. A search without files covers them."
 
 
 def _copy(call: Call, name: str, stack: ExitStack) -> IO[bytes] | None:

@@ -9,8 +9,8 @@ from conclave.cli.commands.kv_trees import check_folder
 from conclave.cli.hints.absence import may_probe
 from conclave.cli.hints.probes import Probe
 from conclave.cli.kv_paths import KvPath
-from conclave.cli.spelling import did_you_mean, nearest
 from conclave.client.errors import CommandError, Rejected, ServerError
+from conclave.client.spelling import did_you_mean, nearest
 
 
 @contextmanager

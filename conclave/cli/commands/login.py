@@ -10,11 +10,11 @@ from conclave.cli.command import ANY_NUMBER, OUTPUT_FLAGS, Call, command, doing
 from conclave.cli.flags import Flag, Kind, setting
 from conclave.cli.login.mfa import requirement_of, show_requirement, with_codes
 from conclave.cli.output import auth_rows, field_of, show_field, show_rows, show_secret, show_warnings
-from conclave.cli.spelling import did_you_mean
 from conclave.cli.values import parse_data
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, ServerError, UsageError
 from conclave.client.named_servers import LOGIN_METHODS, NamedServers, login_words
 from conclave.client.responses import Secret, json_object
+from conclave.client.spelling import did_you_mean
 from conclave.client.stored_token import TokenStore
 from conclave.formats.text import TextError, clean_value, variable, without_last_commas
 

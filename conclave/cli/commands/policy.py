@@ -12,8 +12,8 @@ from conclave.cli.flags import Flag, Kind, setting
 from conclave.cli.hints.absence import missing_policy, noting_absence, probed
 from conclave.cli.output import change, show_document, show_warnings
 from conclave.cli.reading import document, text
-from conclave.cli.spelling import did_you_mean
 from conclave.client.errors import EXIT_LOCAL, EXIT_OK, CommandError, ServerError, UsageError
+from conclave.client.spelling import did_you_mean
 from conclave.formats.text import TextError, printable
 
 

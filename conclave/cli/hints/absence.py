@@ -9,8 +9,8 @@ from typing import Final
 
 from conclave.cli.command import Call
 from conclave.cli.hints.probes import Probe
-from conclave.cli.spelling import did_you_mean
 from conclave.client.errors import CommandError, Rejected
+from conclave.client.spelling import did_you_mean
 
 POLICIES_MAX: Final = 20
 

@@ -14,11 +14,11 @@ from typing import Final
 
 from conclave.cli.flags import DURATION_ADVICE
 from conclave.cli.hints.probes import Probe
-from conclave.cli.spelling import did_you_mean, nearest
 from conclave.client.dry_run import capabilities_for
 from conclave.client.errors import NO_NAMESPACE, Attempt, CommandError, NoResponse, Rejected, ServerError
 from conclave.client.named_servers import LOGIN_METHODS, NamedServers, login_words
 from conclave.client.settings import Settings
+from conclave.client.spelling import did_you_mean, nearest
 from conclave.formats.text import TextError, variable
 
 FIELDS_MAX: Final = 100

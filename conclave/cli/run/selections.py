@@ -11,8 +11,8 @@ import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from conclave.cli.spelling import did_you_mean
 from conclave.client.errors import UsageError
+from conclave.client.spelling import did_you_mean
 from conclave.formats.text import printable
 
 _OPTIONS: Final = {

@@ -12,10 +12,10 @@ from conclave.cli.command import doing
 from conclave.cli.kv_paths import KvPath, nothing_at, read_resolved
 from conclave.cli.run.selections import Selection, unknown_option
 from conclave.cli.run.variables import Variable, check, warnings_about
-from conclave.cli.spelling import did_you_mean
 from conclave.client.api import Client
 from conclave.client.errors import NEEDS_APPROVAL, CommandError, Missing, Rejected, ServerError, UsageError
 from conclave.client.responses import json_object
+from conclave.client.spelling import did_you_mean
 from conclave.formats.text import printable
 
 if TYPE_CHECKING:

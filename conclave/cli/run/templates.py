@@ -10,8 +10,8 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from conclave.cli.run.variables import VARIABLE_BYTES_MAX, Variable, check
-from conclave.cli.spelling import did_you_mean
 from conclave.client.errors import CommandError, UsageError
+from conclave.client.spelling import did_you_mean
 from conclave.formats.gotemplate import Template, TemplateError
 from conclave.formats.gotemplate.budget import Budget
 from conclave.formats.text import printable

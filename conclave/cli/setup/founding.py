@@ -8,6 +8,7 @@ from conclave.cli.setup import answers, report
 from conclave.cli.setup.keys import Handover
 from conclave.cli.setup.node import Node
 from conclave.client.errors import CommandError, Rejected
+from conclave.client.named_servers import NamedServers, login_words
 from conclave.client.settings import Settings
 from conclave.client.stored_token import TokenStore
 from conclave.setup import data
@@ -106,7 +107,8 @@ def replace_root_token(node: Node, password: str = "") -> None:
         node.did(f"Created the administrator {progress.admin}.")
         token = node.client().fetch("PUT", f"auth/userpass/login/{progress.admin}", secret)["auth"]["client_token"]
         node.client(token).read("sys/audit")  # needs sudo
-        store = TokenStore(call.environment, Settings(progress.address, server=node.register()))
+        store = TokenStore(call.environment, Settings(progress.address, server=(name := node.register())))
+        NamedServers(call.environment).note_login(name, login_words("userpass", "userpass", progress.admin))
         if store.file:  # A token helper may have room for only one login.
             store.write(token)
         node.did(f"Tested the login, which lasts {LOGIN_TTL}.")

@@ -150,7 +150,9 @@ class Transit(
             return ()
         kinds = {"encryption-key": key.kind.encrypts, "signing-key": key.kind.signs, "hmac-key": True}
         shown = [values["kind"]] if "kind" in values else [each for each in kinds if kinds[each]]
-        routes = [({"name": name, "kind": each, "_kind": each}, f"export/{each}/{name}/") for each in shown]
+        routes = [
+            ({"name": name, "source": name, "kind": each, "_kind": each}, f"export/{each}/{name}/") for each in shown
+        ]
         routes += [(dict(values), f"{path}/")] if "source" in values else []
         if (version := values.get("version")) is None:
             return [{**named, "version": each} for named, at in routes for each in _judged_versions(ctx, key, at)]

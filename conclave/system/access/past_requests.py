@@ -23,8 +23,8 @@ from conclave.system.audit_search.members import SECONDS_MAX, is_logged_as, sear
 async def past_requests(node: LocalNode, ctx: RequestContext, query: Query, name: str) -> Response:
     """Serve `sys/audit-search`; raises `InvalidRequest` if the name fits nobody, or several people."""
     reader, asked = await Reader.open(ctx), None
-    if path := next(iter(query.paths), "").removesuffix("*"):
-        asked = await object_of(reader, path, *query.operations)
+    if (path := next(iter(query.paths), "*")) != "*":
+        asked = await object_of(reader, path.removesuffix("*") if path.endswith("/*") else path, *query.operations)
         query = _with_routes(query, asked)
     found = await (_of_name(node, ctx, query, name) if name else search_members(node, query, SECONDS_MAX))
     logged = {row.entity_id: row.name for row in found.rows if row.entity_id and row.name}
@@ -33,7 +33,13 @@ async def past_requests(node: LocalNode, ctx: RequestContext, query: Query, name
     if asked:
         _note_doubts(reader, asked, query, found)
     incomplete = [*reader.incomplete, *found.incomplete]
-    return Response({"incomplete": incomplete, "checked": coverage(query, found), "requests": rows})
+    return Response(
+        {
+            "incomplete": incomplete,
+            "checked": coverage(replace(query, who=(name,) * bool(name)), found),
+            "requests": rows,
+        }
+    )
 
 
 def _with_routes(query: Query, asked: Object) -> Query:
@@ -46,18 +52,21 @@ def _with_routes(query: Query, asked: Object) -> Query:
         return query
     forms, routes = is_logged_as(view), []
     for each in asked.routes:
-        names = each.fields.values() if location.mount.path in (IDENTITY_PATH, "sys/") else ()  # Others have a default.
-        values = {cased(value) for value in names for cased in (str, str.lower, str.upper, str.title)}
-        logged = sorted(json.encode(form).decode() for value in values for form in forms(value))
-        routes.append(Route(each.whole_path, each.operation.value, tuple(logged), each.besides))
+        fields = each.fields if location.mount.path in (IDENTITY_PATH, "sys/") else {}  # Others have a default.
+        logged = {
+            '"name":' * (key == "name") + json.encode(form).decode()  # A name can also be that of a policy.
+            for key, value in fields.items()
+            for cased in (str, str.lower, str.upper, str.title)
+            for form in forms(cased(value))
+        }
+        routes.append(Route(each.whole_path, each.operation.value, tuple(sorted(logged)), each.besides))
     return replace(query, routes=tuple(routes))
 
 
 def _note_doubts(reader: Reader, asked: Object, query: Query, found: Found) -> None:
     """Note why the result may be about something else than the client meant."""
-    is_partial = query.mounts and query.paths[0].endswith("*") and not query.paths[0].endswith("/*")
     has_existed = found.is_known and (found.rows or asked.routes)
-    if asked.doubt and not (is_partial or has_existed):
+    if asked.doubt and not has_existed:
         reader.note(asked.doubt)
     elif (found.is_folder or not asked.exists) and (sentence := doubt(query, found)):
         reader.note(sentence)
@@ -88,8 +97,9 @@ async def _of_name(node: LocalNode, ctx: RequestContext, query: Query, name: str
         who = name if person and not people.rows else person_in(people, name)
     except ValueError as error:
         raise InvalidRequest(str(error)) from None
-    found = await search_members(node, replace(query, who=(who,)), SECONDS_MAX / 2)
     login = max((each.name for each in people.rows), default="")
+    logins = [each.spelling for each in person.logins] if person else [login or name]  # for failed logins
+    found = await search_members(node, replace(query, who=(who, *logins)), SECONDS_MAX / 2)
     rows = [replace(row, name=row.name or login) for row in found.rows]
     return replace(found, rows=rows, incomplete=found.incomplete + unchecked(people.namesakes))
 
@@ -108,7 +118,7 @@ async def _of_entity(node: LocalNode, reader: Reader, query: Query, person: Pers
         if row.entity_id in similar or (row.entity_id and row.token_namespace_id == reader.view.namespace.id)
     }
     found.incomplete += reader.incomplete + unchecked({each: others[each] for each in others.keys() - ids})
-    return replace(found, rows=[row for row in found.rows if row.entity_id in ids])
+    return replace(found, rows=[row for row in found.rows if row.entity_id in ids or row.is_failed_login])
 
 
 def _name(root: StateView, row: Row) -> str:

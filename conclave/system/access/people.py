@@ -16,7 +16,7 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.listing import all_paths
-from conclave.sdk.names import GENERATED_NAME, without_realm
+from conclave.sdk.names import GENERATED_NAME, bare_name
 from conclave.system.access.logins import Login, Logins, name_of
 from conclave.system.access.reader import PIECE, Reader
 
@@ -82,7 +82,7 @@ async def find_person(reader: Reader, name: str) -> Person:
     """
     if not name.strip():
         raise InvalidRequest("missing name")
-    found, bare = await find_people(reader, name.strip()), _bare(name.rpartition("/")[2])
+    found, bare = await find_people(reader, name.strip()), bare_name(name.rpartition("/")[2])
     near = [] if found else [each.spelling async for each in everybody(reader) if bare in names_of(reader, each)[0]]
     return only_person(found, name, near)
 
@@ -160,13 +160,7 @@ def names_of(reader: Reader, person: Person) -> tuple[set[str], set[str]]:
             metadata += [alias.metadata, alias.custom_metadata]
     for key, value in (item for each in metadata if each for item in each.items() if item[0] not in _SHARED_KEYS):
         (names if _NAME_KEY.fullmatch(key) else others).add(value)
-    return set(map(_bare, names)) - {""}, set(map(_bare, others))
-
-
-def _bare(name: str) -> str:
-    r"""Return "alice" for `Alice@example.com`, `CORP\alice` and `uid=alice,dc=example`."""
-    first = re.match(r"\w+=([^,]+)", name)
-    return without_realm(first[1] if first else name).casefold()
+    return set(map(bare_name, names)) - {""}, set(map(bare_name, others))
 
 
 def _spelling(person: Person, asked: str) -> str:

@@ -66,7 +66,7 @@ def test_a_password_is_found_inside_a_changed_value(vault, dave):
     for name, (before, after) in changes.items():
         put(vault, vault, name, one=before)
         dave.read(f"secret/data/{name}")
-        put(vault, vault, name, other=after)
+        put(vault, vault, name, one="new", other=after)
 
     assert left(vault) == {"url": "not checked", "nested": "unchanged keys"}
 
@@ -173,3 +173,22 @@ def test_lasting_keys_and_seeds_are_listed(vault, dave):
 
     vault.write("auth/approle/role/open/role-id", {"role_id": "new"})
     assert left(vault).keys() == got.keys()
+
+
+def test_a_removed_key_is_no_replaced_one(vault, dave):
+    put(vault, vault, "db", host="db1", password="first")
+    dave.read("secret/data/db")
+    put(vault, vault, "db", host="db2")
+
+    assert left(vault) == {"db": "not checked"}
+
+
+def test_a_new_mount_at_the_path_of_a_moved_one_proves_nothing(vault, dave):
+    vault.mount("kv", "old")
+    vault.write("old/a", {"password": "first"})
+    dave.read("old/a")
+    vault.write("sys/remount", {"from": "old", "to": "moved"})
+    vault.mount("kv", "old")
+    vault.write("old/a", {"password": "second"})
+
+    assert left(vault) == {"old/a": "not checked"}

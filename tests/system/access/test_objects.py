@@ -2,6 +2,7 @@
 
 import pytest
 
+from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.testing.server import Server
 
 TEXT = {"policy": 'path "a" { capabilities = ["read"] }'}
@@ -18,6 +19,7 @@ OTHER_ROUTES = [  # the question, and a request that it means
     ("update identity/group/name/ADMINS", "update identity/group", {"name": "Admins", "policies": ["admin"]}),
     ("update identity/group/id/GROUP", "update identity/group/name/admins", {"policies": ["admin"]}),
     ("update identity/group/name/admins", "update identity/group", {"id": "GROUP", "policies": ["admin"]}),
+    ("read identity/group/name/admins", "update identity/lookup/group", {"name": "Admins"}),
     ("update pki/issue/web", "update pki/issuer/default/issue/web", {"common_name": "a.example", "ttl": "1h"}),
     ("read pki/issue/web", "update pki/issuer/main/issue/web", {"common_name": "a.example", "ttl": "1h"}),
     ("update pki/issuer/main/issue/web", "update pki/issue/web", {"common_name": "a.example", "ttl": "1h"}),
@@ -134,7 +136,7 @@ def test_the_id_of_an_object_is_shown_only_to_a_client_that_may_read_it(vault):
 
 @pytest.mark.slow
 def test_a_write_with_another_name_in_its_body_is_not_found(vault):
-    vault.write("identity/group", {"name": "others"})
+    vault.write("identity/group", {"name": "others", "policies": ["admins"]})
 
     assert search(vault, "update identity/group/name/admins") == (["update identity/group"], [])
 
@@ -178,3 +180,69 @@ def test_a_search_names_a_login_that_may_be_the_same_person_only_if_it_has_such_
 
     assert (rows, "staff/alice@example.com are not checked" in sentence) == ([], True)
     assert search(vault, "delete secret/pay", who="alice") == ([], [])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("path", "other"),
+    [
+        ("pki/issue/", "pki/issuer/+/issue/+"),
+        ("sys/policies/", "sys/policy/+"),
+        ("sys/policies/acl/ad*", "sys/policy/+"),
+        ("identity/group/name/", "identity/group/id/+"),
+        ("sys/", ""),
+        ("secret/", ""),
+        ("auth/userpass/users/", ""),
+    ],
+)
+def test_the_search_of_a_folder_names_the_routes_outside_it(vault, path, other):
+    prepare(vault, path)
+
+    gaps = [each for each in search(vault, f"update {path}")[1] if "same object" in each]
+
+    assert [other in each for each in gaps] == [True] * bool(other)
+
+
+@pytest.mark.slow
+def test_a_refused_look_up_of_only_the_mount_is_found_for_its_secrets(vault):
+    with pytest.raises(PermissionDenied):
+        user_with(vault, TEXT["policy"]).read("sys/internal/ui/mounts/secret")
+
+    assert search(vault, "read secret/pay", denied="true") == (["read sys/internal/ui/mounts/secret"], [])
+
+
+@pytest.mark.slow
+def test_a_failed_login_is_found_by_the_name_that_it_has_tried(vault):
+    user_with(vault, TEXT["policy"])
+    for name in "bob", "kim":
+        with pytest.raises(InvalidRequest):
+            vault.login(f"auth/userpass/login/{name}", {"password": "wrong"})
+
+    found = [vault.read("sys/audit-search", query={"who": name}).data["requests"] for name in ("bob", "kim")]
+
+    assert [sorted(row["outcome"] for row in rows) for rows in found] == [["failed", "ok"], ["failed"]]
+
+
+@pytest.mark.parametrize(
+    "question",
+    [
+        "update auth/approle/role/shop/secret-id",
+        "update pki/root/generate/internal",
+        "update transit/sign/k/sha2-256",
+        "read transit/export/encryption-key/k",
+    ],
+)
+def test_an_exact_question_that_only_administrators_answer_has_no_gap(vault, question):
+    prepare(vault, question.split()[1])
+
+    assert who(vault, question) == ({}, [])
+
+
+def test_the_judged_routes_do_not_tell_whether_a_hidden_secret_exists(vault):
+    limited = vault.with_policy('path "sys/access/who" { capabilities = ["update"] }')
+
+    answers = [
+        limited.write("sys/access/who", {"path": f"secret/{it}", "operation": "update"}) for it in ("pay", "new")
+    ]
+
+    assert str(answers[0].data).replace("pay", "new") == str(answers[1].data)

@@ -1,5 +1,7 @@
 """The comparison of a secret's values."""
 
+from base64 import b64encode
+
 import pytest
 
 from conclave.system.access.exposure.values import parts_of, secrets_in
@@ -22,6 +24,17 @@ TOKEN = "x7Kq92LmPz04Rt5Vw8Yb"
         ("pw", "Bearer pw"),
         ({"db": {"host": "db1", "password": "pw"}}, {"other": ["db2", "pw"]}),
         (1234, "1234"),
+        *(
+            (text.format("db1"), text.format("db2"))
+            for text in (
+                'host     = "{}"\npassword  = "Tr0ub4dor"',
+                "<host>{}</host><pw>Tr0ub4dor</pw>",
+                "{}:5432:shop:app:Tr0ub4dor",
+                "machine {} login app password Tr0ub4dor",
+                "DB={}\nDB_PW=Tr0ub4dor",
+            )
+        ),
+        (b64encode(b"db1 Tr0ub4dor").decode(), b64encode(b"other-db Tr0ub4dor").decode()),
     ],
 )
 def test_a_kept_password_is_found(before, after):
@@ -39,6 +52,8 @@ def test_a_kept_password_is_found(before, after):
         ("host=db password=old", "host=db password=new"),
         ("db1:5432", "db2:5432"),
         ("pw-1", "pw-10"),
+        ("correct horse", "battery staple"),
+        tuple(f"-----BEGIN PRIVATE KEY-----\n{each}\n-----END PRIVATE KEY-----\n" for each in ("MIIa", "MIIb")),
         ({"password": "old", "tls": True, "note": ""}, {"password": "new", "tls": True, "note": ""}),
     ],
 )

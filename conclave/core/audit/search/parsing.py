@@ -25,6 +25,7 @@ _START: Final = re.compile(r'\{\s*"(?:time|type|auth|request)"')
 _KV_TYPES: Final = ("kv", "generic", "cubbyhole", "ns_cubbyhole")
 _KV_SECTION: Final = re.compile(r"/(data|metadata|detailed-metadata|subkeys|delete|undelete|destroy|rotate)/")
 _LOGIN: Final = re.compile(r"auth/.+/(login|callback|auth_url)(/|$)|sys/mfa/validate$")
+_NAMED_LOGIN: Final = re.compile(r"auth/(.+)/login/([^/]+)")
 _ISSUING: Final = re.compile(r"/(issue|sign|sign-verbatim|sign-intermediate)(/|$)")
 _STORED: Final = re.compile(r"/((static-)?roles?|config|keys?|certs?|users|groups|name|id|acl|policy)/[^/]+$")
 """A read here has data unless the object is missing. Elsewhere, a certificate or a snapshot is logged without data."""
@@ -124,6 +125,19 @@ class Record(Struct):
         """Whether its token is merely one that the client still had. Only the response says who has logged in."""
         return self.type == "request" and _LOGIN.match(self.request.path) is not None
 
+    @property
+    def failed_login(self) -> str:
+        """The login that a failed attempt has in its path, such as "userpass/bob". Anybody may have sent it."""
+        found = _NAMED_LOGIN.fullmatch(self.request.path) if self.error and self.type == "response" else None
+        return f"{found[1]}/{found[2]}" if found else ""
+
+    @property
+    def refused_mount(self) -> str:
+        """The path in a refused look-up, with a slash. With `-mount`, clients look up only the mount of their secret."""
+        path = self.request.path
+        is_refused = self.error and path.startswith(LOOKUP)
+        return f"{self.request.namespace.path}{path.removeprefix(LOOKUP).rstrip('/')}/" if is_refused else ""
+
     def objects(self, mounts: Mapping[str, str]) -> Iterator[tuple[str, set[str]]]:
         """Yield each path of its object from the root namespace, with the operations that it counts as there.
 
@@ -187,7 +201,7 @@ class Record(Struct):
             operation=request.operation,
             outcome=outcome,
             entity_id=auth.entity_id or auth.creator_entity_id,
-            name=next(iter(self.names()), ""),
+            name=self.failed_login or next(iter(self.names()), ""),
             display_name=auth.display_name,
             policies=auth.policies or (),
             token_namespace_id="" if granting.namespace_id == "root" else granting.namespace_id,

@@ -112,6 +112,11 @@ class Row(Struct, kw_only=True, omit_defaults=True, gc=False):
             len(self.path) + len(self.name) + len(self.display_name) + sum(map(len, self.policies + self.fingerprints))
         )
 
+    @property
+    def is_failed_login(self) -> bool:
+        """Whether its name is only the one that a client has tried."""
+        return not (self.entity_id or self.display_name) and bool(self.name)
+
     def shown(self, name: str | None) -> dict[str, Any]:
         """Return the fields for a client, with the name of the entity if that is known."""
         return {
@@ -205,9 +210,9 @@ def _key(grouping: Grouping, row: Row) -> Hashable:
             key = row.entity_id, row.policies, row.token_namespace_id, row.namespace, row.operation, row.path
             return key if row.outcome in (*SUCCESSES, Outcome.NOT_FOUND) else None
         case Grouping.PEOPLE:
-            return row.entity_id, row.name
+            return None if row.is_failed_login else (row.entity_id, row.name)
         case Grouping.SUMMARY:
-            client = row.entity_id or row.display_name
+            client = row.entity_id or row.display_name or row.name
             return (
                 None
                 if row.outcome is Outcome.UNKNOWN
@@ -273,7 +278,11 @@ def coverage(query: Query, found: Found) -> list[str]:
         paths = f" at {query.paths[0]}{others and f', and at {others}'}" if query.paths else ""
         sentences.append(f"Covered {operations}{paths}.")
     if query.paths:
-        sentences.append("Copies, and names from before a move or a renaming, are not checked.")
+        sentences.append(
+            "Not checked: copies, names from before a move or a renaming, and side effects of other requests."
+        )
+    if query.who:
+        sentences.append("A request with an ended token or an orphan token names nobody.")
     return sentences
 
 

@@ -24,13 +24,15 @@ from conclave.core.audit.search.periods import Edge, Period, gaps, to_second
 from conclave.core.audit.search.query import SUCCESSES, Found, Grouping, Outcome, Query, Rows
 from conclave.core.audit.search.spellings import MEANT
 from conclave.formats.text import TextError
-from conclave.sdk.names import without_realm
+from conclave.sdk.names import bare_name, without_realm
 
 Words: TypeAlias = tuple[bytes, ...]
 """A line must have one of them."""
 
 _TEST: Final = b'"operation":"update","namespace":{"id":"root"},"path":"%b' % TEST_PATH.encode()
 """In the test record of a new device. A longer word is found faster."""
+_DENIED: Final = b"permission denied"
+"""A refused look-up of a mount may lack the words of the path that its client wanted."""
 _SAMPLE_BYTES: Final = 1 << 16
 _SAMPLE_BLOCKS: Final = 64
 _WORDS_MAX: Final = 16
@@ -57,6 +59,8 @@ class Scanner:
         self._paths = {each.rstrip("/") for each in query.paths if not each.endswith("*")}
         self._prefixes = tuple(each[:-1] for each in query.paths if each.endswith("*"))
         self._folders = tuple(f"{each}/" for each in self._paths)
+        self._mounts = {*query.mounts.values()} or {each.partition("/")[0] + "/" for each in query.paths}
+        self._sufficient = (_TEST, _DENIED) if query.paths else (_TEST,)
         self._rows = Rows(query)
         self._periods: list[Period] = []
         self._enabled_ns = 0
@@ -74,7 +78,7 @@ class Scanner:
                 if number % _SAMPLE_BLOCKS == 0:
                     self._required.sort(key=partial(_cost, block[:_SAMPLE_BYTES]))
                 first, last, previous = first or _edge(block.split(b"\n")), block, last
-                for line in _candidates(block, self._required, self._escapes):
+                for line in _candidates(block, self._required, self._sufficient, self._escapes):
                     if record := record_of(line):
                         self._take(record, line)
                     elif first and line.strip():
@@ -124,6 +128,7 @@ class Scanner:
             return
         entity_id = auth.entity_id or auth.creator_entity_id
         is_named = not query.who or entity_id in self._who or auth.display_name in self._display_names
+        is_named = is_named or record.failed_login in self._who
         if not is_named and self._who.isdisjoint(names := record.names()):
             similar = (*names, *(auth.metadata or {}).values()) if names and self._short_names else ()
             if not self._short_names.isdisjoint(map(_short, similar)):
@@ -142,6 +147,8 @@ class Scanner:
             return True
         objects = list(record.objects(query.mounts))
         fitting = [operations for path, operations in objects if not query.paths or self._fits(path)]
+        if (mount := record.refused_mount) and mount in self._mounts:
+            return True
         is_routed = any(route.fits(*each, request.data) for route in query.routes for each in objects)
         if query.paths and not self._is_known:
             self._is_folder |= any(path.startswith(self._folders) for path, _ in objects)
@@ -156,7 +163,7 @@ class Scanner:
 
 
 def _short(name: str) -> str:
-    return without_realm(name.rpartition("/")[2]).lower()
+    return bare_name(name.rpartition("/")[2])
 
 
 def _escapes(query: Query) -> Words:
@@ -200,12 +207,12 @@ def _cost(sample: bytes, words: Words) -> float:
     return sum(sample.count(each) + 1 / len(each) for each in words)
 
 
-def _candidates(block: bytes, required: list[Words], escapes: Words) -> Iterator[bytes]:
+def _candidates(block: bytes, required: list[Words], sufficient: Words, escapes: Words) -> Iterator[bytes]:
     if not required:
         yield from block.split(b"\n")
         return
     lines: dict[int, int] = {}
-    sufficient = (*escapes, _TEST) if b"\\" in block else (_TEST,)
+    sufficient += escapes if b"\\" in block else ()
     for word in (*required[0], *sufficient):
         end = 0
         while (at := block.find(word, end)) >= 0:

@@ -182,16 +182,19 @@ class Exposure:
         # The log does not say which version a wrapped read asked for.
         wrapped_ns = max((row.time_ns for row in uses if row.operation == "read" and not row.version), default=0)
         perhaps = {number for number, each in versions.items() if not _is_after(each["created_time"], wrapped_ns)}
-        known, is_whole = set[str](), bool(current)
+        known, keys, is_whole = set[str](), set[str](), bool(current)
         async for number in cooperatively(seen | perhaps, 1):
             before = await self._ask(f"data/{name}", version=number) if number in versions else None
             known |= secrets_in(data := (before or {}).get("data"))
+            keys.update(data or () if number in seen else ())
             is_whole &= data is not None or number not in seen
         data = current.get("data", {})
         if kept := sorted(key for key in data if not known.isdisjoint(leaves(data[key]))):
             return f"unchanged keys: {', '.join(kept)}", "kv edit"
         if kept := sorted(key for key in data if not known.isdisjoint(parts_of(data[key]))):
             return _unchecked(f"a part of {', '.join(kept)} is unchanged; replace it if it is secret"), "kv edit"
+        if current and (removed := sorted(keys - data.keys())):
+            return _unchecked(f"{', '.join(removed)} is removed; replace it where it is used"), ""
         if any(_is_after(metadata["created_time"], row.first_ns or row.time_ns) for row in uses):
             return _unchecked(_GONE), ""
         return "" if is_whole else self._by_log(uses, data), "kv edit"

@@ -84,7 +84,11 @@ async def _exposed(reader: Reader, rows: list[Row]) -> AsyncIterator[Left]:
         view, location = located(reader.view.root, row.namespace + row.path)
         if view.namespace.id not in readers:
             continue
-        if location.mount and row.mount_type in ("", location.mount.type):
+        if (
+            location.mount
+            and row.mount_type in ("", location.mount.type)
+            and row.mount_accessor in ("", location.mount.accessor)
+        ):
             by_mount[view.namespace.id, location.mount.path].append(row)
         elif (left := without_mount(row)) and lost.setdefault(left.path, left) is left:
             yield left

@@ -4,10 +4,10 @@ It uses only the reads and listings that the client may send.
 """
 
 import re
-from difflib import get_close_matches
 from functools import partial
 from typing import Final
 
+from conclave.client.spelling import CHARACTERS_MAX, nearest
 from conclave.core.context.equivalents import permits
 from conclave.core.context.own_reads import OwnRead
 from conclave.core.context.targets import match_of
@@ -16,22 +16,22 @@ from conclave.sdk.engine import Engine, Operation
 from conclave.sdk.errors import RequestError
 from conclave.system.access.reader import Reader
 
-NAMES_MAX: Final = 10_000
-"""Names that are compared with a misspelt one."""
-CHARACTERS_MAX: Final = 256
-"""Of a compared name, because the work grows with the square."""
+_NAME: Final = re.compile("name|role|path|ref|id|source")
+"""The placeholders that name an object, unlike the algorithm in `sign/NAME/ALGORITHM`."""
 _OF_USED_OBJECTS: Final = re.compile(r"[\w-]*(role|key)s?/?")
 """The listings with the names that routes such as `creds/NAME` and `encrypt/NAME` use."""
 
 
-async def existence(reader: Reader, mount: Mount, engine: Engine, path: str) -> tuple[bool | None, str]:
+async def existence(
+    reader: Reader, mount: Mount, engine: Engine, path: str, operation: Operation
+) -> tuple[bool | None, str]:
     """Tell whether a path in a mount names an object, or with a last slash a folder; None if that is unknown.
 
     If it does not, the second value is the most similar path, or empty.
     """
-    if (match := match_of(engine, path, None)) is None:
+    if (match := match_of(engine, path, operation)) is None:
         return None, ""
-    if not (name := next(reversed([*match.arguments.values()]), "")):
+    if not (name := next((value for key, value in reversed([*match.arguments.items()]) if _NAME.search(key)), "")):
         return True, ""
     may_read = not path.endswith("/") and permits(reader.ctx, mount.path + path, Operation.READ, {})
     data = OwnRead(reader.view, reader.ctx.runtime, mount, path).data() if may_read else {}
@@ -49,13 +49,6 @@ async def existence(reader: Reader, mount: Mount, engine: Engine, path: str) -> 
     return exists, near and start + near + end
 
 
-async def nearest(reader: Reader, typed: str, names: list[str]) -> str:
-    """Return the name that is most like a misspelt one; empty if none is near."""
-    by_lower = {each.lower(): each for each in names[:NAMES_MAX] if len(each) <= CHARACTERS_MAX}
-    near = await reader.ctx.in_thread(partial(get_close_matches, typed.lower()[:CHARACTERS_MAX], by_lower, 1))
-    return by_lower[near[0]] if near else ""
-
-
 async def _find(reader: Reader, mount: Mount, folder: str, name: str) -> tuple[bool | None, str]:
     above = name[: name.rstrip("/").rfind("/") + 1]
     last = name.removeprefix(above)
@@ -66,7 +59,7 @@ async def _find(reader: Reader, mount: Mount, folder: str, name: str) -> tuple[b
         return False, near and near + last
     if last in names:
         return True, ""
-    near = f"{last}/" if f"{last}/" in names else await nearest(reader, last, names)
+    near = f"{last}/" if f"{last}/" in names else await reader.ctx.in_thread(partial(nearest, last, names))
     return False, near and above + near
 
 

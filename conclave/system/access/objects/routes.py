@@ -11,10 +11,12 @@ request. Here, a request belongs to an object if its group has a route of that o
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from fnmatch import fnmatchcase
+from functools import partial
 from typing import Final, TypeAlias
 
 from msgspec import Struct, structs
 
+from conclave.client.spelling import nearest
 from conclave.core.audit.search.spellings import KV_ROUTES, MEANT
 from conclave.core.context.equivalents import judged, permits
 from conclave.core.context.own_reads import OwnRead
@@ -23,17 +25,19 @@ from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import Mount
 from conclave.sdk.engine import PLACEHOLDER, Declaration, Engine, Operation, compile_pattern
 from conclave.sdk.errors import RequestError
-from conclave.system.access.objects.existence import existence, nearest
+from conclave.system.access.objects.existence import existence
 from conclave.system.access.paths import Resolved, resolve
 from conclave.system.access.reader import Reader
 
 ANY: Final = "+"
 """In a route, a segment that the question does not determine."""
 _BY_BODY: Final = {
+    ("identity", "entity", "read"): ("lookup/entity",),
+    ("identity", "group", "read"): ("lookup/group",),
     ("identity", "entity", "update"): ("entity/merge",),
     ("identity", "entity", "delete"): ("entity/merge", "entity/batch-delete"),
 }
-"""Updates whose body names several objects, by engine, kind of object and effect. Their handlers check the guards."""
+"""Updates whose body names an object, by engine, kind of object and effect. Their handlers check the guards."""
 
 _Candidate: TypeAlias = tuple[str, str, Mapping[str, str]]
 """A path in the mount, an operation, and the fields that name the object if the path does not."""
@@ -52,7 +56,7 @@ class Object(Struct, frozen=True):
 async def object_of(reader: Reader, path: str, operation: str = "") -> Object:
     """Return the object of a path in the reader's namespace or below it; without an operation, with all its routes.
 
-    The reader notes the routes that cannot be worked out. A last slash names a folder.
+    The reader notes the routes that cannot be worked out. A last slash names a folder, and a last `*` any rest.
 
     Raises:
         InvalidRequest: see `resolve`.
@@ -66,12 +70,19 @@ async def object_of(reader: Reader, path: str, operation: str = "") -> Object:
         return Object(request, [], doubt=request.problem + await _near_mount(reader, request), is_mistake=True)
     routes = _Routes(reader, request, mount, engine)
     served = list({(each.path, each.operation): each for it in asked for each in routes.of(it)}.values())
-    if not served and not path.endswith("/"):
+    if not served and not path.endswith(("/", "*")):
         return Object(request, [], doubt=request.problem, is_mistake=True)
+    has_many = path.endswith(("/", "*")) and not (operation and request.operation.is_listing)
+    if has_many and mount.engine_key != "kv-v2" and (others := routes.beside(location.relative_path.rstrip("*"))):
+        reader.note(f"These routes can name the same objects, but are not checked: {', '.join(others)}.")
     is_folder = request.operation.is_listing or path.endswith("/")
+    if path.endswith("*"):
+        return Object(request, served)
     if (relative := routes.normal(request)) and is_folder:
         relative = relative.removesuffix("/") + "/"
-    exists, near = await existence(await reader.at(view), mount, engine, relative)
+    exists, near = await existence(
+        await reader.at(view), mount, engine, relative, Operation.READ if is_folder else request.operation
+    )
     if exists is not False:
         return Object(request, served, exists)
     kind = "folder" if is_folder else "secret" if mount.engine_key in ("kv", "kv-v2") else "object"
@@ -86,7 +97,8 @@ async def _near_mount(reader: Reader, request: Resolved) -> str:
     if there is None or not permits(there.ctx, "sys/mounts", Operation.READ, {}):
         return ""
     first = request.whole_path.removeprefix(request.view.namespace.path).partition("/")[0] + "/"
-    near = await nearest(there, first, [each.path for each in there.view.router.mounts if "auth/" not in each.path])
+    paths = [each.path for each in there.view.router.mounts]
+    near = await there.ctx.in_thread(partial(nearest, first, paths))
     return f" Did you mean {near!r}?" if near else ""
 
 
@@ -117,6 +129,17 @@ class _Routes:
                     besides = tuple(whole.removesuffix(ANY) + each for each in siblings)
                     yield structs.replace(found, path=normal, whole_path=whole, fields=fields, besides=besides)
 
+    def beside(self, start: str) -> list[str]:
+        """Return the routes to the objects below the start of a path that do not have this start."""
+        found: set[str] = set()
+        for group in self._engine.route_groups():
+            literals = {each: each.partition("{")[0] for each in group}
+            inside = {
+                it for it, text in literals.items() if text.startswith(start) or ("{" in it and start.startswith(text))
+            }
+            found.update(_filled(each, {}) for each in group if inside and each not in inside)
+        return sorted(self.start + each for each in found)
+
     def _siblings(self, declared: Declaration) -> set[str]:
         """Return the literal segments that other routes have in place of a last placeholder."""
         start = _filled(declared.pattern, {}).removesuffix(ANY)
@@ -135,15 +158,13 @@ class _Routes:
                 yield from ((f"{folder}/{name}", each, {}) for folder, each in KV_ROUTES.get(effect, ()))
         elif effect in ("update", "delete"):
             yield from (each for other, _ in same for each in self._writes_below(other, effect))
-            if ids := next((fields for _, fields in same if fields), None):
-                yield from (
-                    (each, "update", ids) for each in _BY_BODY.get((self._mount.engine_key, section, effect), ())
-                )
+        if ids := next((fields for _, fields in same if fields), None):
+            yield from ((each, "update", ids) for each in _BY_BODY.get((self._mount.engine_key, section, effect), ()))
 
     def _same_requests(self, typed: str, effect: Operation) -> Iterator[tuple[str, Mapping[str, str]]]:
         """Yield each other path of a request, with the fields that name the object if that path does not."""
         engine, path = self._engine, typed.rstrip("/") if effect.is_listing else typed
-        if (own := engine.same_routes_of(path)) is None:
+        if (own := engine.same_routes_of(path)) is None or (typed.endswith(("/", "*")) and not effect.is_listing):
             return
         names = [own[1], *self._other_names(path, own[1], effect)]
         fields = {key: value for each in reversed(names) for key, value in each.items() if value}
@@ -185,10 +206,11 @@ class _Routes:
                 yield f"{path}/{pattern.removeprefix(start)}", each.operation, {}
 
     def _is_new(self, path: str) -> bool:
-        """Tell whether a write would create a record, and so needs the capability `create`."""
+        """Tell whether a write may create a record, as far as the client may know, and so need the capability `create`."""
         with suppress(RequestError):
             exists = judged(self._reader.ctx, self.start + path, Operation.UPDATE, {})[2]
-            return exists is not None and exists() is False
+            if (found := exists and exists()) is not None:
+                return not (found and permits(self._reader.ctx, self.start + path, Operation.READ, {}))
         return False
 
 

@@ -80,7 +80,7 @@ def test_the_login_that_the_status_proposes_works(box):
     admin = box.found()["admin"]
     login = f"login -server=local -method=userpass username={admin}"
 
-    assert proposed().replace("=NAME", f"={admin}") == login
+    assert proposed() == login
     box.run(*shlex.split(login), "-", stdin=PASSWORD)
     assert proposed() == login
     assert f"Log in with `conclave {login}`." in converse([*CONCLAVE, "kv", "get", "secret/app"], {}, **box.options)[1]

@@ -13,6 +13,7 @@ OTHER_ROUTES = [  # the question, and a request that it means
     ("update secret/pay", "patch secret/data/pay", {"data": {"b": "2"}}),
     ("write secret/new", "create secret/data/new", {"data": {"b": "2"}}),
     ("list secret/", "list secret/detailed-metadata/", {}),
+    ("list secret/data/", "list secret/metadata/", {}),
     ("update sys/policies/acl/Admin", "update sys/policy/admin", TEXT),
     ("delete sys/policy/admin", "delete sys/policies/acl/admin", {}),
     ("update identity/group/name/admins", "update identity/group/id/GROUP", {"policies": ["admin"]}),

@@ -132,7 +132,7 @@ class Record(Struct):
         return f"{found[1]}/{found[2]}" if found else ""
 
     @property
-    def refused_mount(self) -> str:
+    def refused_path(self) -> str:
         """The path in a refused look-up, with a slash. With `-mount`, clients look up only the mount of their secret."""
         path = self.request.path
         is_refused = self.error and path.startswith(LOOKUP)
@@ -160,11 +160,11 @@ class Record(Struct):
                     yield start + folder + request.path[section.end() :], operations
         if source := request.recover_source_path:  # A copy from a snapshot can be read at its new path.
             yield from ((each, {"read", *operations}) for each in (source, _KV_SECTION.sub("/", source, count=1)))
-        if self.error and request.path.startswith(LOOKUP):  # Nothing tells what the client would have sent next.
-            segments = request.path.removeprefix(LOOKUP).split("/", _LOOKUP_SEGMENTS_MAX)
+        if refused := self.refused_path:  # Nothing tells what the client would have sent next, or if it is a folder.
+            segments = refused.removeprefix(namespace).split("/", _LOOKUP_SEGMENTS_MAX)
             anything = {"read", "list", "scan", "create", "update", "patch", "delete"}
             yield namespace + "/".join(segments), anything
-            for at, folder in product(range(1, len(segments) + 1), ("data", "metadata")):
+            for at, folder in product(range(1, len(segments)), ("data", "metadata")):
                 yield namespace + "/".join([*segments[:at], folder, *segments[at:]]), anything
 
     def names(self) -> list[str]:

@@ -33,6 +33,7 @@ _TEST: Final = b'"operation":"update","namespace":{"id":"root"},"path":"%b' % TE
 """In the test record of a new device. A longer word is found faster."""
 _DENIED: Final = b"permission denied"
 """A refused look-up of a mount may lack the words of the path that its client wanted."""
+_REMOUNT: Final = "sys/remount"
 _SAMPLE_BYTES: Final = 1 << 16
 _SAMPLE_BLOCKS: Final = 64
 _WORDS_MAX: Final = 16
@@ -60,7 +61,7 @@ class Scanner:
         self._prefixes = tuple(each[:-1] for each in query.paths if each.endswith("*"))
         self._folders = tuple(f"{each}/" for each in self._paths)
         self._mounts = {*query.mounts.values()} or {each.partition("/")[0] + "/" for each in query.paths}
-        self._sufficient = (_TEST, _DENIED) if query.paths else (_TEST,)
+        self._sufficient = (_TEST, _DENIED, b'"path":"%b"' % _REMOUNT.encode()) if query.paths else (_TEST,)
         self._rows = Rows(query)
         self._periods: list[Period] = []
         self._enabled_ns = 0
@@ -147,11 +148,15 @@ class Scanner:
             return True
         objects = list(record.objects(query.mounts))
         fitting = [operations for path, operations in objects if not query.paths or self._fits(path)]
-        if (mount := record.refused_mount) and mount in self._mounts:
+        if record.refused_path in self._mounts:
             return True
+        if query.paths and not query.mounts and request.path == _REMOUNT and record.row().outcome in SUCCESSES:
+            self.note(
+                f"has a mount that was moved at {to_second(record.time_ns)}. Requests at its other path are not checked"
+            )
         is_routed = any(route.fits(*each, request.data) for route in query.routes for each in objects)
         if query.paths and not self._is_known:
-            self._is_folder |= any(path.startswith(self._folders) for path, _ in objects)
+            self._is_folder |= not fitting and any(path.startswith(self._folders) for path, _ in objects)
             is_meant = self._prefixes or not request.path.endswith("/") or request.operation in query.operations
             if (fitting or is_routed) and is_meant and record.row().outcome in SUCCESSES:
                 self._is_known = True

@@ -16,8 +16,9 @@ KV_ROUTES: Final = {
         *(("rotate", "update"), ("undelete", "update")),
     ),
     "delete": (("data", "delete"), ("delete", "update"), ("destroy", "update"), ("metadata", "delete")),
+    "list": tuple((section, operation) for section in ("metadata", "detailed-metadata") for operation in MEANT["list"]),
 }
-"""The requests that read, change and delete a versioned secret: the folder before its name, and the operation."""
+"""The requests that read, change, delete and list a versioned secret: the folder before its name, and the operation."""
 _OPERATIONS: Final = ("read", "list", "scan", "create", "update", "patch", "delete", "recover")
 _OTHER_NAMES: Final = {"get": "read", "put": "update", "post": "update", "write": "update"}
 

@@ -63,7 +63,7 @@ async def object_of(reader: Reader, path: str, operation: str = "") -> Object:
     """
     view, location = located(reader.view, path)
     await view.load_engines([location.mount] if location.mount else [])
-    asked = [resolve(reader.ctx, path, each) for each in ([operation] if operation else [*KV_ROUTES, "list"])]
+    asked = [resolve(reader.ctx, path, each) for each in ([operation] if operation else KV_ROUTES)]
     request = next((each for each in asked if not each.problem), asked[0])
     view, location = located(reader.view, request.path)
     if (mount := location.mount) is None or (engine := view.engine_of(mount)) is None:

@@ -185,6 +185,18 @@ def test_a_refused_look_up_of_a_mount_is_a_denial_for_the_path_behind_it(error, 
     assert ids(search(log, paths=(path,), operations=operations)) == [1]
 
 
+@pytest.mark.parametrize("path", ["hr/a/*", "hr/data/a/*", "hr/a"])
+def test_a_refused_look_up_of_a_folder_is_found_in_that_folder(path):
+    assert ids(search(refused(1, "sys/internal/ui/mounts/hr/a", mount_type="system"), paths=(path,))) == [1]
+
+
+def test_a_moved_mount_is_a_gap_unless_the_query_can_follow_it():
+    log = logged(1) + logged(2, "sys/remount", operation="update", mount_type="system")
+
+    assert "moved" in search(log, paths=("secret/db",)).incomplete[0]
+    assert search(log, paths=("secret/db",), mounts={"kv_1": "secret/"}).incomplete == []
+
+
 def test_the_metadata_of_a_secret_count_as_its_read_only_if_they_are_refused():
     log = refused(1, "secret/metadata/db") + logged(2, "secret/metadata/db")
 

@@ -260,3 +260,35 @@ def test_people_lock_themselves_out_only_on_purpose(site, person, ada):
     assert "You would lock yourself out" in text_of(herself.get(address))
     assert herself.submit(address, "revoke").status_code == 400
     assert "This was your own access" in text_of(herself.submit(address, "revoke", allow_self="on"))
+
+
+def test_single_sign_on_and_the_spelling_of_kv_are_a_quiet_line_and_no_warning(site, admin, ada):
+    role = {"role_type": "jwt", "user_claim": "sub", "bound_subject": "ci", "token_policies": [ada.team]}
+    site.write(f"auth/{site.auth('jwt')}/role/staff", **role)
+
+    page = admin.get(EXPLAIN, params={"path": f"secret/{ada.team}"})
+
+    (line,) = re.findall(r'(?s)<p class="muted notes">(.*?)</p>', page.text)
+    assert "Only the provider" in line
+    assert "kv-v2 mount" in line
+    assert "incomplete" not in text_of(page)
+    assert not re.search('class="alert[^"]*warning', page.text)
+
+
+@pytest.mark.slow
+def test_who_read_this_has_one_row_for_each_reader(site, admin, ada):
+    for _ in range(3):
+        site.api("GET", ada.secret, token=ada.client_token)
+
+    page = follow(admin, admin.get(ada.secret), "Who read this?")
+
+    assert re.search(rf"{ada.name} \S+ read {ada.secret} version 1 [^(]*? last of 4 OK", text_of(page))
+    assert [row["count"] for row in rows_of(follow(admin, page, "CSV")) if row["who"] == ada.name] == ["4"]
+
+
+def test_a_holder_by_another_route_is_shown_with_that_request(site, admin, ada):
+    site.write(ada.policy, policy=rule(f"secret/metadata/{ada.team}", "delete"))
+
+    page = admin.get(EXPLAIN, params={"path": f"secret/{ada.team}", "operation": "delete"})
+
+    assert f"from group {ada.team} by delete secret/metadata/{ada.team} Yes" in text_of(page)

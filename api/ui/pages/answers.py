@@ -41,8 +41,8 @@ class Answer(NamedTuple):
 
     @property
     def notes(self) -> list[str]:
-        """What was checked, and the limits that every such answer has."""
-        return [*self.data.get("checked", ()), *self.data.get("caveats", ())]
+        """The limits that every such answer has, and what was checked."""
+        return [*self.data.get("caveats", ()), *self.data.get("checked", ())]
 
 
 async def ask(ctx: PageContext, path: str, fields: Mapping[str, Any]) -> Answer:

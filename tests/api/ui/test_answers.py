@@ -268,7 +268,7 @@ def test_single_sign_on_and_the_spelling_of_kv_are_a_quiet_line_and_no_warning(s
 
     page = admin.get(EXPLAIN, params={"path": f"secret/{ada.team}"})
 
-    (line,) = re.findall(r'(?s)<p class="muted notes">(.*?)</p>', page.text)
+    (line,) = re.findall(r'(?s)<details class="muted notes">(.*?)</details>', page.text)
     assert "Only the provider" in line
     assert "kv-v2 mount" in line
     assert "incomplete" not in text_of(page)

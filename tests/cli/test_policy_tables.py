@@ -44,6 +44,7 @@ def test_only_a_granted_api_path_passes_without_a_route(served, tmp_path, line, 
         ("absent/creds/a", "absents/creds/a", 1),
         ("team-a/data/*", "team-b/data/db", 0),
         ("shop/data/*", "shop2/data/db", 0),
+        ("db-ro/creds/app", "db-rw/creds/app", 0),
         ("pay-eu/data/*", "pay-us/data/db", 0),
     ],
 )
@@ -54,6 +55,14 @@ def test_a_denied_api_path_needs_no_mount_unless_it_is_probably_misspelt(served,
     run = served("policy", "test", str(tmp_path / "app.test"))
 
     assert (run.code, "Nothing is mounted" in run.err) == (code, True)
+
+
+def test_a_path_that_the_policy_itself_grants_needs_no_data(served, tmp_path):
+    rules = (f'path "{path}" {{ capabilities = ["read"] }}' for path in ("absent/data/app/*", "absent/app/*"))
+    (tmp_path / "app.hcl").write_text("\n".join(rules))
+    (tmp_path / "app.test").write_text("file app.hcl\ndeny update absent/app/db")
+
+    assert served("policy", "test", str(tmp_path / "app.test")).code == 0
 
 
 def test_a_typo_that_was_copied_from_a_denying_rule_fails(served, tmp_path):

@@ -20,8 +20,8 @@ TEMPLATES_MAX: Final = 10
 """Templates that are tried for one request. Each try compiles the policies."""
 _MOUNT: Final = re.compile(r"(?:auth/)?[^/+]+/")
 _KV_MOUNT: Final = re.compile(r".+?/(?=(?:meta)?data/)")
-_LABEL: Final = re.compile(r"\d+|(?<=[-_.])[a-z]$")
-"""Tells siblings apart, such as `kv2` and `team-b`."""
+_LABEL: Final = re.compile(r"\d+|(?<=[-_.])[a-z]{1,2}$")
+"""Tells siblings apart, such as `kv2`, `team-b` and `db-ro`."""
 
 
 def likely_mistake(request: Resolved, policies: Iterable[Policy], owner: str) -> str:
@@ -34,7 +34,8 @@ def likely_mistake(request: Resolved, policies: Iterable[Policy], owner: str) ->
     rules = {each.removeprefix(namespace): is_granting for each, is_granting in whole if each.startswith(namespace)}
     kv_mounts = {found[0] for each in rules if (found := _KV_MOUNT.match(each))}
     relatives = [path.removeprefix(each) for each in kv_mounts if path.startswith(each)]
-    if relatives and not any(may_be_kv_path(each, is_open=False) for each in relatives):
+    is_granted = any(rules[it] and path.startswith(it.rstrip("*")) and it.strip("*") for it in rules)
+    if relatives and not is_granted and not any(may_be_kv_path(each, is_open=False) for each in relatives):
         return "The policy has rules for a kv-v2 mount here, but this path lacks data/ or metadata/."
     named = [(found[0], rules[it]) for it in rules if (found := _KV_MOUNT.match(it) or _MOUNT.match(it))]
     if any(is_granting and path.startswith(mount) for mount, is_granting in named):  # A denial may have the typo, too.

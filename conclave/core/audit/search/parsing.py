@@ -133,7 +133,7 @@ class Record(Struct):
 
     @property
     def refused_path(self) -> str:
-        """The path in a refused look-up, with a slash. With `-mount`, clients look up only the mount of their secret."""
+        """The path in a refused look-up, from the root namespace and with a last slash."""
         path = self.request.path
         is_refused = self.error and path.startswith(LOOKUP)
         return f"{self.request.namespace.path}{path.removeprefix(LOOKUP).rstrip('/')}/" if is_refused else ""
@@ -161,8 +161,9 @@ class Record(Struct):
         if source := request.recover_source_path:  # A copy from a snapshot can be read at its new path.
             yield from ((each, {"read", *operations}) for each in (source, _KV_SECTION.sub("/", source, count=1)))
         if refused := self.refused_path:  # Nothing tells what the client would have sent next, or if it is a folder.
-            segments = refused.removeprefix(namespace).split("/", _LOOKUP_SEGMENTS_MAX)
-            anything = {"read", "list", "scan", "create", "update", "patch", "delete"}
+            yield refused, (anything := {"read", "list", "scan", "create", "update", "patch", "delete"})
+            name = _KV_SECTION.sub("/", refused.removeprefix(namespace), count=1)  # The pages look up an API path.
+            segments = name.split("/", _LOOKUP_SEGMENTS_MAX)
             yield namespace + "/".join(segments), anything
             for at, folder in product(range(1, len(segments)), ("data", "metadata")):
                 yield namespace + "/".join([*segments[:at], folder, *segments[at:]]), anything

@@ -12,6 +12,7 @@ import io
 import math
 import re
 import time
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Final, TypeAlias
@@ -60,7 +61,8 @@ class Scanner:
         self._paths = {each.rstrip("/") for each in query.paths if not each.endswith("*")}
         self._prefixes = tuple(each[:-1] for each in query.paths if each.endswith("*"))
         self._folders = tuple(f"{each}/" for each in self._paths)
-        self._mounts = {*query.mounts.values()} or {each.partition("/")[0] + "/" for each in query.paths}
+        self._mounts = set(query.mounts.values())  # of the query's path; a file tells only by the requests for it
+        self._refusals: defaultdict[str, Rows] = defaultdict(partial(Rows, query))  # of what may be such a mount
         self._sufficient = (_TEST, _DENIED, b'"path":"%b"' % _REMOUNT.encode()) if query.paths else (_TEST,)
         self._rows = Rows(query)
         self._periods: list[Period] = []
@@ -106,6 +108,9 @@ class Scanner:
         first = min((each.first for each in self._periods), key=lambda edge: edge.time_ns, default=None)
         if first and self._enabled_ns > max(first.time_ns, self._query.since_ns):
             self.note(f"may lack records before {to_second(self._enabled_ns)}, when its device was enabled again")
+        for path, rows in self._refusals.items():  # With `-mount`, a client looks up only the mount.
+            for row in rows.found(()).rows if path in self._mounts or not self._mounts else ():
+                self._rows.add(row)
         found = self._rows.found(self._incomplete)
         known = {row.entity_id or row.name for row in found.rows}
         found.namesakes = {key: name for key, name in self._namesakes.items() if key not in known}
@@ -123,7 +128,9 @@ class Scanner:
         if record.is_test:
             self._enabled_ns = max(self._enabled_ns, record.time_ns)
             return
-        if not self._is_asked(record) or (query.policy and query.policy not in (auth.policies or ())):
+        is_asked, refused = self._is_asked(record), record.refused_path
+        is_above = refused and any(each.startswith(refused) for each in query.paths)
+        if not (is_asked or is_above) or (query.policy and query.policy not in (auth.policies or ())):
             return
         if query.who and record.is_before_login:
             return
@@ -139,7 +146,7 @@ class Scanner:
         if query.grouping is Grouping.READS and row.mount_type in ("kv", "generic", "approle"):
             row.fingerprints = logged_in(line)
         if row.time_ns >= query.since_ns and (not query.outcomes or row.outcome in query.outcomes):
-            self._rows.add(row)
+            (self._rows if is_asked else self._refusals[refused]).add(row)
 
     def _is_asked(self, record: Record) -> bool:
         """Tell whether a record has the query's object and operation, and note what it says about the query's path."""
@@ -148,8 +155,6 @@ class Scanner:
             return True
         objects = list(record.objects(query.mounts))
         fitting = [operations for path, operations in objects if not query.paths or self._fits(path)]
-        if record.refused_path in self._mounts:
-            return True
         if query.paths and not query.mounts and request.path == _REMOUNT and record.row().outcome in SUCCESSES:
             self.note(
                 f"has a mount that was moved at {to_second(record.time_ns)}. Requests at its other path are not checked"
@@ -160,6 +165,9 @@ class Scanner:
             is_meant = self._prefixes or not request.path.endswith("/") or request.operation in query.operations
             if (fitting or is_routed) and is_meant and record.row().outcome in SUCCESSES:
                 self._is_known = True
+                if request.mount_point and not query.mounts:
+                    namespace = request.namespace.path
+                    self._mounts.add(namespace + request.mount_point.removeprefix(namespace))
                 self._required += _other_words(query)
         return is_routed or any(not query.operations or not each.isdisjoint(query.operations) for each in fitting)
 

@@ -190,6 +190,15 @@ def test_a_refused_look_up_of_a_folder_is_found_in_that_folder(path):
     assert ids(search(refused(1, "sys/internal/ui/mounts/hr/a", mount_type="system"), paths=(path,))) == [1]
 
 
+def test_a_refused_look_up_of_the_mount_counts_for_its_secrets_but_not_that_of_a_folder():
+    looked_up = enumerate(("teams/hr", "teams/hr/a", "teams/hr/data/a/pay", "teams/it"), 1)
+    log = b"".join(refused(at, f"sys/internal/ui/mounts/{path}", mount_type="system") for at, path in looked_up)
+    served = logged(5, "teams/hr/data/a/pay", mount_point="teams/hr/")
+
+    assert ids(search(log + served, paths=("teams/hr/a/pay",))) == [5, 3, 1]
+    assert ids(search(log, paths=("teams/hr/a/pay",))) == [3, 2, 1]
+
+
 def test_a_moved_mount_is_a_gap_unless_the_query_can_follow_it():
     log = logged(1) + logged(2, "sys/remount", operation="update", mount_type="system")
 

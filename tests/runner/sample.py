@@ -11,12 +11,13 @@ WHOLE = (*TESTS, "tests/cli/test_no_ignored_flags.py")
 CASES_MAX = 3
 
 _EVERY = [
-    # Real processes. A cluster of three and the tutorial stay.
+    # Real processes. A cluster of three, the tutorial and one seed of the diary stay.
     (0, "advisories/test_processes agent/test_page agent/proxy/test_own_login agent/test_with_openbao"),
     (0, "api/ui/engines/test_database bench/suite/test_commits cli/backup/test_restoring compat/test_bao e2e/"),
     (0, "engines/database/test_mysql engines/database/test_shared_accounts engines/ldap/test_slapd"),
     (0, "kubernetes/test_operators storage/archive/test_providers telemetry/test_memory workers/test_three_nodes"),
     (1, "e2e/processes/test_cluster.py e2e/processes/test_quickstart e2e/setup_command/test_first_node"),
+    (1, "e2e/diary/"),
     (12, "client/test_origin e2e/acme/test_certificates e2e/processes/test_server.py"),
     (12, "engines/database/test_postgresql"),
     (6, "advisories/ agent/auth/test_auto_auth agent/test_process cli/test_approvals cli/backup/ cli/test_pki"),

@@ -84,7 +84,8 @@ SUITES = {
         "Vault's client, agent and proxy",
         _suite(
             "vault",
-            "tests/e2e/processes/test_recovery.py tests/e2e/processes/test_restored_accounts.py tests/cli tests/e2e/laptop",
+            "tests/e2e/processes/test_recovery.py tests/e2e/processes/test_restored_accounts.py tests/cli "
+            "tests/e2e/laptop tests/e2e/diary",
         ),
         "default vault gpg gpg-agent gpgconf",
     ),

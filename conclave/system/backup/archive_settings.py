@@ -22,6 +22,14 @@ NAME_RULE: Final = "has at most 128 letters, digits, `_`, `-` and `.`"
 RETAIN_MAX: Final = 10_000
 
 
+class Mark(Struct, frozen=True, array_like=True):
+    """A segment that the cluster has written. Without a `number`, only its date is known. New fields go last."""
+
+    until_ns: int = 0
+    number: int = 0
+    checksum: bytes = b""
+
+
 class ArchiveSettings(Struct, frozen=True, array_like=True):
     """The settings of one archive. New fields go last, with defaults.
 
@@ -40,6 +48,7 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
         inherits_retention: whether the previous owner may have raised its retention in writes that a promotion has lost.
         may_be_empty: from a write of the settings that finds no segment, until the first one. Later, that is a loss.
         reports_loss: whether the writer reports lost objects, which the next leader could not find out.
+        mark: renewed with each writer and each base. An archive that ends before it has lost objects.
     """
 
     storage_type: str = ""
@@ -63,6 +72,7 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
     inherits_retention: bool = False
     may_be_empty: bool = False
     reports_loss: bool = False
+    mark: Mark = Mark()
 
     def __repr__(self) -> str:
         return f"ArchiveSettings(url={self.url!r})"
@@ -74,7 +84,7 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
 
     def without_findings(self) -> "ArchiveSettings":
         """Leave out the fields that a writer changes without a restart."""
-        return structs.replace(self, may_be_empty=False, reports_loss=False)
+        return structs.replace(self, may_be_empty=False, reports_loss=False, mark=Mark())
 
     def keeping(self, interval_seconds: int, retain: int) -> "ArchiveSettings":
         """Return settings that also keep all that another owner's `interval` and `retain` keep."""

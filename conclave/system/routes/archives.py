@@ -47,7 +47,7 @@ IN_USE: Final = (
     "disable replication first"
 )
 FOLLOWED: Final = "this cluster is a DR secondary; it writes to this archive only after a promotion"
-BEGINS_AGAIN: Final = "the earlier backups of this archive are missing there, so it begins again without them"
+BEGINS_AGAIN: Final = "the newest backups of this archive are missing there, so it begins again without them"
 _UNSUPPORTED_TYPES: Final = {
     "azure-blob": '"local" with a shared directory, or "aws-s3" with another provider',
     "google-gcs": '"aws-s3" with an HMAC key, aws_s3_endpoint=storage.googleapis.com and aws_s3_region=auto',
@@ -218,17 +218,16 @@ class ArchiveOperations:
                 takes_over=body.take_over,
                 is_forced=body.force,
                 keeps_bases=_keeps_bases(body, changed),
+                may_begin_again=not body.take_over or body.path_prefix is not None,  # A take-over gives no backup up.
                 try_place=trial.run,
             )
             if pairings and before and before.is_behind and not settings.is_behind:
                 revoked = await revoked_pairings(await open_archive(settings, self.archives.allowed_paths), pairings)
         except StorageError as error:
             raise InvalidRequest(str(error)) from error
-        if before and before.location == settings.location and settings.may_be_empty:
-            if body.take_over and body.path_prefix is None:  # That decision says nothing of the missing backups.
-                settings = structs.replace(settings, may_be_empty=False)
-            elif not before.may_be_empty:
-                ctx.warn(BEGINS_AGAIN)
+        has_given_up = settings.mark != changed.mark or (settings.may_be_empty and not changed.may_be_empty)
+        if has_given_up and settings.location == changed.location:
+            ctx.warn(BEGINS_AGAIN)
         settings = structs.replace(settings, reports_loss=False)
         is_raised = (settings.interval_seconds, settings.retain) != (changed.interval_seconds, changed.retain)
         if is_raised and (body.keep_existing or body.take_over):

@@ -16,6 +16,7 @@ CHANGES: Final[dict[str, Change]] = {
         "without it, the archive counts as written"
     ),
     "system.backup.archive_settings:ArchiveSettings.reports_loss": Harmless("older leaders show only the gap"),
+    "system.backup.archive_settings:ArchiveSettings.mark": Harmless("without it, any segment counts as the newest"),
     "core.audit.search.parsing:_Request": NotStored("it only reads the lines of a log"),
     **dict.fromkeys(
         (

@@ -30,6 +30,7 @@ from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.errors import StorageError
 from conclave.system.backup.archive_settings import (
     ArchiveSettings,
+    Mark,
     has_been_paired,
     read_archives,
     read_pairings,
@@ -77,6 +78,7 @@ class Archiver:
         self._buffering = ENDED
         self._stored_breaks: dict[int, int] = {}
         self._known_checksums: dict[str, bytes] = {}
+        self._announced_marks: dict[str, Mark] = {}  # A leader of release 0.5.0 stores none.
         self._last_uploads: set[asyncio.Task[str]] = set()
         self._follow_metrics()
         if vault.is_sealed:
@@ -108,8 +110,10 @@ class Archiver:
             self._start_writer(name, wanted[name], is_final=name == final_name)
         for name, writer in self.writers.items():
             assert keyring is not None, "it comes with the settings"
+            copies = keyrings if name == role.archive else {}
+            if (keyring, copies.keys()) != (writer.committed_keyring, writer.keyrings.keys()):
+                writer.keyrings = copies  # Each encryption differs, and the writer would send it again.
             writer.committed_keyring, writer.root_keys = keyring, root_keys
-            writer.keyrings = keyrings if name == role.archive else {}
             writer.is_replicated = name == role.archive
         vault.role_gate.standing.has_secondaries = keyring is not None and has_been_paired(vault.store.reading())
         self._watch(self.writers.get(role.archive))
@@ -137,7 +141,9 @@ class Archiver:
         return archives, role, keyring, encrypt_keyrings(keyring, pairings), root_keys
 
     def _start_writer(self, name: str, settings: ArchiveSettings, *, is_final: bool) -> None:
-        status = Status(settings)
+        status, announced = Status(settings), self._announced_marks.pop(name, Mark())
+        if not settings.may_be_empty:
+            status.mark = settings.mark if settings.mark.until_ns else announced
         if settings.reports_loss:
             status.report_loss()
         is_inherited = settings.owner != self._vault.membership.cluster_id
@@ -195,7 +201,7 @@ class Archiver:
 
     async def _open(self, status: Status) -> Archive:
         await self.await_last_uploads()
-        return await open_archive(status.settings, self._allowed_paths, was_written=lambda: status.was_written)
+        return await open_archive(status.settings, self._allowed_paths, mark=lambda: status.mark)
 
     def state_dropped(self) -> None:
         """End the segments of a state that is being replaced."""
@@ -315,11 +321,9 @@ class Archiver:
             settings = settings.keeping(*status.inherited_retention)
         if not self._vault.jobs.is_paused:  # It runs its jobs now, so a later node with `pause_jobs` may be its copy.
             settings = structs.replace(settings, ignores_pause=False)
-        may_be_empty, reports_loss = (
-            settings.may_be_empty and not status.head,
-            status.faults.get("verification") == LOST,
-        )
-        settings = structs.replace(settings, may_be_empty=may_be_empty, reports_loss=reports_loss)
+        settings = structs.replace(settings, reports_loss=status.faults.get("verification") == LOST)
+        if status.mark:
+            settings = structs.replace(settings, may_be_empty=False, mark=status.mark)
         if status.head and has_generations(self._vault):  # The right to replace a claim ends with its use.
             generation = max(settings.generation, status.head.generation)
             settings = structs.replace(settings, generation=generation, replaced_claim=0)
@@ -352,6 +356,9 @@ class Archiver:
             announced = next((peer.snapshots for peer in peers if peer.is_leader), SnapshotStatus())
             index, archives = announced.archived_index, announced.archives
             self._known_checksums |= {it.name: it.known_checksum for it in announced.archives if it.known_checksum}
+            self._announced_marks |= {
+                it.name: Mark(it.newest_seconds * NANOSECONDS) for it in archives if it.newest_seconds
+            }
         self.buffer.trim(index)
         gate.note_look(self._look(archives))
 

@@ -8,7 +8,7 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Header, Segment
 from conclave.storage.errors import Corrupt, InColdStorage, ReadDenied
 from conclave.storage.state.writeset import WriteSet
-from conclave.system.backup.archive_settings import Pairing
+from conclave.system.backup.archive_settings import Mark, Pairing
 from conclave.system.backup.archiving.ownership import revoked_pairings
 
 
@@ -52,6 +52,16 @@ def _has_entry(segment: Segment, time_ns: int) -> bool:
         times = (WriteSet.decode(it.data).time_ns for it in segment.entries)
         return segment.header.last.time_ns == time_ns or time_ns in times
     return False
+
+
+async def reaches(archive: Archive, mark: Mark) -> bool:
+    """Tell whether an archive has the marked segment, or one that is as late. Numbers alone repeat in another archive."""
+    if mark.number and (await archive.store.read(archive.segment_name(mark.number)) or b"").endswith(mark.checksum):
+        return True
+    try:
+        return (newest := await newest_header(archive)) is not None and newest.until_ns >= mark.until_ns
+    except Corrupt:  # The writer reports a damaged last segment.
+        return True
 
 
 async def newest_header(archive: Archive) -> Header | None:

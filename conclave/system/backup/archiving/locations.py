@@ -1,7 +1,6 @@
 """Opens the place of an archive, and checks it when it is configured."""
 
 import asyncio
-import contextlib
 import os
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
@@ -19,7 +18,8 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.directory import DirectoryStore
 from conclave.storage.archive.objects import Stamp
 from conclave.storage.errors import ObjectStoreError
-from conclave.system.backup.archive_settings import RETAIN_MAX, ArchiveSettings
+from conclave.system.backup.archive_settings import RETAIN_MAX, ArchiveSettings, Mark
+from conclave.system.backup.archiving.evidence import reaches
 from conclave.system.backup.archiving.ownership import owned
 from conclave.system.backup.schedule import NoSpace, require_space
 
@@ -27,9 +27,9 @@ NOT_ALLOWED: Final = (
     'the directory (path_prefix) must be an absolute path without "..", within allowed_paths; '
     "set that in the snapshots block of each node's configuration, and restart the nodes"
 )
-EMPTY: Final = (
-    "{0} has none of the backups that were written there, so no new ones are written; mount the share on every node. "
-    "If they are gone for good, run `conclave backup enable {0}` again"
+OUTDATED: Final = (
+    "{0} lacks the newest backups, so no new ones are written; mount the share on every node. "
+    "If they are gone for good, or on a node's own disk, then run `conclave backup enable {0}` again"
 )
 NO_CONDITIONS: Final = (
     "this server ignores or rejects conditional writes (If-None-Match), so two writers could overwrite each other; "
@@ -42,7 +42,7 @@ async def open_archive(
     allowed_paths: Sequence[Path],
     *,
     may_create: bool = False,
-    was_written: Callable[[], bool] = lambda: False,
+    mark: Callable[[], Mark | None] = lambda: None,
 ) -> Archive:
     """Return the archive that the settings name, or raise `ObjectStoreError`. For the flags, see `_LimitedDirectory`."""
     if settings.storage_type != "local":
@@ -51,7 +51,7 @@ async def open_archive(
     path = Path(settings.path_prefix)
     if not path.is_absolute() or ".." in path.parts or not settings.path_prefix.isprintable():
         raise ObjectStoreError(NOT_ALLOWED)
-    directory = _LimitedDirectory(settings, allowed_paths, may_create=may_create, was_written=was_written)
+    directory = _LimitedDirectory(settings, allowed_paths, may_create=may_create, mark=mark)
     await directory.resolve()
     return directory.archive
 
@@ -64,12 +64,14 @@ async def checked(
     takes_over: bool,
     is_forced: bool,
     keeps_bases: bool,
+    may_begin_again: bool,
     try_place: Callable[[Archive, ArchiveSettings], Awaitable[bool]],
 ) -> ArchiveSettings:
     """Try the place of changed settings, and return them with the findings. Another cluster's archive is only read.
 
     Args:
         keeps_bases: whether `retain` grows to the number of bases in the place, and in a take-over to its last retention.
+        may_begin_again: whether a place that lacks the newest backups counts as a new one.
         try_place: `Trial.run`.
 
     Raises:
@@ -77,6 +79,11 @@ async def checked(
     """
     archive = await open_archive(structs.replace(settings, local_max_space=0), allowed_paths, may_create=True)
     if own := await owned(vault, archive, settings, takes_over=takes_over, is_forced=is_forced):
+        is_known = own.url == archive.store.url()
+        if is_known and (settings.may_be_empty or not may_begin_again or await reaches(archive, own.mark)):
+            own = structs.replace(own, may_be_empty=own.may_be_empty and settings.may_be_empty)
+        else:
+            own = structs.replace(own, url="", mark=Mark())
         settings = structs.replace(own, is_conditional=await try_place(archive, own))
     if keeps_bases and (count := len(await archive.bases())) > settings.retain:
         settings = structs.replace(settings, retain=min(count, RETAIN_MAX))
@@ -92,7 +99,7 @@ class _LimitedDirectory(DirectoryStore):
     """A directory that stays within `allowed_paths` and `local_max_space`, and leaves space for the node's own data.
 
     Only its configuration creates it. Later, a missing directory is an outage, such as an unmounted share.
-    Once `was_written`, so is one without objects: it may be a mount point on this node's own disk.
+    So is one that ends before `mark`, unless that is None: it may be a mount point on this node's own disk.
     """
 
     def __init__(
@@ -101,12 +108,12 @@ class _LimitedDirectory(DirectoryStore):
         allowed_paths: Sequence[Path],
         *,
         may_create: bool,
-        was_written: Callable[[], bool],
+        mark: Callable[[], Mark | None],
     ) -> None:
         super().__init__(Path(settings.path_prefix))
         self.archive = Archive(self, settings.file_prefix)
         self._allowed_paths = allowed_paths
-        self._may_create, self._was_written = may_create, was_written
+        self._may_create, self._mark = may_create, mark
         self._bytes_max = settings.local_max_space
         self._stored_bytes: int | None = None  # None: to be measured
         self._uploading_bytes = 0
@@ -114,11 +121,14 @@ class _LimitedDirectory(DirectoryStore):
     async def resolve(self) -> None:
         """Follow symbolic links, so that a directory has one URL; raises like `check`."""
         self._path = Path(await self._run("use", "", lambda: os.path.realpath(self._path)))
+        self._unchecked = Archive(DirectoryStore(self._path), self.archive.file_prefix)
         await self.check()
 
     async def check(self, wanted_bytes: int = 0) -> None:
         """Raise `ObjectStoreError` unless this much may be written. A symbolic link can appear at any time."""
         await self._run("use", "", partial(self._check_disk, wanted_bytes))
+        if (mark := self._mark()) and not await reaches(self._unchecked, mark):
+            raise ObjectStoreError(OUTDATED.format(self._path))
         if not (wanted_bytes and self._bytes_max):
             return
         if self._stored_bytes is None:
@@ -137,19 +147,11 @@ class _LimitedDirectory(DirectoryStore):
                 raise ObjectStoreError(NOT_ALLOWED)
         if not (self._may_create or self._path.is_dir()):
             raise ObjectStoreError(f"{self._path} is missing; mount it, or write the settings again to create it")
-        if self._was_written() and not self._has_objects():
-            raise ObjectStoreError(EMPTY.format(self._path))
         try:
             if wanted_bytes:
                 require_space(self._path, wanted_bytes)
         except NoSpace as error:
             raise ObjectStoreError(str(error)) from error
-
-    def _has_objects(self) -> bool:
-        with contextlib.suppress(FileNotFoundError), os.scandir(self._path / self.archive.segment_directory) as files:
-            if any(file.name.endswith(".seg") for file in files):  # Unlike a glob, this does not read all names.
-                return True
-        return any(self._path.glob(f"{self.archive.file_prefix}-{'[0-9]' * 12}-*.snap"))
 
     @override
     async def read(self, name: str) -> bytes | None:
@@ -159,8 +161,8 @@ class _LimitedDirectory(DirectoryStore):
 
     @override
     async def list(self, directory: str = "", *, after: str = "", before: str = "") -> dict[str, int]:
-        if not (sizes := await super().list(directory, after=after, before=before)):
-            await self.check()
+        sizes = await super().list(directory, after=after, before=before)
+        await self.check()
         return sizes
 
     @override

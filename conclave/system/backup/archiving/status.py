@@ -9,7 +9,7 @@ from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.storage.archive.segment import Base, Header
 from conclave.storage.archive.times import Period, Times
-from conclave.system.backup.archive_settings import ArchiveSettings
+from conclave.system.backup.archive_settings import ArchiveSettings, Mark
 
 log = logging.getLogger(__name__)
 
@@ -31,6 +31,7 @@ class Status(Struct):
         pause: why nothing is written; empty while the writer runs.
         faults: the present failure of each kind of work; empty if it succeeds.
         head: the last stored segment.
+        mark: for the settings; None while the archive may be empty.
         highest: a segment of the highest generation at the last survey. After a loss, it can lie before `head`.
         periods: the restorable ones at the last survey; None before the first.
         written: the periods that have grown since then, by the names of their bases.
@@ -49,6 +50,7 @@ class Status(Struct):
     faults: dict[str, str] = {}
     consecutive_errors: int = 0
     head: Header | None = None
+    mark: Mark | None = None
     highest: Header | None = None
     periods: list[Period] | None = None
     written: dict[str, Period] = {}
@@ -70,10 +72,6 @@ class Status(Struct):
     @property
     def state(self) -> str:
         return "paused" if self.pause else "failing" if self.fault else "running"
-
-    @property
-    def was_written(self) -> bool:
-        return not self.settings.may_be_empty
 
     def note_written(self, header: Header) -> None:
         """Offer the times up to a stored segment, until the next survey."""

@@ -1,7 +1,7 @@
 """Tries the place of an archive from every member, because each may become its writer.
 
 * A member reads an object of the leader, which shows that both use the same place. Then it runs its own probe.
-* A voter's failure rejects a new place. For a place in use it is a warning, so that it never blocks an urgent change.
+* A voter's failure rejects a new place, or a new beginning. Otherwise it is a warning, so that it blocks no urgent change.
 * The settings have credentials, so the barrier encrypts them between members.
 """
 
@@ -33,7 +33,7 @@ RESPONSE_SECONDS_MAX: Final = STEP_SECONDS_MAX + 5
 SILENT_SECONDS_MAX: Final = 3.0
 """A member that has been silent for longer is not asked."""
 NOT_SHARED: Final = "it does not find an object that the active node has just stored"
-SHARE_DIRECTORY: Final = "all nodes must share the directory, and run with the same user id"
+SHARE_DIRECTORY: Final = "mount the share on the leader and on all other nodes, and run them with the same user id"
 _UNREACHABLE: Final = "does not respond"
 _LOCATION: Final = hashlib.sha256(TRIAL_PREFIX).digest()
 

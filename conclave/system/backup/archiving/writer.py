@@ -34,11 +34,11 @@ from conclave.storage.barrier.keyring import unwrap_keyring
 from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.storage.errors import Corrupt, ObjectStoreError, SnapshotMismatch, WrongKey
 from conclave.storage.state.writeset import WriteSet
-from conclave.system.backup.archive_settings import read_pairings
+from conclave.system.backup.archive_settings import Mark, read_pairings
 from conclave.system.backup.archiving.bases import Bases
 from conclave.system.backup.archiving.buffer import Buffer, position_of
 from conclave.system.backup.archiving.chain import Chain, TakenOver
-from conclave.system.backup.archiving.evidence import proven_lack
+from conclave.system.backup.archiving.evidence import proven_lack, reaches
 from conclave.system.backup.archiving.history import is_ahead, stored_breaks
 from conclave.system.backup.archiving.ownership import HEARTBEAT_SECONDS, PRIMARY_HEARTBEAT_SECONDS
 from conclave.system.backup.archiving.retention import announced_retention
@@ -85,7 +85,7 @@ class Writer:
         keyrings: for the secondaries. They go into its first segment, the next after a change, and each with a new base.
         is_replicated: whether this is the archive of replication.
         final_segment: the one with which it has ended.
-        look: how far it has come with the comparison of the archive and the log; `on_looked` follows a change.
+        look: how far it has come with the comparison of the archive and the log; `on_looked` follows a change, or a new mark.
         lack: set with the pause, if this cluster has gone back in time.
     """
 
@@ -127,6 +127,7 @@ class Writer:
         self._wake = asyncio.Event()
         self._waiters: list[asyncio.Event] = []
         self._next_base: Base | None = None  # verified, and not named yet
+        self._marked_base: Base | None = None  # of the last segment that it has written and marked
         self._swap: _Swap | None = None
         self._checked_seconds = self._appended_seconds = float("-inf")
         self._wants_heartbeat = True
@@ -312,13 +313,16 @@ class Writer:
         self._note_look(Look.DONE)
         if self.must_await_operator(self._chain.head.header if self._chain.head else None):
             raise ObjectStoreError(EMPTIED)
-        if self._chain.is_broken or self._has_lost_all:
+        if self._chain.is_broken or await self._has_lost_end():
             self.status.report_loss()
         await self._send()
 
-    @property
-    def _has_lost_all(self) -> bool:
-        return self.status.was_written and self._chain.head is None
+    async def _has_lost_end(self) -> bool:
+        """The head alone proves nothing, because the listing of a share can lag."""
+        head, mark = self._chain.head, self.status.mark
+        if mark is None or (head and head.header.until_ns >= mark.until_ns):
+            return False
+        return not await reaches(self._chain.archive, mark)
 
     def _is_authentic(self, segment: Segment) -> bool:
         keyring = self.committed_keyring
@@ -344,8 +348,16 @@ class Writer:
                 self.needed_index = head.header.last.index
             if head and is_own and not self._chain.is_broken:
                 self.status.note_written(head.header)
+                self._renew_mark(head)
             if is_own and self._tasks:
                 self._start("upkeep", self._keep_up, SEGMENT_RETRY_SECONDS)
+
+    def _renew_mark(self, head: Segment) -> None:
+        """Mark this writer's first segment, and the first of each base. Without a mark, take the one that it has found."""
+        base, mark = head.header.base if self._chain.written_sizes else None, self.status.mark
+        if not self.is_final and (base not in (None, self._marked_base) or not (mark and mark.number)):
+            self.status.mark, self._marked_base = Mark(head.header.until_ns, head.header.number, head.checksum), base
+            self.on_looked()
 
     async def _claim(self) -> None:
         """Stop the previous owner, with a tag that its secondaries can check. Without its key term, the reset claims."""
@@ -502,7 +514,7 @@ class Writer:
     def _lost_since_ns(self, date_ns: int) -> int:
         """Estimate the oldest time of an archive that this writer has found without segments; 0 if none is lost."""
         retained_ns = self._settings.interval_seconds * self._settings.retain * NANOSECONDS
-        return max(1, date_ns - retained_ns) if self._has_lost_all else 0
+        return max(1, date_ns - retained_ns) if self.status.mark and not self._chain.head else 0
 
     def _is_base_due(self) -> bool:
         head = self.status.head

@@ -104,17 +104,16 @@ async def test_other_files_and_folders_are_no_archive(tmp_path):
         assert node.files("seg") == []
 
 
-@pytest.mark.parametrize("suffix", ["seg", "snap"])
 @on_loop
-async def test_a_directory_that_lost_a_part_between_two_leaders_reports_it_and_goes_on(tmp_path, suffix):
+async def test_a_directory_that_lost_its_bases_between_two_leaders_reports_it_and_goes_on(tmp_path):
     async with archived(tmp_path) as node:
         async with election(node):
-            for file in node.files(suffix):
+            for file in node.files("snap"):
                 file.unlink()
 
         await node.status(lambda it: it["newest_time"], state="failing", reason=LOST)
 
-        assert node.files(suffix)
+        assert node.files("snap")
 
 
 @WITH_AND_WITHOUT_SEGMENTS

@@ -452,9 +452,10 @@ async def test_an_archive_from_a_paused_node_heeds_pause_jobs_once_the_cluster_h
 @on_loop
 async def test_an_archive_without_segments_keeps_its_newest_bases(tmp_path):
     async with archived(tmp_path, sync_interval=0, retain=2) as node:
-        [first], (_, records) = node.files("snap"), await node.write("a")
+        [first] = node.files("snap")
 
         await node.next_base()
+        _, records = await node.write("a")
         status = await node.next_base()
 
         await until(lambda: not first.exists())

@@ -93,7 +93,8 @@ def test_a_large_batch_is_served_in_a_worker_and_its_records_hide_it(worker, tmp
     )
     log = (tmp_path / "audit.log").read_text()
     assert plaintext not in log
-    assert len(json.loads(log.splitlines()[-1])["request"]["data"]["batch_input"]) > LARGE_MEMBERS
+    data = json.loads(log.splitlines()[-1])["request"]["data"]
+    assert list(data) == ["omitted_bytes"] if token else len(data["batch_input"]) > LARGE_MEMBERS
 
 
 def test_a_large_read_is_repeated_if_the_devices_change_while_it_is_hashed(worker, tmp_path, monkeypatch):

@@ -46,8 +46,7 @@ def revoke(call: Call) -> int:
         raise CommandError("Nothing is changed. To lock yourself out, add -allow-self.")
     if answer["actions"]:
         call.confirm([*remarks(answer), *_actions(answer).splitlines()])
-    replaced = call.flags.strings("replaced")  # An older server rejects the field.
-    answer = _ask(call, allow_self=allows_self, **({"replaced": replaced} if replaced else {}))
+    answer = _ask(call, allow_self=allows_self)
     if not show_answer(call, answer, _REMAINING, left := answer["remaining"]):
         call.out(_actions(answer) + "\n")
         has_gaps = set(answer["incomplete"]).difference(answer.get("caveats", ()))
@@ -60,6 +59,8 @@ def revoke(call: Call) -> int:
 
 
 def _ask(call: Call, **fields: object) -> dict[str, Any]:
+    if replaced := call.flags.strings("replaced"):  # An older server rejects the field.
+        fields["replaced"] = replaced
     with doing("Error revoking access"):
         return ask(call, "POST", "sys/access/revoke", {"name": call.argument(0), **fields})
 

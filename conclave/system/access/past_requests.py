@@ -93,6 +93,8 @@ async def _of_name(node: LocalNode, ctx: RequestContext, query: Query, name: str
         found.incomplete.append("The log has a shared role only by name, in any mount, and not for child tokens.")
         return found
     people = await search_members(node, Query(who=(name,), grouping=Grouping.PEOPLE), SECONDS_MAX / 2)
+    here = reader.view.namespace.path
+    people.rows = [row for row in people.rows if row.namespace.startswith(here)]
     try:
         who = name if person and not people.rows else person_in(people, name)
     except ValueError as error:
@@ -100,7 +102,8 @@ async def _of_name(node: LocalNode, ctx: RequestContext, query: Query, name: str
     login = max((each.name for each in people.rows), default="")
     logins = [each.spelling for each in person.logins] if person else [login or name]  # for failed logins
     found = await search_members(node, replace(query, who=(who, *logins)), SECONDS_MAX / 2)
-    rows = [replace(row, name=row.name or login) for row in found.rows]
+    own = (it for it in found.rows if (it.namespace == here if it.is_failed_login else it.namespace.startswith(here)))
+    rows = [replace(row, name=row.name or login) for row in own]
     return replace(found, rows=rows, incomplete=found.incomplete + unchecked(people.namesakes))
 
 
@@ -118,7 +121,9 @@ async def _of_entity(node: LocalNode, reader: Reader, query: Query, person: Pers
         if row.entity_id in similar or (row.entity_id and row.token_namespace_id == reader.view.namespace.id)
     }
     found.incomplete += reader.incomplete + unchecked({each: others[each] for each in others.keys() - ids})
-    return replace(found, rows=[row for row in found.rows if row.entity_id in ids or row.is_failed_login])
+    here = reader.view.namespace.path
+    rows = [row for row in found.rows if row.entity_id in ids or (row.is_failed_login and row.namespace == here)]
+    return replace(found, rows=rows)
 
 
 def _name(root: StateView, row: Row) -> str:

@@ -23,7 +23,6 @@ NEED_THE_PACKAGE = {
     "cli.commands.setup",
     "cli.commands.snapshot",  # inspect and verify
     "cli.commands.take_over",  # -config
-    "client.connection",  # the requests of the Kubernetes plugins
     "migration.kv.inputs",  # very large files
     "cli.commands.server",
 }

@@ -192,3 +192,29 @@ def test_a_new_mount_at_the_path_of_a_moved_one_proves_nothing(vault, dave):
     vault.write("old/a", {"password": "second"})
 
     assert left(vault) == {"old/a": "not checked"}
+
+
+@pytest.mark.parametrize("folder", ["secret/data/", "old/"])
+@pytest.mark.parametrize("after", [{"url": "postgres://app:Tr0ub4dor@db2"}, {}])
+def test_an_unchanged_user_name_does_not_hide_a_doubt_about_the_password(vault, dave, folder, after):
+    def write(data):
+        vault.advance(1)
+        vault.write(f"{folder}db", {"data": data} if "data" in folder else data)
+        vault.advance(1)
+
+    vault.mount("kv", "old")
+    write({"username": "app", "url": "postgres://app:Tr0ub4dor@db1"})
+    dave.read(f"{folder}db")
+    write({"username": "app", **after})
+
+    (row,) = revoke(vault, replaced=[f"{folder}db"])["remaining"]
+
+    assert "username; not checked" in row["detail"]
+
+
+def test_the_removal_of_a_user_name_needs_no_replacement(vault, dave):
+    put(vault, vault, "db", username="app", password="first")
+    dave.read("secret/data/db")
+    put(vault, vault, "db", password="second")
+
+    assert left(vault) == {}

@@ -206,7 +206,7 @@ def test_a_secret_is_listed_while_it_has_a_value_that_they_saw(audited, dave):
     for path in "data/deleted", "metadata/removed", "metadata/again":
         audited.delete(f"secret/{path}")
     for name in "replaced", "again":
-        audited.write(f"secret/data/{name}", {"data": {"a": "3"}})
+        audited.write(f"secret/data/{name}", {"data": {"a": "3", "b": "4"}})
 
     left = {each["path"]: each["detail"].partition("; ")[2] for each in revoke(audited)["remaining"]}
 

@@ -247,3 +247,28 @@ def test_the_judged_routes_do_not_tell_whether_a_hidden_secret_exists(vault):
     ]
 
     assert str(answers[0].data).replace("pay", "new") == str(answers[1].data)
+
+
+@pytest.mark.slow
+def test_a_failed_login_counts_only_in_its_namespace(vault):
+    user_with(vault, TEXT["policy"])
+    vault.write("sys/namespaces/team")
+    vault.write("team/sys/auth/userpass", {"type": "userpass"})
+    vault.write("team/auth/userpass/users/bob", {"password": "pw"})
+    with pytest.raises(InvalidRequest):
+        vault.write("team/auth/userpass/login/bob", {"password": "wrong"})
+
+    found = [vault.read("sys/audit-search", query={"who": name}).data["requests"] for name in ("bob", "team/bob")]
+
+    assert [[row["outcome"] for row in rows] for rows in found] == [["ok"], ["failed"]]
+
+
+def test_a_role_of_the_other_kind_is_pointed_out(vault):
+    vault.mount("database")
+    connection = {"plugin_name": "postgresql-database-plugin", "connection_url": "postgresql://u:p@127.0.0.1:1/a"}
+    vault.write("database/config/shop", connection | {"allowed_roles": "*", "verify_connection": False})
+    vault.write("database/roles/app", {"db_name": "shop", "creation_statements": 'CREATE ROLE "{{name}}"'})
+
+    assert "Did you mean 'database/creds/app'?" in who(vault, "read database/static-creds/app")[1][0]
+    assert "Did you mean 'database/creds/app'?" in who(vault, "read database/creds/apq")[1][0]
+    assert who(vault, "read database/creds/app") == ({}, [])

@@ -4,7 +4,7 @@ from base64 import b64encode
 
 import pytest
 
-from conclave.system.access.exposure.values import parts_of, secrets_in
+from conclave.system.access.exposure.values import may_have, secrets_in
 
 TOKEN = "x7Kq92LmPz04Rt5Vw8Yb"
 
@@ -24,6 +24,11 @@ TOKEN = "x7Kq92LmPz04Rt5Vw8Yb"
         ("pw", "Bearer pw"),
         ({"db": {"host": "db1", "password": "pw"}}, {"other": ["db2", "pw"]}),
         (1234, "1234"),
+        ("https://a.example/x?auth=Tr0ub4dor", "ftp://b.test/y?auth=Tr0ub4dor"),
+        ('{"api_key":"old1","pw":"Tr0ub4dor"}', '{"api_key":"new1","pw":"Tr0ub4dor"}'),
+        ("k9(Xq;7&Lm?2z", "password=k9(Xq;7&Lm?2z"),
+        ("Tr0ub4dor", "mysql -uapp -pTr0ub4dor"),
+        (" ".join(f"word{each}" for each in range(300)), "other"),
         *(
             (text.format("db1"), text.format("db2"))
             for text in (
@@ -38,7 +43,7 @@ TOKEN = "x7Kq92LmPz04Rt5Vw8Yb"
     ],
 )
 def test_a_kept_password_is_found(before, after):
-    assert secrets_in(before) & parts_of(after)
+    assert may_have(after, secrets_in(before))
 
 
 @pytest.mark.parametrize(
@@ -48,14 +53,18 @@ def test_a_kept_password_is_found(before, after):
             "postgres://app:old@prod-cluster-0123456789.example:5432/shop",
             "postgres://app:new@prod-cluster-0123456789.example:5432/shop",
         ),
-        ("postgres://app@db1", "postgres://app@db2"),
-        ("host=db password=old", "host=db password=new"),
-        ("db1:5432", "db2:5432"),
+        ("postgres://app:old@db/shop?sslmode=require", "postgres://app:new@db/shop?sslmode=require"),
+        ("host=db1 password=old", "host=db2 password=new"),
+        ("old-password", "new-password"),
+        tuple(f"eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhIn0.{each}" for each in ("c2lnbmF0dXJlMQ", "c2lnbmF0dXJlMg")),
         ("pw-1", "pw-10"),
         ("correct horse", "battery staple"),
-        tuple(f"-----BEGIN PRIVATE KEY-----\n{each}\n-----END PRIVATE KEY-----\n" for each in ("MIIa", "MIIb")),
+        tuple(
+            f"-----BEGIN PRIVATE KEY-----\nb3BlbnNzaC1r\n{each}\n-----END PRIVATE KEY-----\n"
+            for each in ("MIIa", "MIIb")
+        ),
         ({"password": "old", "tls": True, "note": ""}, {"password": "new", "tls": True, "note": ""}),
     ],
 )
 def test_a_replaced_password_is_not_found(before, after):
-    assert not secrets_in(before) & parts_of(after)
+    assert not may_have(after, secrets_in(before))

@@ -12,12 +12,10 @@ from typing import Any, Final
 from msgspec import Raw, Struct, json
 
 from conclave.core.audit.search.query import SUCCESSES, Outcome, Row
-from conclave.core.audit.search.spellings import counts_as
+from conclave.core.audit.search.spellings import LOOKUP, counts_as
 from conclave.formats.timestamps import parse_rfc3339
 
 TEST_PATH: Final = "sys/audit/test"
-LOOKUP: Final = "sys/internal/ui/mounts/"
-"""Clients look up the mount of a kv path here, and stop if that is refused."""
 _LOOKUP_SEGMENTS_MAX: Final = 8
 """Of the mount in such a path."""
 _STARTS_MAX: Final = 8

@@ -8,7 +8,7 @@ from msgspec import Raw, Struct, structs
 
 from conclave.core.audit.search.fingerprints import FINGERPRINTS_MAX
 from conclave.core.audit.search.periods import to_second
-from conclave.core.audit.search.spellings import operation_of, path_of
+from conclave.core.audit.search.spellings import LOOKUP, operation_of, path_of
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import parse_deadline, parse_moment, rfc3339
 
@@ -260,9 +260,9 @@ def doubt(query: Query, found: Found) -> str:
     path = query.paths[0]
     if found.is_folder:
         return f"The requests in the folder {path}/ are left out. To include them, end the path with a slash."
-    return (
-        "" if found.rows else f"The log has no served request for {path}. Check its spelling; a folder ends in a slash."
-    )
+    if any(not row.path.startswith(LOOKUP) for row in found.rows):  # A look-up of the mount fits any spelling.
+        return ""
+    return f"The log has no served request for {path}. Check its spelling; a folder ends in a slash."
 
 
 def coverage(query: Query, found: Found) -> list[str]:

@@ -20,10 +20,10 @@ from typing import Final, TypeAlias
 from conclave.core.audit.chain.files import LogFile
 from conclave.core.audit.chain.links import link_of
 from conclave.core.audit.search.fingerprints import logged_in
-from conclave.core.audit.search.parsing import LOOKUP, TEST_PATH, Record, is_cut, record_of
+from conclave.core.audit.search.parsing import TEST_PATH, Record, is_cut, record_of
 from conclave.core.audit.search.periods import Edge, Period, gaps, to_second
 from conclave.core.audit.search.query import SUCCESSES, Found, Grouping, Outcome, Query, Rows
-from conclave.core.audit.search.spellings import MEANT
+from conclave.core.audit.search.spellings import LOOKUP, MEANT
 from conclave.formats.text import TextError
 from conclave.sdk.names import bare_name, without_realm
 

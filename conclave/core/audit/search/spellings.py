@@ -7,6 +7,8 @@ about the log share these tables.
 import re
 from typing import Final
 
+LOOKUP: Final = "sys/internal/ui/mounts/"
+"""Clients look up the mount of a kv path here, and stop if that is refused."""
 MEANT: Final = {"update": ("update", "patch", "create", "recover"), "list": ("list", "scan")}
 """The operations that a question about one of them includes."""
 KV_ROUTES: Final = {

@@ -26,7 +26,7 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation
 from conclave.sdk.engine.reports import Certificates
 from conclave.sdk.errors import NotFound, RequestError
-from conclave.system.access.exposure.values import leaves, parts_of, secrets_in
+from conclave.system.access.exposure.values import leaves, may_have, parts_of, secrets_in
 from conclave.system.access.people import command_in
 from conclave.system.access.reader import PIECE, Reader, run_handler
 from conclave.system.audit_search.members import is_logged_as
@@ -34,6 +34,10 @@ from conclave.system.audit_search.members import is_logged_as
 NOT_CHECKED: Final = "not checked"
 _GONE: Final = "it is moved or deleted; replace it where it is used"
 _WITHOUT_VALUES: Final = re.compile(r"config$|(?:(?:detailed-)?metadata|subkeys|(?:un)?delete|destroy|rotate)/")
+_PUBLIC_KEYS: Final = frozenset({"database", "db", "host", "login", "name", "port", "user", "username"})
+"""Their removal needs no replacement."""
+_STRUCTURE: Final = re.compile(r"[\s:@]|=[^=]|</")
+"""In a text that may have a password as a part."""
 _STATIC: Final = {"database": ("static-creds", "static-roles"), "ldap": ("static-cred", "static-role")}
 """By engine: the folders of a static role's password, and of the role."""
 _REWRAP: Final = "rotate the key, and rewrap its data"
@@ -158,12 +162,12 @@ class Exposure:
         """Compare with the hashes in the log. They cannot show a password that was only a part of a value."""
         known = {each for row in uses for each in row.fingerprints}
         spelt = {key: [*map(list, map(self._spellings, parts_of(value)))] for key, value in data.items()}
-        if kept := sorted(key for key in data if not known.isdisjoint(fingerprints(spelt[key]))):
-            return f"unchanged keys: {', '.join(kept)}"
-        has_keys = {each for each in known if each.startswith(KEY)}.issubset(fingerprints(data))
-        is_plain = not any(re.search(r"[\s:@]|=[^=]", each) for each in leaves(data))
+        kept = {key for key in data if not known.isdisjoint(fingerprints(spelt[key]))}
+        keys = fingerprints(dict.fromkeys(_PUBLIC_KEYS) | data)
+        has_keys = {each for each in known if each.startswith(KEY)}.issubset(keys)
+        is_plain = not any(_STRUCTURE.search(each) for each in leaves(data))
         is_certain = data and has_keys and is_plain and all(row.fingerprints for row in uses)
-        return "" if is_certain else _unchecked("the values that they saw cannot be compared; replace each value")
+        return _detail(kept, [] if is_certain else ["the values that they saw cannot be compared"])
 
     async def _versioned(self, name: str, uses: list[Row]) -> tuple[str, str]:
         """Return a row's detail and command; no detail if each value that they saw is replaced."""
@@ -189,15 +193,16 @@ class Exposure:
             keys.update(data or () if number in seen else ())
             is_whole &= data is not None or number not in seen
         data = current.get("data", {})
-        if kept := sorted(key for key in data if not known.isdisjoint(leaves(data[key]))):
-            return f"unchanged keys: {', '.join(kept)}", "kv edit"
-        if kept := sorted(key for key in data if not known.isdisjoint(parts_of(data[key]))):
-            return _unchecked(f"a part of {', '.join(kept)} is unchanged; replace it if it is secret"), "kv edit"
-        if current and (removed := sorted(keys - data.keys())):
-            return _unchecked(f"{', '.join(removed)} is removed; replace it where it is used"), ""
+        kept = {key for key in data if not known.isdisjoint(leaves(data[key]))}
+        doubts = [
+            f"a part of {key} may be unchanged" for key in sorted(data.keys() - kept) if may_have(data[key], known)
+        ]
+        doubts += [f"{key} is removed" for key in sorted(keys - data.keys() - _PUBLIC_KEYS) if current]
         if any(_is_after(metadata["created_time"], row.first_ns or row.time_ns) for row in uses):
-            return _unchecked(_GONE), ""
-        return "" if is_whole else self._by_log(uses, data), "kv edit"
+            doubts.append("it was moved or deleted in between")
+        if is_whole or doubts:
+            return _detail(kept, doubts), "kv edit"
+        return self._by_log(uses, data) or _detail(kept, []), "kv edit"
 
     def _others(self, row: Row, path: str) -> Iterator[Left]:
         if row.created == "lease" and leases_of(self._view).lookup(row.handle):
@@ -302,6 +307,15 @@ def _by_hand(engine: str, row: Row, path: str) -> list[tuple[int | None, str]]:
 
 def _got(row: Row, detail: str) -> str:
     return f"got {to_second(row.time_ns)}; {detail}"
+
+
+def _detail(kept: set[str], doubts: list[str]) -> str:
+    """Give all reasons why a secret is listed, because an unchanged user name must not hide a password."""
+    unchanged = f"unchanged keys: {', '.join(sorted(kept))}" if kept else ""
+    if not doubts:
+        return unchanged
+    advice = f"{', '.join(doubts)}; replace what is secret, also where it is used"
+    return f"{unchanged}; {NOT_CHECKED}: {advice}" if kept else _unchecked(advice)
 
 
 def _unchecked(advice: str) -> str:

@@ -43,9 +43,13 @@ async def existence(
         return (False if data is None else None), ""
     if exists is None:
         folders = {each.pattern for each in engine.declarations() if _OF_USED_OBJECTS.fullmatch(each.pattern)}
-        found = [await _find(reader, mount, each.rstrip("/") + "/", name) for each in sorted(folders)]
-        near = max((each for _, each in found), default="")
-        exists = True if any(each for each, _ in found) else False if near else None
+        found = {each: await _find(reader, mount, each.rstrip("/") + "/", name) for each in sorted(folders)}
+        near = max((each for _, each in found.values()), default="")
+        kinds = {each.startswith("static-") for each, (is_there, _) in found.items() if is_there}
+        twin = path.removeprefix("static-") if path.startswith("static-") else f"static-{path}"
+        if kinds == {twin.startswith("static-")} and engine.declarations_of(twin):
+            return False, twin
+        exists = True if kinds else False if near else None
     return exists, near and start + near + end
 
 

@@ -11,7 +11,7 @@ from conclave.core.audit.broker import TEST_PATH
 from conclave.core.audit.chain.files import LogFile
 from conclave.core.audit.records import Style, Subject, request_record
 from conclave.core.audit.search.process import Task, search_devices
-from conclave.core.audit.search.query import Grouping, Query, person_in, query_of
+from conclave.core.audit.search.query import Grouping, Query, doubt, person_in, query_of
 from conclave.core.audit.search.scanner import Scanner
 from conclave.engines.kv.v2 import _WRONG_PATH
 from conclave.formats.timestamps import rfc3339
@@ -197,6 +197,12 @@ def test_a_refused_look_up_of_the_mount_counts_for_its_secrets_but_not_that_of_a
 
     assert ids(search(log + served, paths=("teams/hr/a/pay",))) == [5, 3, 1]
     assert ids(search(log, paths=("teams/hr/a/pay",))) == [3, 2, 1]
+
+
+def test_a_refused_look_up_of_the_mount_does_not_confirm_the_spelling_of_a_path():
+    found = search(logged(1) + refused(2, "sys/internal/ui/mounts/secret", mount_type="system"), paths=("secret/bd",))
+
+    assert (ids(found), "spelling" in doubt(Query(paths=("secret/bd",)), found)) == ([2], True)
 
 
 def test_a_moved_mount_is_a_gap_unless_the_query_can_follow_it():

@@ -265,5 +265,6 @@ def record_of(line: bytes) -> Record | None:
 
 
 def is_cut(line: bytes) -> bool:
-    """Tell whether a line starts a record, and does not end it."""
-    return not line.rstrip().endswith(b"}") and _START.search(line.decode(errors="replace")) is not None
+    """Tell whether a line starts a record, and does not end it. One without its line feed may still be being written."""
+    is_open = line.endswith(b"\n") and not line.rstrip().endswith(b"}")
+    return is_open and _START.search(line.decode(errors="replace")) is not None

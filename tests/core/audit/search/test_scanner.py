@@ -291,6 +291,10 @@ def test_a_line_that_is_cut_before_the_words_of_the_query_is_a_gap(end):
     assert search(logged(1) + b"host vault: started" + end + logged(3), paths=("secret/db",)).incomplete == []
 
 
+def test_a_record_that_is_being_written_is_no_gap():
+    assert search(logged(1) + logged(2)[:90], paths=("secret/db",)).incomplete == []
+
+
 def test_a_log_in_the_layout_of_docker_is_answered_with_its_conversion():
     log = b"".join(json.dumps({"log": each.decode()}).encode() + b"\n" for each in logged(1).splitlines(keepends=True))
 

@@ -255,7 +255,7 @@ def _moment(since: str, now_ns: int) -> int:
 
 def doubt(query: Query, found: Found) -> str:
     """Return a sentence if the log suggests that the query's path is not the one that was meant."""
-    if not query.paths or found.is_known:
+    if not (query.paths and found.first_ns) or found.is_known:
         return ""
     path = query.paths[0]
     if found.is_folder:

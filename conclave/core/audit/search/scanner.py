@@ -14,12 +14,13 @@ import re
 import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from functools import partial
+from functools import lru_cache, partial
 from typing import Final, TypeAlias
 
 from conclave.core.audit.chain.files import LogFile
 from conclave.core.audit.chain.links import link_of
 from conclave.core.audit.search.fingerprints import logged_in
+from conclave.core.audit.search.lines import lines_with
 from conclave.core.audit.search.parsing import TEST_PATH, Record, is_cut, record_of
 from conclave.core.audit.search.periods import Edge, Period, gaps, to_second
 from conclave.core.audit.search.query import SUCCESSES, Found, Grouping, Outcome, Query, Rows
@@ -175,6 +176,7 @@ class Scanner:
         return path.rstrip("/") in self._paths or path.startswith(self._prefixes)
 
 
+@lru_cache(maxsize=4096)
 def _short(name: str) -> str:
     return bare_name(name.rpartition("/")[2])
 
@@ -224,13 +226,8 @@ def _candidates(block: bytes, required: list[Words], sufficient: Words, escapes:
     if not required:
         yield from block.split(b"\n")
         return
-    lines: dict[int, int] = {}
     sufficient += escapes if b"\\" in block else ()
-    for word in (*required[0], *sufficient):
-        end = 0
-        while (at := block.find(word, end)) >= 0:
-            end = block.find(b"\n", at) + 1 or len(block)
-            lines[block.rfind(b"\n", 0, at) + 1] = end
+    lines = dict(each for word in (*required[0], *sufficient) for each in lines_with(block, word))
     for start, end in lines.items():
         line = block[start:end]
         if any(map(line.__contains__, sufficient)) or all(any(map(line.__contains__, words)) for words in required):

@@ -16,6 +16,8 @@ if sys.platform == "linux":
 
 def lines_with(block: bytes, word: bytes) -> Iterator[tuple[int, int]]:
     """Yield the start and the end of each line that has a word."""
+    if b" " in word and b" " not in block:  # Records have few spaces, and one byte is found much faster.
+        return
     find: Callable[[int], int] = partial(block.find, word)
     if sys.platform == "linux":
         find = partial(_find, ctypes.cast(ctypes.c_char_p(block), ctypes.c_void_p).value or 0, len(block), word)

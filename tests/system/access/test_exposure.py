@@ -87,7 +87,7 @@ def test_a_secret_stays_if_the_version_that_they_saw_is_gone(vault, dave):
 
     assert left(vault) == dict.fromkeys(names, "not checked") | {"pruned": "unchanged keys"}
 
-    vault.patch("secret/data/pruned", {"data": {"password": "new"}})
+    vault.patch("secret/data/pruned", {"data": {"password": "new", "other": None}})
     assert "pruned" not in left(vault)
 
 
@@ -109,7 +109,7 @@ def test_a_write_of_the_same_password_to_version_1_replaces_nothing(vault, dave)
     vault.write("old/a", {"password": "pw", "host": "b"})
     assert left(vault) == {"old/a": "unchanged keys"}
 
-    vault.write("old/a", {"password": "new", "host": "b"})
+    vault.write("old/a", {"password": "new"})
     assert left(vault) == {}
 
 
@@ -218,3 +218,21 @@ def test_the_removal_of_a_user_name_needs_no_replacement(vault, dave):
     put(vault, vault, "db", password="second")
 
     assert left(vault) == {}
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ({"db": "postgres://app:Tr0ub4dor@db1/shop"}, {"host": "db1", "db": "shop", "password": "Tr0ub4dor"}),
+        ({"db": "postgres://app:Tr0ub4dor@db1/shop", "api": "old"}, {"api": "new"}),
+        ({"password": "Tr0ub4dor\n"}, {"password": "Tr0ub4dor"}),
+        ({"auth": "app:Tr0ub4dor"}, {"auth": "Tr0ub4dor", "user": "app"}),
+    ],
+)
+def test_a_password_stays_listed_if_an_unversioned_secret_only_gets_another_form(vault, dave, before, after):
+    vault.mount("kv", "old")
+    vault.write("old/a", before)
+    dave.read("old/a")
+    vault.write("old/a", after)
+
+    assert left(vault).keys() == {"old/a"}

@@ -34,9 +34,9 @@ from conclave.system.audit_search.members import is_logged_as
 NOT_CHECKED: Final = "not checked"
 _GONE: Final = "it is moved or deleted; replace it where it is used"
 _WITHOUT_VALUES: Final = re.compile(r"config$|(?:(?:detailed-)?metadata|subkeys|(?:un)?delete|destroy|rotate)/")
-_PUBLIC_KEYS: Final = frozenset({"database", "db", "host", "login", "name", "port", "user", "username"})
+_PUBLIC_KEYS: Final = frozenset({"host", "port", "user", "username"})
 """Their removal needs no replacement."""
-_STRUCTURE: Final = re.compile(r"[\s:@]|=[^=]|</")
+_STRUCTURE: Final = re.compile(r"[\s:@|]|=[^=]|</")
 """In a text that may have a password as a part."""
 _STATIC: Final = {"database": ("static-creds", "static-roles"), "ldap": ("static-cred", "static-role")}
 """By engine: the folders of a static role's password, and of the role."""
@@ -161,10 +161,11 @@ class Exposure:
     def _by_log(self, uses: list[Row], data: dict[str, Any]) -> str:
         """Compare with the hashes in the log. They cannot show a password that was only a part of a value."""
         known = {each for row in uses for each in row.fingerprints}
-        spelt = {key: [*map(list, map(self._spellings, parts_of(value)))] for key, value in data.items()}
+        parts = {key: [part + end for part in parts_of(value) for end in ("", "\n")] for key, value in data.items()}
+        spelt = {key: [*map(list, map(self._spellings, each))] for key, each in parts.items()}
         kept = {key for key in data if not known.isdisjoint(fingerprints(spelt[key]))}
-        keys = fingerprints(dict.fromkeys(_PUBLIC_KEYS) | data)
-        has_keys = {each for each in known if each.startswith(KEY)}.issubset(keys)
+        before, after = ({it for it in each if it.startswith(KEY)} for each in (known, fingerprints(data)))
+        has_keys = after <= before <= after.union(fingerprints(dict.fromkeys(_PUBLIC_KEYS)))
         is_plain = not any(_STRUCTURE.search(each) for each in leaves(data))
         is_certain = data and has_keys and is_plain and all(row.fingerprints for row in uses)
         return _detail(kept, [] if is_certain else ["the values that they saw cannot be compared"])

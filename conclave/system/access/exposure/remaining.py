@@ -25,7 +25,8 @@ _CHECKED: Final = (
     "and keys or seeds that they exported or imported."
 )
 _LIMITS: Final = (
-    "Not covered: copies of a value at other paths; what others gave them; passwords that they set outside kv; "
+    "Not covered: copies of a value at other paths; parts of a value that is no longer stored, as in kv version 1; "
+    "what others gave them; passwords that they set outside kv; "
     "what they did with a secret id, a root token or key shares; and engines of plugins."
 )
 

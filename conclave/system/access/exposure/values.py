@@ -15,9 +15,10 @@ SOUGHT_CHARACTERS_MIN: Final = 6
 """A shorter secret counts only as a whole word, because it is inside other words by chance."""
 SOUGHT_MAX: Final = 256
 """Each secret needs a pass over the text. With more of them, nothing counts as replaced."""
-_URL: Final = re.compile(r"[\w+:]+://[^\s:@/]*:(\S+)@[^\s/?]*(\S*)")
+_URL: Final = re.compile(r"[\w+]+://[^\s:@/?]*:([^\s@?]+)@[^\s/?@]+(/[^\s?@]*)?(?:\?sslmode=[\w-]+)?")
+"""One address with a login. Any other query may have a password, too."""
 _TOKEN: Final = re.compile(r"[\w+%-]{16,}")
-_WORD: Final = re.compile(r"""[^\s:;,=&?@/"'()<>{}]{2,}""")
+_WORD: Final = re.compile(r"""[^\s:;,=&?@/"'()<>{}|]{2,}""")
 _KEY: Final = re.compile(r"""\b[A-Za-z_]{1,32}(?: *=(?=[^=])|": ?)""")
 _PEM: Final = re.compile(r"-----BEGIN [A-Z0-9 ]+-----([^-]*)-----END [A-Z0-9 ]+-----")
 _BASE64: Final = re.compile(r"(?<![\w.+/])[A-Za-z0-9+/]{8,}+={0,2}(?![\w.])")
@@ -36,10 +37,10 @@ def leaves(data: object) -> Iterator[str]:
 
 def secrets_in(data: object) -> set[str]:
     """Return the values, and their parts that may be secret."""
-    found = set(texts := _texts(data))
+    found = {*leaves(data), *(texts := _texts(data))}
     for text in texts:
         if url := _URL.fullmatch(text.strip()):
-            found.update((url[1], unquote(url[1])), _TOKEN.findall(url[2]))
+            found.update((url[1], unquote(url[1])), _TOKEN.findall(url[2] or ""))
         else:  # The first lines of two keys can be equal.
             found.update("".join(each.split()) for each in _PEM.findall(text))
             found.update(_WORD.findall(_KEY.sub(" ", _PEM.sub(" ", text))))
@@ -61,7 +62,7 @@ def may_have(data: object, secrets: Collection[str]) -> bool:
 
 def _texts(data: object) -> list[str]:
     """Return the values, and the texts that are base64 in them."""
-    texts = list(leaves(data))
+    texts = [each.replace("\\n", "\n") for each in leaves(data)]  # as in JSON text or a variable
     for encoded in [each for text in texts for each in _BASE64.findall(_PEM.sub(" ", text))]:
         with suppress(ValueError):
             texts.append(b64decode(encoded).decode())

@@ -20,7 +20,7 @@ is denied, too, the pass fails: that may be an outage, or hide a claim.
 import asyncio
 import contextlib
 import math
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import AsyncGenerator, Iterable, Sequence
 from typing import Final, NamedTuple, Protocol
 
@@ -222,8 +222,9 @@ class Survey:
         if later is None or later.is_reset or (later.segment, later.since_ns) != (end.number + 1, end.until_ns):
             return False
         first, numbers = end.base.first_segment, self._base_numbers
-        # A base between the two may be that of another history with the same numbers.
-        has_rival = bisect_right(numbers, later.first_segment - 1) > bisect_right(numbers, first)
+        # A base between the two, or beside the first, may be that of another history with the same numbers.
+        after = bisect_right(numbers, first)
+        has_rival = bisect_right(numbers, later.first_segment - 1) > after or after - bisect_left(numbers, first) > 1
         is_changed = self.listing.last_with(first + 1, end.number, Link.CHANGED)
         return not (has_rival or is_changed) and self.listing.is_in_order(first, later.segment)
 

@@ -9,7 +9,7 @@ from tests.simulator.nodes.mutations import seeds_until_noticed
 pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # A process can die at any moment.
 
 
-@pytest.mark.parametrize("seed", [*range(1, 7), 720, 1262, 1761])
+@pytest.mark.parametrize("seed", [*range(1, 7), 561, 720, 1262, 1761])
 def test_clusters_survive_their_bad_days(seed):
     outcome = play(seed)
 

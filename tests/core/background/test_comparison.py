@@ -410,7 +410,7 @@ async def test_a_base_that_no_member_could_check_is_compared_later(tmp_path, *, 
         await asyncio.sleep(30)
 
         assert len(new.files("snap")) == 1 + is_damaged
-        assert await new.restores((None, dict(records(b))))
+        assert await new.restores(await new.write("a"))
 
 
 @on_loop

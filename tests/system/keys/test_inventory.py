@@ -51,6 +51,7 @@ STAYING = {
     "audit-chain/*.5": "the last hash of a run, which the log has, too",
     "NEW_PRIVATE_KEY": "only the present root key is tried on it, so no pairing can use it any more",
     "ARCHIVES_KEY.*.8": "an address",
+    "ARCHIVES_KEY.*.21.2": "the checksum of a segment, which the archive has, too",
     "row": "the id of a lease in the table of expiry",
     "policies/*.6": "packed rules",
     "tokens/*.[01]": "a token's hash and accessor",

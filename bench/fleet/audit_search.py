@@ -24,6 +24,8 @@ from bench.reporting.tables import Row, Table
 from tests.support.harness import conclave
 
 PATH: Final = "secret/data/app-7/3"
+RUNS: Final = 5
+"""Of the search. It takes a second, so one stall of the disk would decide its ratio."""
 JQ_FILTER: Final = f'select(.type == "response" and .request.path == "{PATH}") | .request.id'
 _WITH_PEAK: Final = (
     "import resource, subprocess, sys; subprocess.run(sys.argv[1:], check=True); "
@@ -61,13 +63,16 @@ def _large_log(fleet: Fleet, megabytes: int) -> Path:
 
 def _beside_jq(log: Path) -> list[Row]:
     expected, jq_seconds, _ = _timed("jq", "-r", JQ_FILTER, str(log))
-    printed, seconds, megabytes = _timed(*conclave("audit", "search", "-format=json", f"-path={PATH}", str(log)))
+    search = conclave("audit", "search", "-format=json", f"-path={PATH}", str(log))
+    runs = sorted((_timed(*search) for _ in range(RUNS)), key=lambda run: run[1])
+    printed, seconds, megabytes = runs[RUNS // 2]
     found = {each["request_id"] for each in json.loads(printed)["requests"] if each["outcome"] != "unknown"}
     if not found or found != set(expected.split()):
         raise SystemExit("the search and jq disagree")
     return [
         ("jq, s", f"{jq_seconds:.2f}"),
-        ("audit search, s", f"{seconds:.2f}"),
+        (f"audit search, median of {RUNS}, s", f"{seconds:.2f}"),
+        ("its slowest run, s", f"{runs[-1][1]:.2f}"),
         ("times as fast as jq", f"{jq_seconds / seconds:.1f}"),
         ("peak memory, MB", megabytes),
     ]

@@ -67,7 +67,7 @@ def search_files(call: Call, fields: dict[str, Any], who: str) -> dict[str, Any]
     rows = [row.shown(names.get(row.entity_id)) for row in found.rows]
     return {
         "incomplete": incomplete,
-        "checked": coverage(replace(query, who=(who,) * bool(who)), found),
+        "checked": coverage(query, who, found),
         "requests": rows,
     }
 

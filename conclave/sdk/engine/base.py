@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import builtins
 from collections.abc import Awaitable, Collection, Iterable, Iterator, Mapping, Sequence
+from fnmatch import fnmatchcase
 from typing import Any, ClassVar
 
 from msgspec import structs
@@ -193,6 +194,12 @@ class Engine:
         if found:
             raise unsupported_operation()
         return None
+
+    @classmethod
+    def only_uses(cls, pattern: str) -> bool:
+        """Tell whether a write to a pattern uses the mount or an object without changing it; see `transient_writes`."""
+        patterns = (*cls.transient_writes, *(each.pattern for each in cls.subjects if each.role))
+        return any(fnmatchcase(pattern, each) for each in patterns)
 
     @classmethod
     def route_groups(cls) -> list[tuple[str, ...]]:

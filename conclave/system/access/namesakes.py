@@ -15,11 +15,6 @@ class Namesake(Struct, frozen=True):
     reader: Reader  # of its namespace
     person: Person
 
-    @property
-    def name(self) -> str:
-        """A name that finds it in its namespace: that of a login, or else its entity's id."""
-        return self.person.spelling
-
 
 async def note_namesakes(reader: Reader, person: Person, command: str, state: str) -> list[Login]:
     """Name each enabled namesake, with its state ("is not blocked") and a command. Return the logins of all."""
@@ -35,7 +30,7 @@ async def note_namesakes(reader: Reader, person: Person, command: str, state: st
             reader.note(f"Tokens from another role id of {role} are left out. Repeat this with the name {entity.id}.")
             continue
         place = "" if other.reader is reader else f" in {view.namespace.path}"
-        repeat = command_in(view, command, other.name)
+        repeat = command_in(view, command, other.person.spelling)
         for spelling in spellings:
             reader.note(f"{spelling}{place} {state}. If it is the same person, run `{repeat}`.")
     return found

@@ -36,7 +36,7 @@ async def past_requests(node: LocalNode, ctx: RequestContext, query: Query, name
     return Response(
         {
             "incomplete": incomplete,
-            "checked": coverage(replace(query, who=(name,) * bool(name)), found),
+            "checked": coverage(query, name, found),
             "requests": rows,
         }
     )

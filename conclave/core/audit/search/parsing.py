@@ -17,7 +17,7 @@ from conclave.formats.timestamps import parse_rfc3339
 
 TEST_PATH: Final = "sys/audit/test"
 _LOOKUP_SEGMENTS_MAX: Final = 8
-"""Of the mount in such a path."""
+"""Of the mount in a refused look-up, after which `data/` may follow."""
 _STARTS_MAX: Final = 8
 _START: Final = re.compile(r'\{\s*"(?:time|type|auth|request)"')
 _KV_TYPES: Final = ("kv", "generic", "cubbyhole", "ns_cubbyhole")

@@ -265,7 +265,7 @@ def doubt(query: Query, found: Found) -> str:
     return f"The log has no served request for {path}. Check its spelling; a folder ends in a slash."
 
 
-def coverage(query: Query, found: Found) -> list[str]:
+def coverage(query: Query, who: str, found: Found) -> list[str]:
     """Return the sentences of the field `checked`: the period, and the requests that would have been found."""
     if not found.first_ns:
         return []
@@ -281,7 +281,7 @@ def coverage(query: Query, found: Found) -> list[str]:
         sentences.append(
             "Not checked: copies, names from before a move or a renaming, and side effects of other requests."
         )
-    if query.who:
+    if who:
         sentences.append("A request with an ended token or an orphan token names nobody.")
     return sentences
 

@@ -4,7 +4,6 @@ Holding the deletion stores a random value, the watch. The next write there remo
 only look it up; that also puts it into the read set of a prepared write. Jobs, logins and deletions leave it alone.
 """
 
-from fnmatch import fnmatchcase
 from typing import Final
 
 from conclave.core.context.request_context import RequestContext
@@ -56,6 +55,5 @@ def _watches(view: StateView, mount_uuid: str) -> list[tuple[str, bytes]]:
 def _is_use(ctx: RequestContext) -> bool:
     if ctx.request.operation in _ADDING_NOTHING:
         return True
-    engine, declared = ctx.engine, ctx.plan.declaration
-    patterns = (*engine.transient_writes, *(each.pattern for each in engine.subjects if each.role))
-    return declared is not None and any(fnmatchcase(declared.pattern, each) for each in patterns)
+    declared = ctx.plan.declaration
+    return declared is not None and ctx.engine.only_uses(declared.pattern)

@@ -10,7 +10,6 @@ request. Here, a request belongs to an object if its group has a route of that o
 
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from fnmatch import fnmatchcase
 from functools import partial
 from typing import Final, TypeAlias
 
@@ -197,11 +196,10 @@ class _Routes:
         if match is None or not match.declaration.pattern.endswith("}"):
             return
         start = _filled(match.declaration.pattern, {}) + "/"
-        uses = (*engine.transient_writes, *(each.pattern for each in engine.subjects if each.role))
         operations = ("update", "patch", "delete") if effect is Operation.UPDATE else (effect,)
         for each in engine.declarations():
             pattern = _filled(each.pattern, {})
-            is_change = each.writes and not any(fnmatchcase(each.pattern, use) for use in uses)
+            is_change = each.writes and not engine.only_uses(each.pattern)
             if pattern.startswith(start) and each.operation in operations and is_change:
                 yield f"{path}/{pattern.removeprefix(start)}", each.operation, {}
 

@@ -1,6 +1,7 @@
 """`python -m tests.runner suite|fault NAME...`, or `all`. ARGS has further arguments for each command."""
 
 import os
+import shutil
 import subprocess
 import sys
 import time
@@ -76,6 +77,9 @@ def _run_logged(name):
 
 def _run(step, variables, output):
     programs, command, prefix = step.programs.split(), f"{step.command} {variables.get('ARGS', '')}", []
+    if missing := [name for name in step.needs.split() if not shutil.which(name)]:
+        _say(f"these tests need {', '.join(missing)} on PATH; see docs/internals/testing.md")
+        return CANNOT_RUN
     if step.is_isolated:
         if subprocess.call([*ISOLATE, "true"]):
             _say("these tests need root or unprivileged user namespaces")

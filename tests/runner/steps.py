@@ -15,6 +15,7 @@ class Step:
     Attributes:
         programs: those of tests/support/programs that it needs; "default" stands for those of the quick tests,
             and "-NAME" omits those that start with NAME.
+        needs: programs that the tests cannot install, and take from PATH.
         is_isolated: whether it runs in a network namespace that has only loopback.
         short: variables for its run in `make test-all`.
     """
@@ -22,6 +23,7 @@ class Step:
     summary: str
     command: str
     programs: str = ""
+    needs: str = ""
     is_isolated: bool = False
     short: str = ""
 
@@ -146,6 +148,14 @@ SUITES = {
         "busybox ip address add 10.96.0.1/16 dev lo && "  # the addresses of Services
         + _suite("kubernetes", processes=0, seconds_max=600),
         "kube-apiserver kubelet helm containerd ctr runc jq curl openssl",
+        is_isolated=True,
+    ),
+    "operators": Step(
+        "real operators of Kubernetes give pods their secrets (CRDS, RECORD)",
+        '[ -n "$CRDS" ] || { echo "these tests need the operators\' CRDs in CRDS; see docs/internals/testing.md"; exit 77; }; '
+        + _suite("operators", processes=0, seconds_max=900),
+        "kube-apiserver haproxy postgres",
+        needs="external-secrets vault-secrets-operator vault-csi-provider cert-manager-controller",
         is_isolated=True,
     ),
     "chart": Step("the Helm chart and its pods (VALUES)", 'CHART_VALUES="$VALUES" tests/e2e/chart/run', "default helm"),

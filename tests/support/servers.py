@@ -34,6 +34,10 @@ class Server:
         self.directory = Path(tempfile.mkdtemp(prefix=f"conclave-{user or 'server'}-"))
         self.port = free_port()
         self._account = pwd.getpwnam(user) if user and os.getuid() == 0 else None
+        self._prefix: list[str] = []
+        if self._account and Path("/proc/self/uid_map").read_text().split()[2:] == ["1"]:
+            # The user namespace of an isolated suite has only root. A further one gives root the user's id.
+            self._prefix, self._account = ["unshare", f"--map-user={self._account.pw_uid}"], None
         self._process: subprocess.Popen[bytes] | None = None
 
     @property
@@ -63,8 +67,8 @@ class Server:
         """Run a command of the server's user to its end."""
         environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C.UTF-8"}
         done = subprocess.run(  # type: ignore[call-overload]
-            [*map(str, command)], cwd=self.directory, env=environment, capture_output=True, text=True, check=False,
-            **self._identity(),
+            [*self._prefix, *map(str, command)], cwd=self.directory, env=environment, capture_output=True, text=True,
+            check=False, **self._identity(),
         )  # fmt: skip
         assert done.returncode == 0, done.stderr or done.stdout
 
@@ -73,8 +77,8 @@ class Server:
         environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C.UTF-8"}
         with (self.directory / "log").open("ab") as log:
             self._process = subprocess.Popen(  # type: ignore[call-overload]
-                [*map(str, command)], cwd=self.directory, env=environment, stdout=log, stderr=log, start_new_session=True,
-                **self._identity(),
+                [*self._prefix, *map(str, command)], cwd=self.directory, env=environment, stdout=log, stderr=log,
+                start_new_session=True, **self._identity(),
             )  # fmt: skip
         assert self._process is not None
         end = time.monotonic() + START_SECONDS_MAX

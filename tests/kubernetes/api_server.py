@@ -74,8 +74,9 @@ class ApiServer:
         (webhook,) = self.objects["mutatingwebhookconfigurations", name]["webhooks"]
         return base64.b64decode(webhook["clientConfig"].get("caBundle", "")).decode()
 
-    def token(self, account: str) -> str:
+    def token(self, account: str, *audiences: str) -> str:
         claims = {
+            **({"aud": list(audiences)} if audiences else {}),
             "iss": "https://kubernetes.default.svc",
             "sub": f"system:serviceaccount:{NAMESPACE}:{account}",
             "jti": str(next(self._versions)),
@@ -123,7 +124,7 @@ class ApiServer:
     def _review(self, spec: Json) -> HttpResponse:
         account = self.accounts.get(spec["token"])
         user = {"username": f"system:serviceaccount:{NAMESPACE}:{account}", "uid": f"uid-{account}"}
-        return 201, {"status": {"authenticated": account is not None, "user": user}}
+        return 201, {"status": {"authenticated": account is not None, "user": user, "audiences": spec.get("audiences")}}
 
     def _create(self, resource: str, asked: Asked) -> HttpResponse:
         if (resource, asked.body["metadata"]["name"]) in self.objects:

@@ -27,11 +27,15 @@ class Vault(Cluster):
 
     @cached_property
     def _administrator(self) -> str:
-        return administrator(self.leader().address, self.token)
+        return administrator(self.leader().address, self.token, self._ca_file())
+
+    def _ca_file(self) -> str:
+        return str(tls.file) if (tls := self.leader().tls) else ""
 
     def variables(self) -> dict[str, str]:
         """Return the environment of the operator's shell."""
-        return environment(self.directory, VAULT_ADDR=self.leader().address, VAULT_TOKEN=self._administrator)
+        login = {"VAULT_ADDR": self.leader().address, "VAULT_TOKEN": self._administrator}
+        return environment(self.directory, VAULT_CACERT=self._ca_file(), **login)
 
     def run(self, *arguments: str) -> str:
         """Return the output of a `conclave` command that must succeed."""

@@ -333,6 +333,55 @@ def test_a_renewal_follows_the_role(world: World, fields: dict[str, str], reason
     assert reason in response
 
 
+def outlived_login(world, **bound):
+    """Return a token whose pod's token has expired."""
+    world.role(token_period="2h")
+    claims = {"namespace": "shop", "serviceaccount": {"name": "cart", "uid": "uid-1"}, **bound}
+    token = auth_of(world.login(world.cluster.token(**{"kubernetes.io": claims}))).client_token
+    world.vault.fake.clock.advance(5000)
+    world.cluster.now += 5000
+    return token
+
+
+POD = {"pod": {"name": "cart-0", "uid": "uid-5"}, "node": {"name": "one", "uid": "uid-6"}}
+
+
+@pytest.mark.parametrize("bound", [{}, POD])
+def test_a_token_is_renewed_after_the_token_of_its_login_has_expired(world, bound):
+    response = world.renew(outlived_login(world, **bound))
+
+    assert (auth_of(response).lease_duration, response.warnings) == (7200, [])
+
+
+@pytest.mark.parametrize(
+    ("changed", "value", "reason"),
+    [
+        ("uids", {}, "reading the service account failed"),
+        ("uids", {"shop/cart": "another"}, "permission denied"),
+        ("pods", {}, "reading the pod failed"),
+        ("pods", {"shop/cart-0": "another"}, "permission denied"),
+        ("rules", [REVIEW_TOKENS], "the token of the login has expired, and reading the pod failed"),
+    ],
+)
+def test_such_a_renewal_needs_the_same_account_and_pod(world, changed, value, reason):
+    token = outlived_login(world, **POD)
+
+    setattr(world.cluster, changed, value)
+
+    assert reason in rejection(world.renew(token))
+
+
+@pytest.mark.parametrize("kind", ["secret", "node"])
+def test_such_a_renewal_is_rejected_if_the_token_was_bound_to_another_object(world, kind):
+    assert "permission denied" in rejection(world.renew(outlived_login(world, **{kind: {"name": "a", "uid": "b"}})))
+
+
+def test_an_existing_account_does_not_stand_in_for_the_review_of_a_login(world):
+    just_expired = world.cluster.token(exp=world.cluster.now - 1)
+
+    assert rejection(world.login(just_expired)).startswith("PermissionDenied")
+
+
 def test_a_renewal_follows_the_labels_of_the_namespace(world: World) -> None:
     world.role(**FRONT)
     token = auth_of(world.login()).client_token

@@ -3,7 +3,7 @@
 from typing import Any
 
 from conclave.sdk.jwt import BadToken, read_public_key, read_token, verified_claims
-from tests.kubernetes.rights import REVIEW_TOKENS, allows_request, documented_rules
+from tests.kubernetes.rights import allows_request, documented_rules
 from tests.support.authority import certificate
 from tests.support.identity_provider import NOW, RSA, PrivateKey, pem, sign
 from tests.support.outside import Asked, HttpResponse
@@ -18,6 +18,8 @@ class Cluster:
 
     Attributes:
         uids: of the accounts, by "namespace/name".
+        pods: the same for pods.
+        now: its time, by which tokens expire.
         reviewers: tokens that may ask.
         rules: the rights of these tokens; by default those in the manual.
         lies: what the status of a review says besides.
@@ -27,8 +29,10 @@ class Cluster:
     def __init__(self) -> None:
         self.uids = {"shop/cart": "uid-1", "shop/mail": "uid-2", "shop-test/cart": "uid-3", "bank/cart": "uid-4"}
         self.labels = {"shop": {"tier": "front"}, "bank": {"tier": "back"}}
+        self.pods = {"shop/cart-0": "uid-5"}
+        self.now = NOW
         self.reviewers = {"reviewer"}
-        self.rules = [REVIEW_TOKENS, *_DOCUMENTED]
+        self.rules = list(_DOCUMENTED)
         self.lies: dict[str, Any] = {}
         self.broken: HttpResponse | None = None
 
@@ -60,8 +64,10 @@ class Cluster:
                 return 201, {"status": self.review(asked.body["spec"]) | self.lies}
             case ["api", "v1", "namespaces", namespace]:
                 return 200, {"metadata": {"name": namespace, "labels": self.labels[namespace]}}
-            case ["api", "v1", "namespaces", _, "serviceaccounts", _]:
-                return 200, {"metadata": {"annotations": {"vault.hashicorp.com/alias-metadata-team": "blue", "x": "y"}}}
+            case ["api", "v1", "namespaces", namespace, "serviceaccounts" | "pods" as resource, name]:
+                annotations = {"vault.hashicorp.com/alias-metadata-team": "blue", "x": "y"}
+                if uid := (self.pods if resource == "pods" else self.uids).get(f"{namespace}/{name}"):
+                    return 200, {"metadata": {"uid": uid, "annotations": annotations}}
         return 404, {"message": "not found"}
 
     def review(self, spec: dict[str, Any]) -> dict[str, Any]:
@@ -71,7 +77,7 @@ class Cluster:
             return {"user": {}, "error": "invalid bearer token"}
         namespace, name = claims["sub"].split(":")[2:]
         heard = [each for each in spec.get("audiences", [ISSUER]) if each in claims.get("aud", [ISSUER])]
-        if f"{namespace}/{name}" not in self.uids or not heard:
+        if f"{namespace}/{name}" not in self.uids or not heard or claims.get("exp", self.now) < self.now:
             return {"user": {}, "error": "invalid bearer token"}
         user = {"username": claims["sub"], "uid": self.uids[f"{namespace}/{name}"], "groups": []}
         return {"authenticated": True, "user": user, "audiences": heard}

@@ -95,8 +95,27 @@ async def review(server: ApiServer, token: str, claims: Claims, audience: str) -
     return status.authenticated and is_same and (not heard or not set(heard).isdisjoint(status.audiences))
 
 
+async def still_exists(server: ApiServer, claims: Claims) -> bool:
+    """Check that a token's account, and its pod if it has one, were not replaced; errors as for `ApiServer.metadata`.
+
+    This stands in for the review of a token that was valid and has expired. One that is bound to another object fails.
+    """
+    account, bound = account_of(claims), _part(claims, "kubernetes.io")
+    if pod := _part(bound, "pod"):
+        found = await server.metadata(_path(account, "pods", _text(pod, "name")), "pod")
+        if found.uid != _text(pod, "uid"):
+            return False
+    elif "secret" in bound or "node" in bound:
+        return False
+    return (
+        await server.metadata(_path(account, "serviceaccounts", account.name), "service account")
+    ).uid == account.uid
+
+
 async def annotations(server: ApiServer, account: Account) -> dict[str, str]:
     """Return the annotations of an account; errors as for `ApiServer.metadata`."""
-    namespace, name = quote(account.namespace, safe=""), quote(account.name, safe="")
-    path = f"/api/v1/namespaces/{namespace}/serviceaccounts/{name}"
-    return (await server.metadata(path, "service account")).annotations
+    return (await server.metadata(_path(account, "serviceaccounts", account.name), "service account")).annotations
+
+
+def _path(account: Account, resource: str, name: str) -> str:
+    return f"/api/v1/namespaces/{quote(account.namespace, safe='')}/{resource}/{quote(name, safe='')}"

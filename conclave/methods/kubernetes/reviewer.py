@@ -4,7 +4,7 @@ import logging
 from collections.abc import Awaitable
 from typing import Final, TypeVar
 
-from conclave.methods.kubernetes.accounts import Account, account_of, annotations, review
+from conclave.methods.kubernetes.accounts import Account, account_of, annotations, review, still_exists
 from conclave.methods.kubernetes.roles import Role
 from conclave.sdk import Context, InvalidRequest, PermissionDenied, Unavailable
 from conclave.sdk.auth.provider_health import ProviderHealth
@@ -39,8 +39,13 @@ class Reviewer:
     def __init__(self, ctx: Context, server: ApiServer, health: ProviderHealth, *, has_own_token: bool) -> None:
         self._ctx, self._server, self._health, self.has_own_token = ctx, server, health, has_own_token
 
-    async def check(self, role: Role, token: str, claims: Claims) -> None:
-        """Let the cluster review a token, and check the labels of its namespace if the role does not name it."""
+    async def check(self, role: Role, token: str, claims: Claims, *, has_expired: bool = False) -> None:
+        """Let the cluster review a token, and check the labels of its namespace if the role does not name it.
+
+        Args:
+            has_expired: the token has expired since it passed the review of a login. Operators log in with tokens of
+                ten minutes, and then renew for days.
+        """
         try:
             is_valid = await self._watched(_REVIEWS, review(self._server, token, claims, role.audience))
         except InvalidRequest as rejection:
@@ -48,6 +53,11 @@ class Reviewer:
                 raise Unavailable(*rejection.messages) from None
             log.info("a client's token may not request its own review", extra={"reason": str(rejection)})
             is_valid = False
+        if not is_valid and has_expired and self.has_own_token:
+            try:
+                is_valid = await still_exists(self._server, claims)
+            except InvalidRequest as rejection:
+                raise PermissionDenied(f"the token of the login has expired, and {rejection}") from None
         if not is_valid:
             raise PermissionDenied(DENIED)
         namespace = account_of(claims).namespace

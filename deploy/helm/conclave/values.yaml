@@ -197,7 +197,7 @@ server:
     serviceDiscovery:
       enabled: true # lets pods set their labels, which the active and standby Services need
   authDelegator:
-    enabled: true # lets the kubernetes auth method review tokens
+    enabled: true # lets the kubernetes auth method review tokens, and look up their accounts and pods
 
   service: # also takes clusterIP, loadBalancerIP, loadBalancerClass and loadBalancerSourceRanges
     enabled: true

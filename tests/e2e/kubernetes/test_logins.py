@@ -3,9 +3,10 @@
 from collections.abc import Iterator
 from typing import Any
 
+import jwt
 import pytest
 
-from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, ControlPlane
+from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, ControlPlane, decoded
 from tests.e2e.kubernetes.servers import Server, server_of_the_chart
 from tests.kubernetes.rights import documented
 from tests.support.harness import free_ports, wait_until
@@ -36,9 +37,9 @@ class Method:
     def role(self, **fields: Any) -> None:
         self.server.write(f"auth/{self.namespace}/role/app", **fields)
 
-    def login(self, jwt: str = "") -> tuple[int, Any]:
-        jwt = jwt or self.cluster.token(self.namespace, "default")
-        return self.server.send(f"auth/{self.namespace}/login", "", role="app", jwt=jwt)
+    def login(self, token: str = "") -> tuple[int, Any]:
+        token = token or self.cluster.token(self.namespace, "default")
+        return self.server.send(f"auth/{self.namespace}/login", "", role="app", jwt=token)
 
     def renew(self, login: Any) -> int:
         return self.server.send("auth/token/renew-self", login["auth"]["client_token"])[0]
@@ -77,6 +78,22 @@ def test_a_pod_logs_in_and_renews_until_its_account_is_deleted(method: Method) -
     method.kubectl("delete", "serviceaccount", "cart")
 
     wait_until(lambda: method.renew(login) == 403, "the renewal is rejected", WAIT_SECONDS_MAX)
+
+
+def test_renewals_outlast_the_token_of_the_login_until_its_pod_is_deleted(method: Method) -> None:
+    cluster = method.cluster
+    method.kubectl("run", "cart", "--image=busybox")
+    bound = cluster.token(method.namespace, "default", "--bound-object-kind=Pod", "--bound-object-name=cart")
+    header, claims = decoded(bound)
+    # The API server issues no token for less than ten minutes, and accepts one for a minute after its end.
+    claims |= {"iat": claims["iat"] - 600, "nbf": claims["nbf"] - 600, "exp": claims["iat"] - 45}
+    short = jwt.encode(claims, cluster.key_file.read_text(), "RS256", header)
+    _, login = method.login(short)
+    wait_until(lambda: cluster.user_of(short) is None, "the token expires", WAIT_SECONDS_MAX, poll_seconds=1)
+
+    assert method.renew(login) == 200
+    method.kubectl("delete", "pod/cart", "--force")
+    assert method.renew(login) == 403
 
 
 def test_a_token_needs_the_audience_of_the_role(method: Method) -> None:

@@ -15,6 +15,7 @@ from pathlib import Path
 from tests.e2e.kubernetes.control_plane import ControlPlane, running
 from tests.e2e.operators.balanced import BalancedVault
 from tests.kubernetes.api_server import Json
+from tests.kubernetes.rights import documented
 from tests.support.harness import environment, wait_until
 from tests.support.manual import commands_of, follow
 from tests.support.servers import PostgresServer
@@ -72,7 +73,7 @@ class Site:
     def connect(self, mount: str = "kubernetes", **variables: str) -> None:
         """Connect the cluster as "Let pods log in" does."""
         reviewer = {"kind": "ServiceAccount", "name": "conclave", "namespace": "default"}
-        self.plane.apply(*_account(reviewer, "system:auth-delegator"))
+        self.plane.apply(*documented("guides/auth/pods.md"), *_account(reviewer, "conclave-logins"))
         self.shell(
             f"conclave auth enable -path={mount} kubernetes\n"
             f"conclave write auth/{mount}/config kubernetes_host={self.plane.address} "

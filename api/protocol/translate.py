@@ -425,7 +425,8 @@ def _stream(headers: Mapping[bytes, bytes]) -> Stream | None:
         return None
     origin = headers.get(b"origin", b"").lower()
     is_foreign = bool(origin) and origin.partition(b"://")[2] != headers.get(b"host", b"?").lower()
-    return Stream(is_websocket, is_websocket and is_foreign, _text(headers.get(b"last-event-id", b"")))
+    cursor, is_operator = _text(headers.get(b"last-event-id", b"")), headers.get(b"user-agent", b"").startswith(b"vso/")
+    return Stream(is_websocket, is_websocket and is_foreign, cursor, is_operator=is_operator)
 
 
 def audited_headers_of(headers: Headers, is_hashed: Mapping[str, bool]) -> dict[str, AuditedHeader]:

@@ -50,6 +50,7 @@ class Stream(Struct, frozen=True, omit_defaults=True):
     is_cross_origin: bool = False  # a page of another site opens the WebSocket; browsers apply no CORS to these
     last_event_id: str = ""
     paths: tuple[str, ...] = ()  # the values of `path` in the query, which may contain commas
+    is_operator: bool = False  # Vault Secrets Operator, which reconnects without a cursor and without reading again
 
 
 class SnapshotAccess(Struct, frozen=True, omit_defaults=True):

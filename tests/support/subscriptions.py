@@ -17,9 +17,9 @@ def rule(path, types=("*",), capabilities=("list", "subscribe")):
     return f'path "{path}" {{\n {fields}\n}}\n'
 
 
-async def request(fake, event_type="kv*", *, prefix="", paths=(), last_event_id="", **more):
+async def request(fake, event_type="kv*", *, prefix="", paths=(), last_event_id="", is_operator=False, **more):
     """Return the outcome of a request for a subscription."""
-    stream = Stream(last_event_id=last_event_id, paths=tuple(paths))
+    stream = Stream(last_event_id=last_event_id, paths=tuple(paths), is_operator=is_operator)
     return await fake.read(f"{prefix}sys/events/subscribe/{event_type}", stream=stream, **more)
 
 

@@ -53,9 +53,9 @@ class EventLog:
         self._transaction = view.transaction
         self._barrier = view.barrier
 
-    def first(self) -> Cursor | None:
-        """Return the oldest valid cursor, which precedes all events of the log; None if the log is empty."""
-        keys = self._transaction.keys(EVENT_TABLE, limit=1)
+    def first(self, since_ns: int = 0) -> Cursor | None:
+        """Return the cursor that precedes all events of the log, or all from a time on; None if there is no such row."""
+        keys = self._transaction.keys(EVENT_TABLE, row_key(since_ns), 1)
         return Cursor(time_of(keys[0]), 0) if keys else None
 
     def head(self) -> Cursor | None:

@@ -110,7 +110,8 @@ class Hub(Owner):
             self._events_after(wish.cursor, 0)
         if len(self._subscribers) >= SUBSCRIBERS_MAX:
             raise TooManyRequests(f"this node already has {SUBSCRIBERS_MAX} subscribers; try another one")
-        access, start = self._checker.check(wish.plan, wish.request, wish.selection.types), wish.cursor or self._head()
+        access = self._checker.check(wish.plan, wish.request, wish.selection.types)
+        start = wish.cursor or (EventLog(self._view()).first(wish.since_ns) if wish.since_ns else None) or self._head()
         if start is None or self._node.is_stopping:
             raise Unavailable(STOPPING if start else "the recording of events has been interrupted; try again")
         if not self._subscribers:

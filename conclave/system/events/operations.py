@@ -30,6 +30,9 @@ if TYPE_CHECKING:
 CURSOR_HEADER: Final = "X-Conclave-Cursor"
 NO_STREAM: Final = 'a subscription needs a WebSocket, or the header "Accept: text/event-stream"'
 LAST_USE: Final = "this was the last use of the token, and a subscription needs one that stays valid"
+OPERATOR_GAP_NS: Final = 300 * 10**9
+"""Vault Secrets Operator pauses before each of four attempts to reconnect, for up to 190 seconds in all. It would miss the
+changes of that time, so its streams start this much earlier. It reads all its secrets after a login."""
 _MISSPELLED: Final = {"paths": "path", "namespace": "namespaces", "filters": "filter", "last_event_id": "cursor"}
 """A stream cannot warn of unknown parameters, and without these it would have other events than the client expects."""
 
@@ -154,4 +157,6 @@ def _wish_of(ctx: RequestContext, stream: Stream, event_type: str, body: Subscri
     selection = Selection(event_type.split(",") if event_type else (), paths, body.namespaces, body.filter)
     text = stream.last_event_id or body.cursor
     cursor = Cursor.parse(text) if text else None
-    return Wish(ctx.plan, ctx.request, selection, cursor, stream.is_websocket, stream.is_websocket and not body.json)
+    token, is_binary = ctx.token_record, stream.is_websocket and not body.json
+    since_ns = max(token.created_ns, ctx.now_ns - OPERATOR_GAP_NS) if stream.is_operator and token else 0
+    return Wish(ctx.plan, ctx.request, selection, cursor, stream.is_websocket, is_binary, since_ns)

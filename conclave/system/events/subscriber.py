@@ -62,7 +62,7 @@ class Wish(NamedTuple):
     """A request for a subscription.
 
     Attributes:
-        cursor: None starts with the next event.
+        cursor: None starts with the next event, or with those from `since_ns` on.
         is_binary: whether a WebSocket's messages are in protobuf.
     """
 
@@ -72,6 +72,7 @@ class Wish(NamedTuple):
     cursor: Cursor | None
     is_websocket: bool
     is_binary: bool
+    since_ns: int = 0
 
 
 class Owner(Protocol):

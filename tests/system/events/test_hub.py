@@ -36,6 +36,23 @@ async def test_a_subscriber_gets_its_cursor_and_then_the_later_events():
     assert "hidden value" not in str(listener.frames)
 
 
+@pytest.mark.parametrize(("gap_seconds", "expected"), [(290, ["missed", "next"]), (310, ["next"])])
+@on_loop
+async def test_an_operator_that_reconnects_gets_the_recent_events_since_its_login(gap_seconds, expected):
+    async with started_vault() as fake:
+        await subscribe(fake)
+        await put(fake, "before-the-login")
+        token = await new_token(fake, ROUTE + rule("secret/*") + rule("secret/data/hidden", capabilities=["deny"]))
+        await put(fake, "missed", "hidden")
+        fake.clock.advance(gap_seconds)
+
+        operator, other = await subscribe(fake, token=token, is_operator=True), await subscribe(fake, token=token)
+        await put(fake, "next")
+        await until(lambda: "next" in operator.names)
+
+    assert (operator.names, other.names) == (expected, ["next"])
+
+
 @on_loop
 async def test_the_first_subscriber_on_a_standby_starts_the_recording():
     async with started_vault() as leader, started_standby(leader) as standby:

@@ -1,7 +1,8 @@
 import pytest
 
 from tests.e2e.operators.balanced import balanced_vault
-from tests.e2e.operators.site import Site, kubernetes_with_crds
+from tests.e2e.operators.kubernetes import kubernetes_with_crds
+from tests.e2e.operators.site import Site
 from tests.support.servers import postgres_server
 
 

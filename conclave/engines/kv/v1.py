@@ -73,7 +73,7 @@ class KvV1(SecretStore):
         if ctx.request.query and revisions.is_wanted(ctx):
             return Response({revisions.FIELD: ctx.storage.revision(f"data/{path}"), "data": msgspec.Raw(data)})
         return Response(
-            msgspec.Raw(data), lease=Lease("", _ttl_seconds(data) or ctx.mount.default_lease_ttl_seconds, False)
+            msgspec.Raw(data), lease=Lease("", _ttl_seconds(data, ctx.mount.default_lease_ttl_seconds), False)
         )
 
     @operation("{path...}", update=True, body_bytes_max=SENT_BYTES_MAX)
@@ -108,13 +108,15 @@ class KvV1(SecretStore):
         return scan_names(ctx.storage, f"data/{path}", body)
 
 
-def _ttl_seconds(data: bytes) -> int:
-    """Return the lifetime in the secret's own fields; 0 if there is no valid one."""
+def _ttl_seconds(data: bytes, default: int) -> int:
+    """Return the lifetime in the secret's own fields, if there is a valid one. Clients take 0 for "do not read it again"."""
     if b'"ttl"' not in data and b'"lease"' not in data:
-        return 0
+        return default
     fields = _decode_any_number(data)
-    value = fields.get("ttl", fields.get("lease"))
-    try:
-        return max(0, parse_seconds(value)) if isinstance(value, (str, int, float)) else 0
-    except ValueError:
+    value = fields.get("ttl", fields.get("lease", default))
+    if value is None:
         return 0
+    try:
+        return max(0, parse_seconds(value)) if type(value) in (str, int, float) else default
+    except ValueError:
+        return default

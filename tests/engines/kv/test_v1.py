@@ -40,7 +40,13 @@ def test_a_body_is_kept_as_it_was_sent(vault: Client) -> None:
         ({"ttl": "1h"}, 3600),
         ({"lease": "10m"}, 600),
         ({"ttl": 5}, 5),
+        ({"ttl": "0"}, 0),
+        ({"ttl": 0, "lease": "10m"}, 0),
+        ({"ttl": ""}, 0),
+        ({"ttl": None}, 0),
         ({"ttl": "junk"}, 2_764_800),
+        ({"ttl": True}, 2_764_800),
+        ({"x": "ttl"}, 2_764_800),
         ({"x": 1}, 2_764_800),
     ],
 )

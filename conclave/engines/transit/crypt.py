@@ -191,9 +191,10 @@ class CryptOperations(Engine):
             raise InvalidRequest("missing ciphertext to decrypt")
         key = keyset.usable(ctx, name)
         item = Item(ciphertext=body.ciphertext, context=body.context, associated_data=body.associated_data)
+        on_error = {"plaintext": ""}
         if key.kind is EXTERNAL:
             prepare = partial(_external_decrypt, ctx, key, body.padding_scheme)
-            return external.run(ctx, items, item, prepare, failure_code=_failure_code(ctx, body))
+            return external.run(ctx, items, item, prepare, failure_code=_failure_code(ctx, body), on_error=on_error)
         each = key.kind.private_microseconds
         if items is not None:
             failure_code = _failure_code(ctx, body)
@@ -203,6 +204,7 @@ class CryptOperations(Engine):
                 partial(_decrypt, key, body.padding_scheme),
                 item_microseconds=each,
                 failure_code=failure_code,
+                on_error=on_error,
             )
         return batches.run_one(ctx, lambda: _decrypt(key, body.padding_scheme, item), microseconds=each)
 

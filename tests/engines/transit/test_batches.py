@@ -119,6 +119,17 @@ def test_a_long_batch_for_a_key_that_is_not_there_makes_the_key() -> None:
         assert opened == plain
 
 
+def test_an_item_that_cannot_be_decrypted_has_an_error_and_an_empty_plaintext() -> None:
+    ctx = context_with_key("aes256-gcm96", {})
+
+    response = Transit().decrypt(ctx, "k", Decrypt(batch_input=raw([{"ciphertext": "vault:v1:AAAA"}])))
+
+    assert isinstance(response, Response)
+    assert data_of(response)["batch_results"] == [
+        {"plaintext": "", "error": "invalid ciphertext length", "reference": ""}
+    ]
+
+
 def test_a_null_in_an_item_is_as_if_it_was_not_sent() -> None:
     items = batches.parse_items(raw([{"plaintext": HELLO, "context": None}]), Item, [("plaintext", "encrypt")])
 

@@ -62,7 +62,7 @@ def test_each_item_of_a_batch_has_its_own_result(vault):
 
     *failed, opened = data_of(response)["batch_results"]
     assert (response.status, opened) == (207, {"plaintext": "aGk=", "reference": "a"})
-    assert [sorted(each) for each in failed] == [["error", "reference"]] * 2
+    assert [sorted(each) for each in failed] == [["error", "plaintext", "reference"]] * 2
 
 
 @pytest.mark.parametrize(

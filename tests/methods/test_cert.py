@@ -164,6 +164,10 @@ def test_an_invalid_role_is_rejected(vault: Client, fields: dict[str, Any], caus
     assert cause in rejection(role(vault, **fields))
 
 
+def test_a_login_without_a_certificate_says_that_one_must_be_supplied(vault: Client) -> None:
+    assert "client certificate must be supplied" in rejection(login(vault))
+
+
 def test_a_renewal_needs_the_same_certificate_unless_binding_is_off(vault: Client) -> None:
     token = auth_of(login(vault, WEB)).client_token
 

@@ -51,7 +51,7 @@ def presented(encoded: Sequence[bytes], now: datetime) -> list[Certificate]:
         InvalidRequest: there are none or too many, one is malformed, or the first is not valid at this time.
     """
     if not encoded:
-        raise InvalidRequest("no client certificate found")
+        raise InvalidRequest("no client certificate found: a client certificate must be supplied")
     if len(encoded) > CHAIN_MAX:
         raise InvalidRequest(f"a client's chain has at most {CHAIN_MAX} certificates")
     try:

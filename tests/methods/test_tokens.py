@@ -67,6 +67,15 @@ def test_a_token_has_what_was_asked_for() -> None:
         assert (looked_up["display_name"], looked_up["path"]) == ("token-d-n-", "auth/token/create")
 
 
+@pytest.mark.parametrize("meta", [None, {}])
+def test_a_token_keeps_empty_metadata_apart_from_none(meta: dict[str, str] | None) -> None:
+    with client() as vault:
+        auth = auth_of(vault.write("auth/token/create", {"meta": meta}))
+
+        assert auth.metadata == meta
+        assert data_of(vault.write("auth/token/lookup", {"token": auth.client_token}))["meta"] == meta
+
+
 def test_the_first_root_token_says_less_of_itself() -> None:
     with client() as vault:
         looked_up = vault.data("auth/token/lookup-self")

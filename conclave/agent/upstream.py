@@ -6,9 +6,12 @@ messages of one line and without credentials.
 
 import http.client
 import json
+import logging
 import re
 import ssl
 from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias
 from urllib.parse import quote
 
@@ -23,6 +26,8 @@ from conclave.client.settings import NO_APPROVAL, Settings
 from conclave.client.tls import tls_context
 from conclave.formats.client_tls import NO_LOGIN_PROTOCOL
 from conclave.formats.redaction import redacted
+
+log = logging.getLogger(__name__)
 
 _REDIRECTS: Final = (301, 307, 308)
 _STREAMED: Final = ("/sys/monitor", "/sys/storage/raft/snapshot")
@@ -50,9 +55,15 @@ class TlsContextCache:
     def __init__(self, settings: Settings, fallback: "TlsContextCache | None" = None) -> None:
         self.settings, self.fallback = settings, fallback
         self._context: ssl.SSLContext | None = None
+        self._ca_content = b""
 
     def context(self) -> ssl.SSLContext:
-        """Return the context for a new connection."""
+        """Return the context for a new connection. It follows the CA file, because nothing sends a pod SIGHUP."""
+        if self._context and self._read_ca() != self._ca_content:
+            try:
+                self.reload()
+            except ServerError as error:
+                log.warning("reload failed", extra={"reason": str(error)})
         return self._context or self.reload()
 
     def reload(self) -> ssl.SSLContext:
@@ -61,6 +72,7 @@ class TlsContextCache:
         Raises:
             ServerError: they cannot be used; the old context stays.
         """
+        self._ca_content = self._read_ca()  # first, so that a change in between is noticed later
         context = tls_context(self.settings)
         if self.fallback:
             self.fallback.reload()
@@ -69,6 +81,12 @@ class TlsContextCache:
             )  # Some servers require a protocol that they know.
         self._context = context
         return context
+
+    def _read_ca(self) -> bytes:
+        with suppress(OSError):
+            if self.settings.ca_cert and (file := Path(self.settings.ca_cert)).is_file():  # A pipe gives its text once.
+                return file.read_bytes()
+        return b""
 
 
 class Upstream:

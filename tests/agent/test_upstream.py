@@ -1,11 +1,15 @@
 """The way to the server: redirects, proxies, and errors."""
 
+import shutil
+from pathlib import Path
+
 import pytest
 
 from conclave.agent.upstream import TlsContextCache, Upstream
 from conclave.client.errors import CommandError, Rejected
 from conclave.client.http_proxy import proxy_for
 from conclave.client.settings import Settings
+from conclave.server.dev_certificates import AUTHORITY_FILE, certificates
 from tests.agent.stand import Server, upstream
 from tests.support.outside import OutsideServer
 
@@ -66,3 +70,27 @@ def test_an_error_after_a_redirect_does_not_show_the_path(stub: OutsideServer, m
 
     with pytest.raises(CommandError, match=f"^the response of {stub.address} is larger"):
         upstream(stub.address).call("GET", "a")
+
+
+@pytest.mark.servers
+def test_a_replaced_ca_file_is_trusted_without_a_signal(peer: Server, tmp_path: Path) -> None:
+    with certificates(str(tmp_path), []):
+        server = upstream(peer.address, ca_cert=str(tmp_path / AUTHORITY_FILE))
+        with pytest.raises(CommandError, match="failed to verify certificate"):
+            server.call("GET", "sys/health")
+
+        shutil.copy(peer.block["ca_cert"], tmp_path / AUTHORITY_FILE)
+
+        assert server.call("GET", "sys/health")["initialized"]
+
+
+@pytest.mark.parametrize("damage", [Path.unlink, lambda file: file.write_text("half")], ids=["missing", "invalid"])
+def test_an_unusable_ca_file_leaves_the_old_authorities_and_one_warning(damage, tmp_path: Path, caplog) -> None:
+    with certificates(str(tmp_path), []):
+        trust = TlsContextCache(Settings(ca_cert=str(tmp_path / AUTHORITY_FILE)))
+        first = trust.context()
+
+        damage(tmp_path / AUTHORITY_FILE)
+
+        assert [trust.context(), trust.context()] == [first, first]
+        assert caplog.text.count("reload failed") == 1

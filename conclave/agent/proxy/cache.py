@@ -12,6 +12,7 @@ import re
 import threading
 import time
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import Final
 from urllib.parse import unquote
 
@@ -148,12 +149,19 @@ class Cache(Worker):
         return min((entry.lease.due_at for entry in self.entries()), default=NEVER)
 
     def _renew(self, entry: Entry) -> None:
-        lease = renewed(entry.lease, self._upstream)
+        old, lease = entry.lease, renewed(entry.lease, self._upstream)
         with self._lock:
-            if lease is None:
-                self._evict(lambda each: each is entry)
-            elif self._entries.get(entry.key) is entry:
+            if self._entries.get(entry.key) is not entry:
+                return
+            if lease:
                 self._entries[entry.key] = structs.replace(entry, lease=lease)
+            elif old.lease_id or old.is_renewable or old.ends_at <= time.time():
+                self._evict(lambda each: each is entry)
+            else:
+                # A token is near its maximum. A login gets a new one, but some clients use the old one until it is
+                # rejected. Its leases stay cached, or each request of such a client would create another.
+                key = b"ending " + self._entries.pop(entry.key).key
+                self._entries[key] = structs.replace(entry, key=key, lease=replace(old, due_at=old.ends_at))
 
     def _cached(self, key: bytes) -> Reply | None:
         entry, now = self._entries.get(key), time.time()

@@ -126,3 +126,20 @@ def test_a_full_cache_warns_once_and_counts_each_response(
 
     assert caplog.text.count("the cache is full") == 1
     assert "_cache_full 2\n" in cache._metrics.prometheus()
+
+
+@pytest.mark.parametrize(("seconds", "verdicts"), [(900, ["HIT", "MISS"]), (1001, ["MISS", "MISS"])])
+def test_a_token_near_its_maximum_keeps_its_leases_but_is_not_handed_out(
+    cache: Cache, stub: OutsideServer, monkeypatch: pytest.MonkeyPatch, seconds: int, verdicts: list[str]
+) -> None:
+    send(cache, "db/creds")
+    start, usual = time.time(), stub.respond
+    last = {"auth": {"client_token": "parent", "lease_duration": 300, "renewable": True}}
+    stub.respond = lambda asked: (200, last) if asked.path.endswith("renew-self") else usual(asked)
+
+    for passed in (700, 850, seconds):
+        monkeypatch.setattr(time, "time", lambda passed=passed: start + passed)
+        due_at = cache.step()
+
+    assert due_at > time.time()
+    assert [send(cache, "db/creds"), send(cache, "auth/a/login", "")] == verdicts

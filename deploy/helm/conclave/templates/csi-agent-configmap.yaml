@@ -8,7 +8,13 @@ data:
       address = "/var/run/vault/agent.sock"
       tls_disable = true
     }
-    cache {}
+    cache {
+      {{- /* The provider keeps its tokens when the agent restarts, so the agent must go on renewing them. */}}
+      persist "kubernetes" {
+        path = "/var/run/conclave-cache"
+        keep_after_import = true
+      }
+    }
     vault {
       address = {{ include "conclave.address" (list . false) | quote }}
     }

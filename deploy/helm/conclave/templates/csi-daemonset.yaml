@@ -5,6 +5,15 @@
 {{- $app := print (include "conclave.name" .) "-csi-provider" }}
 {{- $selector := dict "app.kubernetes.io/name" $app "app.kubernetes.io/instance" .Release.Name }}
 {{- $mounts := prepend ($csi.volumeMounts | default list) (dict "name" "agent-unix-socket" "mountPath" "/var/run/vault") }}
+{{- /* Unlike a variable, a mounted file follows a replaced CA. */}}
+{{- $authority := "" }}
+{{- if include "conclave.managesTls" . }}
+  {{- $authority = "/var/run/conclave-server-ca/ca.crt" }}
+  {{- $mounts = append $mounts (dict "name" "conclave-server-ca" "mountPath" (dir $authority) "readOnly" true) }}
+{{- end }}
+{{- $agentMounts := list
+  (dict "name" "agent-config" "mountPath" "/etc/vault" "readOnly" true)
+  (dict "name" "conclave-cache" "mountPath" "/var/run/conclave-cache") }}
 apiVersion: apps/v1
 kind: DaemonSet
 {{ include "conclave.metadata" (dict "root" . "part" "-csi-provider" "labels" (list $set.extraLabels) "annotations" (list $set.annotations)) }}
@@ -32,6 +41,10 @@ spec:
         - {name: agent-unix-socket, emptyDir: {medium: Memory}}
         {{- if $csi.agent.enabled }}
         - {name: agent-config, configMap: {name: {{ include "conclave.fullname" . }}-csi-provider-agent-config}}
+        - {name: conclave-cache, emptyDir: {medium: Memory}}
+        {{- end }}
+        {{- if $authority }}
+        - {name: conclave-server-ca, secret: {secretName: {{ include "conclave.tlsSecret" . }}, items: [{key: ca.crt, path: ca.crt}]}}
         {{- end }}
         {{- range $csi.volumes }}
         - {{ toJson . }}
@@ -54,7 +67,9 @@ spec:
           env:
             - name: VAULT_ADDR
               value: {{ ternary "unix:///var/run/vault/agent.sock" (include "conclave.address" (list . false)) $csi.agent.enabled | quote }}
-            {{- include "conclave.authorityVariable" (list . "VAULT_CACERT_BYTES") | nindent 12 }}
+            {{- with $authority }}
+            - {name: VAULT_CACERT, value: {{ . }}}
+            {{- end }}
           {{- include "conclave.fields" (list . (dict
             "securityContext" ($set.securityContext.container | default (ternary (dict "privileged" true) dict .Values.global.openshift))
             "volumeMounts" (prepend $mounts (dict "name" "providervol" "mountPath" "/provider"))
@@ -73,10 +88,12 @@ spec:
           env:
             - {name: VAULT_LOG_LEVEL, value: {{ quote $csi.agent.logLevel }}}
             - {name: VAULT_LOG_FORMAT, value: {{ quote $csi.agent.logFormat }}}
-            {{- include "conclave.authorityVariable" (list . "VAULT_CACERT_BYTES") | nindent 12 }}
+            {{- with $authority }}
+            - {name: VAULT_CACERT, value: {{ . }}}
+            {{- end }}
           {{- include "conclave.fields" (list . (dict
             "securityContext" $csi.agent.securityContext.container
-            "volumeMounts" (prepend $mounts (dict "name" "agent-config" "mountPath" "/etc/vault" "readOnly" true))
+            "volumeMounts" (concat $agentMounts $mounts)
             "resources" $csi.agent.resources)) | nindent 10 }}
         {{- end }}
 {{- end }}

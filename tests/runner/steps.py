@@ -154,7 +154,7 @@ SUITES = {
         "real operators of Kubernetes give pods their secrets (CRDS, RECORD)",
         '[ -n "$CRDS" ] || { echo "these tests need the variable CRDS; see docs/internals/testing.md"; exit 77; }; '
         + _suite("operators", processes=0, seconds_max=900),
-        "kube-apiserver haproxy postgres",
+        "kube-apiserver helm haproxy postgres",
         needs="external-secrets vault-secrets-operator vault-csi-provider cert-manager-controller",
         is_isolated=True,
     ),

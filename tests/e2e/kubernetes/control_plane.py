@@ -171,14 +171,27 @@ class ControlPlane:
     @contextlib.contextmanager
     def pod(self, namespace: str, account: str, *arguments: str, **variables: str) -> Iterator[None]:
         """Run `conclave` with the credentials and variables that a pod of this account gets."""
+        directory = self.pod_directory(namespace, account)
+        with self.container(directory, conclave(*arguments), **variables):
+            yield
+
+    def pod_directory(self, namespace: str, account: str) -> Path:
+        """Return a new directory with the credentials of a pod."""
         directory = self.directory / f"pod-{secrets.token_hex(4)}"
         (credentials := directory / "credentials").mkdir(parents=True)
         (credentials / "ca.crt").write_text(self.authority.read_text())
         (credentials / "token").write_text(self.token(namespace, account))
-        variables |= {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT_HTTPS": str(self.port)}
-        command = ["unshare", "--mount", "sh", "-c", _AS_POD, str(credentials), *conclave(*arguments)]
-        with running(command, directory / "log", environment(directory, **variables)):
-            yield
+        (credentials / "namespace").write_text(namespace)
+        return directory
+
+    def container(
+        self, directory: Path, command: Sequence[str], /, **variables: str
+    ) -> contextlib.AbstractContextManager[subprocess.Popen[bytes]]:
+        """Run a program in the pod of a `pod_directory`."""
+        variables |= dict.fromkeys(("KUBERNETES_SERVICE_PORT", "KUBERNETES_SERVICE_PORT_HTTPS"), str(self.port))
+        variables = environment(directory, KUBERNETES_SERVICE_HOST="127.0.0.1", **variables)
+        command = ["unshare", "--mount", "sh", "-c", _AS_POD, str(directory / "credentials"), *command]
+        return running(command, directory / "log", variables)
 
     def _write_credentials(self) -> None:
         key = rsa.generate_private_key(65537, 2048)

@@ -167,6 +167,10 @@ nav:
           - Send requests through the proxy: guides/clients/proxy.md
           - Subscribe to events: guides/clients/events.md
           - Use Terraform and client libraries: guides/clients/terraform.md
+          - Prepare the server for an application: guides/clients/applications.md
+          - Use secrets in Go: guides/clients/go.md
+          - Use secrets in Java: guides/clients/java.md
+          - Use secrets in Node.js: guides/clients/node.md
           - Test your application: guides/clients/testing.md
       - Plugins:
           - Install a plugin: guides/plugins/installing.md

@@ -101,6 +101,12 @@ SUITES = {
         _suite("terraform", "--dist worksteal", seconds_max=900),
         f"default {_PROVIDERS} terraform",
     ),
+    "libraries": Step(
+        "the example applications in Go, Java and Node",
+        _suite("libraries", processes=0, seconds_max=900),
+        "nginx postgres psql",
+        needs="go mvn java node npm",
+    ),
     "replay": Step(
         "responses compared with Vault's and OpenBao's",
         'python -m tests.compat.replay --vault "$(command -v vault)"',

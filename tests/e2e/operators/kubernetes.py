@@ -67,7 +67,8 @@ def running_operator(
 def watched_secrets(plane: ControlPlane, names: Sequence[str]) -> Iterator[dict[str, list[dict[str, str]]]]:
     """Yield the data of each version of these Secrets, as it arrives."""
     versions: dict[str, list[dict[str, str]]] = {name: [] for name in names}
-    url = f"{plane.address}/api/v1/namespaces/{NAMESPACE}/secrets?watch=true&timeoutSeconds=86400"
+    # Without a version, the watch can fail while the API server's cache waits for etcd's newest revision.
+    url = f"{plane.address}/api/v1/namespaces/{NAMESPACE}/secrets?watch=true&resourceVersion=0&timeoutSeconds=86400"
     request = urllib.request.Request(url, headers={"Authorization": f"Bearer {plane.admin_token}"})
     stream = urllib.request.urlopen(request, context=ssl.create_default_context(cafile=plane.authority))
 

@@ -34,7 +34,6 @@ BUILD_DATE = "2027-01-04T00:00:00Z"
 API_VERSION = "2.7.2"
 """The release of OpenBao whose API this server has."""
 
-SERVED_VERSION = f"{API_VERSION}+conclave-{__version__.replace('.', '-')}"
+SERVED_VERSION = f"{API_VERSION}+conclave.{__version__}"
 """The version reported to clients, which compare it with those of Vault's and OpenBao's releases to learn what the server
-supports. The program's own version follows the plus sign, which comparisons ignore (semver.org). It has no dots,
-because some clients split the whole version at its dots, and accept a suffix only in the last part."""
+supports. The program's own version follows the plus sign, which comparisons ignore (semver.org)."""

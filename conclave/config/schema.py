@@ -631,6 +631,10 @@ class ServerConfig(Struct, frozen=True):
         ),
     ] = ""
     cluster_name: Annotated[str, Meta(description="A display name of the cluster; generated if not given.")] = ""
+    health_version: Annotated[
+        str,
+        Meta(description="The version that sys/health reports, such as `2.7.2`, for clients that cannot parse ours."),
+    ] = ""
     ui: Annotated[bool, Meta(description="Serve the web interface at /ui/.")] = False
     log_level: Annotated[LogLevel, Meta(description="The least important messages to log.")] = "info"
     log_format: Annotated[LogFormat, Meta(description="One readable line for each message, or one JSON object.")] = (

@@ -76,6 +76,7 @@ def node_info(config: ServerConfig, where: Addresses, node_id: str) -> NodeInfo:
         api_address=where.api,
         hostname=socket.gethostname(),
         version=conclave.SERVED_VERSION,
+        health_version=config.health_version,
         cluster_name=config.cluster_name,
         storage_type=config.storage.name,
         takes_joins=config.storage.takes_joins,

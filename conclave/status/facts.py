@@ -233,6 +233,5 @@ def status_of(seal: Mapping[str, Any], health: Mapping[str, Any], leader: Mappin
 
 
 def release_of(version: str) -> str:
-    """Return the program's own version: "0.6.0" for "2.7.2+conclave-0-6-0". Releases up to 0.5 report it with dots."""
-    _, mark, own = version.partition("+conclave")
-    return own[1:].replace("-", ".") if mark else version
+    """Return the program's own version: "0.2.0" for "2.7.2+conclave.0.2.0"."""
+    return version.rpartition("+conclave.")[2]

@@ -143,6 +143,7 @@ class NodeInfo(Struct, frozen=True):
     is_ha: bool = True
     is_tls_managed: bool = False  # by any listener
     seal_blocks: tuple[Seal, ...] = ()  # with their secrets: see `invitations/seal_settings.py`
+    health_version: str = ""  # replaces `version` in sys/health
 
 
 class UnsafeOptions(Struct, frozen=True):

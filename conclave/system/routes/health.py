@@ -112,7 +112,7 @@ class HealthOperations:
             "replication_performance_mode": "disabled" if has_cluster else "unknown",
             "replication_dr_mode": role.mode.value if has_cluster or role.archive else "unknown",
             "server_time_utc": ctx.wall_ns // NANOSECONDS,
-            "version": lifecycle.node.version,
+            "version": lifecycle.node.health_version or lifecycle.node.version,
             "enterprise": False,
             "clock_skew_ms": int(lifecycle.vault.replica.clocks.compare().offset_ns / 1e6),
             # Vault measures these between clusters and on performance standbys; without those, it reports 0, too.

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from conclave import SERVED_VERSION, __version__
+from conclave import __version__
 
 pytestmark = [pytest.mark.suite("package"), pytest.mark.timeout(1800)]
 
@@ -114,12 +114,12 @@ def test_a_secret_survives_an_upgrade_and_the_removal_of_the_package(debian: Cal
 
     debian(f"{BUILD_NEXT}\napt-get install -y --no-install-recommends /next.deb")
     assert debian(READ) == "1", "the node is still unsealed"
-    assert SERVED_VERSION in debian("conclave status")
+    assert __version__ in debian("conclave status")
     debian("conclave secrets enable totp")
     assert debian("conclave write -field=barcode totp/keys/a generate=true issuer=a account_name=a")
 
     debian(restart)
-    assert "+conclave-99-0-0" in debian("conclave status")
+    assert "99.0.0" in debian("conclave status")
     assert debian(READ) == "1"
 
     debian("systemctl stop conclave; dpkg-reconfigure conclave; systemctl start conclave")

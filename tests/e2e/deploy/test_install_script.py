@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from conclave import SERVED_VERSION, __version__
+from conclave import __version__
 from tests.e2e.deploy.test_debian import ROOT, run
 from tests.support.harness import free_ports, wait_until
 
@@ -74,12 +74,12 @@ def test_a_node_of_a_release_keeps_its_files_until_it_is_restarted(commit: str, 
         install(root)
         assert libraries(root) == before
         assert all(get(port, path) for path in FIRST_USES)
-        assert version_at(port) != SERVED_VERSION
+        assert __version__ not in version_at(port)
     with node(root) as port:
         first = environments(root)
         assert str(root.resolve() / (root / "current").readlink()) in run(root / "bin/pip", "--version")
         install(root)
-        assert version_at(port) == SERVED_VERSION
+        assert __version__ in version_at(port)
         assert first < environments(root)
 
     assert (root / "lib").resolve() == (root / "current/lib").resolve(), "the release's files are removed"

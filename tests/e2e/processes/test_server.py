@@ -234,6 +234,15 @@ def test_clients_read_one_version_everywhere_that_is_not_below_vault_s_1_11(node
     assert tuple(map(int, re.findall(r"\d+", versions.pop())[:2])) >= (1, 11)
 
 
+def test_the_health_check_can_report_a_version_that_every_client_parses(node: Node) -> None:
+    node.configure(more_config='health_version = "2.7.2"')
+
+    node.start()
+
+    assert node.request("GET", "sys/health")[1]["version"] == "2.7.2"
+    assert node.status()["version"] == conclave_package.SERVED_VERSION
+
+
 def test_a_data_directory_of_another_node_is_rejected(node: Node) -> None:
     node.start()
     node.request("PUT", "sys/init", {"secret_shares": 1, "secret_threshold": 1})

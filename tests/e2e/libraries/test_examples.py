@@ -169,7 +169,8 @@ def test_the_policy_denies_no_request(applications):
 def test_a_pod_logs_in_with_its_service_account_and_revokes_its_account_when_it_stops(
     checkout, deployment, tmp_path, language
 ):
-    kubernetes, now = Cluster(), int(time.time())
+    kubernetes = Cluster()
+    kubernetes.now = now = int(time.time())
     (tmp_path / "token").write_text(kubernetes.token("shop/cart", iat=now, exp=now + 600))
     (tmp_path / "ca.crt").write_text(AUTHORITY)
     (tmp_path / "reviewer.jwt").write_text("reviewer")

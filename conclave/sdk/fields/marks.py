@@ -42,6 +42,7 @@ IMPLIED_BY: Final = "implied_by"
 OLDER_NAME_OF: Final = "older_name_of"
 IN_PATH: Final = "in_path"
 NESTED: Final = "nested"
+KEEPS_NULL: Final = "keeps_null"
 FORM: Final = "form."
 """Starts the marks that set an attribute of `descriptions.Field`."""
 COMMON_NAMES: Final = "__conclave_common__"
@@ -84,6 +85,8 @@ def _for_forms(**attributes: Any) -> Meta:
     return Meta(extra={FORM + name: value for name, value in attributes.items()})
 
 
+NULL_IS_OMITTED: Final = Meta(extra={KEEPS_NULL: True})
+"""Marks an optional list or map whose null counts as omitted. In others, null is the empty value."""
 MULTILINE: Final = _for_forms(is_multiline=True)
 """Marks text with line breaks, such as PEM; in a list, each item has them."""
 HIDDEN: Final = _for_forms(is_hidden=True)

@@ -51,6 +51,7 @@ from conclave.sdk.engine import Feature, Later, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, unsupported_path
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.fields.marks import (
+    NULL_IS_OMITTED,
     check_marks,
     common,
     ignored,
@@ -124,6 +125,7 @@ class Settings(Struct):
             description="Auth methods: `lockout_threshold`, `lockout_duration`, `lockout_counter_reset` and "
             "`lockout_disable`; the server's by default."
         ),
+        NULL_IS_OMITTED,
         nested(LockoutFields),
     ] = None
     trim_request_trailing_slashes: Annotated[
@@ -168,7 +170,7 @@ class Enable(Struct):
         ),
         nested(NewSettings),
     ] = {}
-    options: Annotated[dict[str, str] | None, Meta(description=_OPTIONS)] = None
+    options: Annotated[dict[str, str] | None, Meta(description=_OPTIONS), NULL_IS_OMITTED] = None
     local: Annotated[bool, ignored("there is no performance replication")] = False
     seal_wrap: Annotated[bool, ignored("everything is encrypted alike")] = False
     external_entropy_access: Annotated[bool, ignored("randomness comes from the system alone")] = False
@@ -182,7 +184,9 @@ class Tune(Settings):
     """The changes of a mount."""
 
     description: Annotated[str | None, Meta(description="A human-readable description.")] = None
-    options: Annotated[dict[str, str] | None, Meta(description=f"{_OPTIONS} Omitted options are kept.")] = None
+    options: Annotated[
+        dict[str, str] | None, Meta(description=f"{_OPTIONS} Omitted options are kept."), NULL_IS_OMITTED
+    ] = None
 
 
 _FOLDER: Final = normalized(lambda path: path.strip("/"))

@@ -156,7 +156,6 @@ def test_names_and_passwords_follow_template_and_policy(world: World) -> None:
         ({"password": "wrong-one"}, "401 Unauthorized"),
         ({"connection_uri": "http://127.0.0.1:1"}, "connection refused"),
         ({"username_template": "{{.Nothing}}"}, "invalid username template"),
-        ({"password_policy": "absent"}, "absent"),
     ],
 )
 def test_a_connection_that_cannot_work_is_rejected_with_its_cause(
@@ -166,6 +165,15 @@ def test_a_connection_that_cannot_work_is_rejected_with_its_cause(
 
     assert cause in said
     assert "wrong-one" not in said
+
+
+def test_a_password_policy_may_be_written_after_the_connection(world: World) -> None:
+    assert "unknown password policy 'late'" in str(world.configure(password_policy="late"))
+    assert "unknown password policy" in rejection(world.vault.read("rabbitmq/creds/app"))
+
+    world.vault.write("sys/policies/password/late", {"policy": 'length = 8\nrule "charset" { charset = "x" }'})
+
+    assert world.vault.data("rabbitmq/creds/app")["password"] == "x" * 8
 
 
 def test_a_connection_is_not_tried_when_nobody_asks_for_it(world: World) -> None:

@@ -63,6 +63,7 @@ from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.cron import is_new_form
+from conclave.sdk.fields.password_policies import advise_if_missing
 from conclave.sdk.listing import VISITED_AT_ONCE, names_in
 from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES, RootSchedule
 from conclave.sdk.rotation import UNVERIFIED
@@ -130,8 +131,7 @@ class Database(Engine):
             ctx.require(opened.settings_feature)
         if body.root_rotation_statements is not None:
             await check_statements(type(opened), Purpose.ROTATION, connection.root_rotation_statements)
-        if connection.password_policy:
-            ctx.password(connection.password_policy)
+        advise_if_missing(ctx, connection.password_policy)
         accounts.account_name(ctx, connection, "role", "name")
         try:
             if connection.is_verified:

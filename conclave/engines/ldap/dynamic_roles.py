@@ -54,6 +54,7 @@ from conclave.sdk.connectors.locks import locked
 from conclave.sdk.connectors.usernames import account_text
 from conclave.sdk.crypto import hash_text, new_base62
 from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.fields.password_policies import advise_if_missing
 from conclave.sdk.formats import NANOSECONDS, Seconds, rfc3339
 
 NAME_TEMPLATE: Final = "v_{{.DisplayName}}_{{.RoleName}}_{{random 10}}_{{unix_time}}"
@@ -195,8 +196,7 @@ class DynamicRoleOperations(Engine):
                 sent[field] = _without_base64(sent[field])
         role = replace(ctx.storage.get(path, Role) or Role(), **sent)
         check_role(ctx, role)
-        if body.password_policy:
-            ctx.password(body.password_policy)
+        advise_if_missing(ctx, body.password_policy)
         ctx.storage.put(path, role)
         return Response()
 

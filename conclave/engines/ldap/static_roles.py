@@ -44,6 +44,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.connectors.locks import locked
 from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.fields.password_policies import advise_if_missing
 from conclave.sdk.fields.timing import PERIOD_SECONDS_MIN
 from conclave.sdk.formats import NANOSECONDS, Seconds, rfc3339
 from conclave.sdk.rotation import UNVERIFIED, Doubt
@@ -100,8 +101,7 @@ class StaticRoleOperations(Engine):
     async def write_static_role(self, ctx: MountContext, name: str, body: WriteStaticRole) -> Step:
         """Create a static role, which rotates the account's password, or change it."""
         name = checked(name)
-        if body.password_policy:
-            ctx.password(body.password_policy)
+        advise_if_missing(ctx, body.password_policy)
         async with locked(ctx, [STATIC_ROLES.path(name)], "the role"):
             if _account(ctx, name) is None:
                 async with locked_accounts(ctx, [body.username or ""]):

@@ -48,6 +48,7 @@ from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.engine.restores import Compared, Loss
+from conclave.sdk.fields.password_policies import advise_if_missing
 from conclave.sdk.fields.root_rotation import RootRotation, reject_schedule
 from conclave.sdk.formats import NANOSECONDS, Seconds
 
@@ -202,8 +203,7 @@ class RabbitMq(Engine):
                 raise InvalidRequest(f"missing {name}")
         if body.username_template:
             check_template(ctx, body.username_template)
-        if body.password_policy:
-            ctx.password(body.password_policy)
+        advise_if_missing(ctx, body.password_policy)
         connection = Connection(
             check_address(body.connection_uri, "connection_uri"),
             body.username,

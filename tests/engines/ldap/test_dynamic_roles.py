@@ -288,7 +288,8 @@ def test_the_present_deletion_replaces_the_first(world: World) -> None:
 def test_roles_have_password_policies_of_their_own(world: World) -> None:
     world.vault.write("sys/policies/password/x", {"policy": 'length = 8\nrule "charset" { charset = "x" }'})
     static = {"username": "alice", "rotation_period": 60}
-    assert "none" in rejection(world.write_role(password_policy="none"))
+    assert "none" in str(world.write_role(password_policy="none"))
+    assert "none" in rejection(world.vault.read("ldap/creds/app"))
     assert "none" in rejection(world.vault.write("ldap/static-role/web", static | {"password_policy": "none"}))
 
     assert is_done(world.write_role(password_policy="x"))

@@ -92,6 +92,7 @@ def test_introspection_names_the_reason(company: Company) -> None:
         ('\ufeff{"x":\r\n{{identity.entity.metadata}}}\r\n', {"team": "red"}),
         (base64.b64encode('{"x": {{identity.entity.metadata.team}}}'.encode("utf-16")).decode(), "red"),
         ("y={{time.now}}, x={{identity.entity.groups.names}}", ["ops", "staff"]),
+        ('{"x":"{{identity.entity.groups.names}}"}', ["ops", "staff"]),
         ("x={{identity.entity.metadata.missing}}", ""),
         ("x={{identity.entity.aliases.ACCESSOR.metadata.username}}", "alice"),
         ("x={{identity.entity.aliases.other.custom_metadata}}", {}),
@@ -101,6 +102,14 @@ def test_a_template_adds_claims(company: Company, template: str, value: Any) -> 
     company.put(ROLE, template=template.replace("ACCESSOR", company.accessor))
 
     assert company.verified(signed(company), OIDC, "app")["x"] == value
+
+
+def test_a_template_in_base64_keeps_its_last_line_break(company: Company) -> None:
+    template = '{"x": {{identity.entity.name}}}\n'
+
+    company.put(ROLE, template=base64.b64encode(template.encode()).decode())
+
+    assert company.vault.data(ROLE)["template"] == template
 
 
 def test_a_template_can_delay_a_token(company: Company) -> None:
@@ -127,7 +136,9 @@ def test_metadata_cannot_set_reserved_claims_or_exceed_the_limit(company: Compan
     ("path", "fields", "reason"),
     [
         (ROLE, {"template": '{"sub": 1}'}, "not allowed"),
-        (ROLE, {"template": '{"x": "{{identity.entity.metadata}}"}'}, "without quotes"),
+        (ROLE, {"template": '{"x": "of {{identity.entity.metadata}}"}'}, "whole values"),
+        (ROLE, {"template": '{"x": ["a"{{identity.entity.name}}"b"]}'}, "whole values"),
+        (ROLE, {"template": '{"{{identity.entity.name}}": 1}'}, "whole values"),
         (ROLE, {"template": "{ {{identity.entity.name}}: 1}"}, "whole values"),
         (ROLE, {"template": "[" * 8000}, "one object"),
         (ROLE, {"template": "x={{time.now.plus.soon}}"}, "unknown placeholder"),

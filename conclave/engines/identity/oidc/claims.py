@@ -22,7 +22,7 @@ from conclave.core.identity.entities import Entity
 from conclave.core.identity.templates import TemplateEntity
 from conclave.sdk import MULTILINE, InvalidRequest
 from conclave.sdk.body_check import decode_object
-from conclave.sdk.formats import NANOSECONDS, TextError, base64_text, clean_value, decode_text, one_word, parse_seconds
+from conclave.sdk.formats import NANOSECONDS, TextError, base64_text, decode_text, one_word, parse_seconds
 
 RESERVED: Final = ("iat", "aud", "exp", "iss", "sub", "namespace", "nonce", "auth_time", "at_hash", "c_hash")
 TEMPLATE_CHARACTERS_MAX: Final = 8192
@@ -39,6 +39,8 @@ Template: TypeAlias = Annotated[
 ]
 
 _PLACEHOLDER: Final = re.compile(r"\{\{([^{}]*)\}\}")
+_QUOTED: Final = re.compile(r'"(\{\{[^{}]*\}\})"')
+"""Terraform's `jsonencode` cannot write a placeholder without quotes."""
 _PAIR: Final = re.compile(r"([^={}]+)=\s*(\{\{[^{}]*\}\})\s*")
 _ONLY_A_VALUE: Final = '{"":0}'
 """JSON that is a syntax error within a string, and as a key."""
@@ -53,7 +55,7 @@ def checked_template(text: str) -> str:
         InvalidRequest: it is not a JSON object, has an unknown placeholder, or sets a reserved claim.
     """
     with contextlib.suppress(ValueError, TextError):
-        text = clean_value(decode_text(base64_text.decode(one_word(text)), "template"))
+        text = decode_text(base64_text.decode(one_word(text)), "template")
     pairs = [_PAIR.fullmatch(part) for part in text.split(",")]
     if all(pairs):
         text = "{" + ", ".join(f"{_json(pair[1].strip())}: {pair[2]}" for pair in pairs if pair) + "}"
@@ -66,7 +68,7 @@ def checked_template(text: str) -> str:
 
 def claim_names(template: str) -> list[str]:
     """Return the names of a template's claims."""
-    return [name for name in _parsed(_PLACEHOLDER.sub(_ONLY_A_VALUE, template)) if name]
+    return [name for name in _parsed(_PLACEHOLDER.sub(_ONLY_A_VALUE, _QUOTED.sub(r"\1", template))) if name]
 
 
 def filled(templates: Iterable[str], template_entity: TemplateEntity, now_ns: int) -> dict[str, Any]:
@@ -78,7 +80,7 @@ def filled(templates: Iterable[str], template_entity: TemplateEntity, now_ns: in
     claims: dict[str, Any] = {}
     size = 0
     for template in templates:
-        parts = _PLACEHOLDER.split(template)
+        parts = _PLACEHOLDER.split(_QUOTED.sub(r"\1", template))
         for place, part in enumerate(parts):
             if place % 2:
                 parts[place] = _json(_value(part.strip(), template_entity, now_ns // NANOSECONDS))
@@ -111,7 +113,7 @@ def _parsed(text: str) -> dict[str, Any]:
         return decode_object(text.encode())
     except InvalidRequest:
         raise InvalidRequest(
-            "error parsing template JSON: it must be one object, with placeholders as whole values and without quotes"
+            "error parsing template JSON: it must be one object, with placeholders as whole values"
         ) from None
 
 

@@ -59,6 +59,14 @@ class Credentials(Struct, frozen=True, array_like=True):
         return jwt.encode(dict(claims), key, "RS256", {"kid": self.private_key_id} if self.private_key_id else {})
 
 
+class KeyMissing(ValueError):
+    """The file lacks a usable key. `rest` has its valid public values."""
+
+    def __init__(self, message: str, rest: Credentials) -> None:
+        super().__init__(message)
+        self.rest = rest
+
+
 def account_name(project: str, email_or_id: str) -> str:
     """Return the resource name of a service account. Without the project, Google reports a missing one with 403."""
     return f"projects/{project or '-'}/serviceAccounts/{email_or_id}"
@@ -85,11 +93,13 @@ def read_key_file(text: str, *, needs_id: bool = True) -> Credentials:
     required = ("client_email", "private_key_id") if needs_id else ("client_email",)
     for name, pattern in (("client_email", ACCOUNT_ID), ("private_key_id", KEY_ID), ("project_id", PROJECT_ID)):
         if (values[name] or name in required) and not pattern.fullmatch(str(values[name])):
-            raise ValueError(f"{name} is missing or malformed")
+            raise KeyMissing(f"{name} is missing or malformed", Credentials("", "", ""))
     if not all(isinstance(each, str) for each in values.values()):
         raise ValueError("its values must be strings")
     if not _can_sign(values["private_key"]):
-        raise ValueError("private_key must be an RSA key, as PEM")
+        raise KeyMissing(
+            "private_key must be an RSA key, as PEM", Credentials(**values | {"private_key": "", "token_uri": ""})
+        )
     if values["token_uri"]:
         values["token_uri"] = values["token_uri"].strip().rstrip("/")
         if not re.fullmatch(r"(?i)https?://\S+", values["token_uri"]):

@@ -12,7 +12,7 @@ Source: Consul's "ACL HTTP API"; Nomad's "ACL Tokens HTTP API".
 from contextlib import aclosing
 from typing import Annotated, Any, Final, TypeAlias
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, structs
 
 from conclave.formats import pem
 from conclave.formats.client_tls import Tls, TlsError, tls_context
@@ -77,6 +77,16 @@ def checked_access(access: Access) -> Access:
     return checked
 
 
+def storable_access(ctx: MountContext, access: Access) -> Access:
+    """Like `checked_access`, but unusable certificates only give a warning, because Vault stores them, too."""
+    plain = checked_access(Access(access.url, access.token))
+    try:
+        return checked_access(access)
+    except InvalidRequest as error:
+        ctx.advise(f"no token can be created or revoked until this is corrected: {error}")
+        return structs.replace(access, url=plain.url, token=plain.token)
+
+
 def _http_settings(access: Access) -> HttpSettings:
     try:
         authorities = access.ca_cert and pem.certificates(access.ca_cert.encode(), "ca_cert")
@@ -96,7 +106,7 @@ class AclClient:
 
     def __init__(self, header: str, access: Access) -> None:
         self._header, self._token = header, access.token
-        self._http = HttpClient(_http_settings(access))
+        self._http = HttpClient(_http_settings(checked_access(access)))
 
     async def call(self, method: str, path: str, value: Any = None, *, token: str = "") -> Reply:
         """Send a request to a path below `/v1/acl/`, with the mount's token unless another is given.

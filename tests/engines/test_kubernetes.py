@@ -411,6 +411,24 @@ def test_the_token_that_manages_the_cluster_is_not_shown(world: World) -> None:
     }
 
 
+def test_an_unreadable_ca_is_stored_with_a_warning_and_never_ignored(world: World) -> None:
+    world.role(service_account_name="default")
+
+    config = {"kubernetes_host": "https://127.0.0.1:1", "kubernetes_ca_cert": "text"}
+    assert "PEM is expected" in str(world.vault.write("kubernetes/config", config))
+
+    assert "PEM is expected" in rejection(world.vault.write("kubernetes/creds/app"))
+
+
+@pytest.mark.parametrize("audiences", [None, []])
+def test_no_audiences_mean_those_of_the_role(world: World, audiences: list[str] | None) -> None:
+    world.role(service_account_name="default", token_default_audiences="a")
+
+    world.ask(audiences=audiences)
+
+    assert world.api.asked[0]["audiences"] == ["a"]
+
+
 def test_outside_a_pod_an_address_is_needed(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     world.vault.delete("kubernetes/config")

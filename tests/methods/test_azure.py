@@ -256,6 +256,11 @@ def test_bad_settings_are_rejected(vault, azure):
         assert reason in rejection(vault.write(f"auth/azure/{path}", fields))
 
 
+def test_a_client_id_may_be_any_word(vault):
+    assert not vault.write("auth/azure/config", {"client_id": "to-be-replaced", "client_secret": "a"}).data
+    assert vault.data("auth/azure/config")["client_id"] == "to-be-replaced"
+
+
 def test_environments_name_their_addresses():
     assert Account().cloud.graph == "https://graph.microsoft.com"
     assert Account(environment="AZURECHINACLOUD").cloud.authority == "https://login.chinacloudapi.cn"

@@ -156,8 +156,9 @@ def test_a_role_with_a_clients_certificate_accepts_only_that_one(vault: Client) 
         ({"certificate": issue("CN=s", ROOT, SERVER_ONLY).pem}, "TLS client authentication"),
         ({"required_extensions": "front"}, "OID:pattern"),
         ({"allowed_names": ["a"] * 257}, "at most 256"),
-        ({"ocsp_servers_override": "nowhere"}, "must be an address"),
-        ({"ocsp_max_retries": -1}, "between 0 and"),
+        ({"ocsp_servers_override": "ftp://127.0.0.1"}, "must be an address"),
+        ({"ocsp_max_retries": -1}, "can not be a negative number"),
+        ({"ocsp_max_retries": 1000}, "between 0 and"),
     ],
 )
 def test_an_invalid_role_is_rejected(vault: Client, fields: dict[str, Any], cause: str) -> None:
@@ -273,6 +274,15 @@ def test_a_role_fails_open_only_for_an_unknown_certificate_or_an_unreachable_res
         server.respond = lambda _: (500, b"")
         assert NO_MATCH in rejection(login(vault, WEB))
     assert auth_of(login(vault, WEB))
+
+
+def test_a_responder_needs_no_scheme_and_authorities_that_are_not_pem_count_as_none(vault: Client) -> None:
+    with outside_server(lambda _: (200, ROOT.ocsp_response(WEB, "REVOKED"))) as server:
+        host = server.address.removeprefix("http://")
+        written = role(vault, ocsp_enabled=True, ocsp_servers_override=host, ocsp_ca_certificates="MIID")
+
+        assert "ocsp_ca_certificates has no effect" in str(written)
+        assert "OCSP status is revoked" in rejection(login(vault, WEB))
 
 
 def test_a_revocation_does_not_grow_stale(vault: Client) -> None:

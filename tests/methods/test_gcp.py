@@ -259,7 +259,7 @@ def test_only_keys_of_service_accounts_are_credentials(world):
         ({"credentials": json.dumps(key | {"client_email": "a/b@c"})}, "client_email"),
         ({"custom_endpoint": {"storage": world.google.address}}, "Available types"),
         ({"custom_endpoint": {"iam": f"{world.google.address}?a"}}, "without a login or a query"),
-        ({"iam_metadata": "default,role"}, "unavailable field"),
+        ({"iam_metadata": "default,role"}, 'failed to parse iam metadata: "default" contains an unavailable'),
         ({"gce_alias": "name"}, "must be one of"),
     ]:
         message = rejection(world.vault.write("auth/gcp/config", fields))
@@ -268,6 +268,20 @@ def test_only_keys_of_service_accounts_are_credentials(world):
     assert world.vault.data("auth/gcp/config") == before
     assert before["client_email"] == email_of("conclave")
     assert "PRIVATE" not in str(before)
+
+
+@pytest.mark.parametrize("changes", [{"private_key": "hunter2"}, {"client_email": None}])
+def test_a_first_file_without_a_usable_key_is_stored_and_makes_no_call(world, changes):
+    config = world.google.config()
+    world.vault.write("sys/auth/new", {"type": "gcp"})
+
+    written = world.vault.write(
+        "auth/new/config", config | {"credentials": json.dumps(json.loads(world.key_file) | changes)}
+    )
+
+    assert "Google cannot be called" in written.warnings[0]
+    assert "no usable key" in rejection(world.vault.write("auth/new/config/rotate-root"))
+    assert not world.vault.write("auth/new/config", config).warnings
 
 
 def test_addresses_are_googles_unless_they_are_replaced():

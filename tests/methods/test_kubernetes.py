@@ -487,7 +487,7 @@ def test_the_configuration_reads_back_without_the_reviewer(world: World) -> None
     ("fields", "reason"),
     [
         ({"bound_service_account_names": ""}, '"bound_service_account_names" can not be empty'),
-        ({"bound_service_account_namespaces": ""}, '"bound_service_account_namespaces" can not be empty'),
+        ({"bound_service_account_namespaces": ""}, '"bound_service_account_namespaces" can not be empty if'),
         ({"bound_service_account_names": "*,cart"}, 'can not mix "*" with values'),
         ({"alias_name_source": "odd"}, "invalid alias_name_source"),
         ({"bound_service_account_namespace_selector": "junk"}, "selector"),

@@ -202,6 +202,10 @@ def test_bad_input_is_rejected_without_a_call(vault, okta):
     assert not okta.asked
 
 
+def test_an_api_token_may_have_spaces(vault):
+    assert is_done(vault.write("auth/okta/config", {"api_token": "to be replaced"}))
+
+
 def test_a_failing_okta_lets_nobody_in_and_gets_a_password_once(vault, okta):
     odd_user = {"status": "SUCCESS", "_embedded": {"user": {"id": "../me"}}}
     for failures, start in [

@@ -109,12 +109,27 @@ def test_unusable_settings_are_rejected_and_the_old_ones_stay(world):
         ({"token": ""}, "Token not provided and failed to bootstrap ACLs"),
         ({"token": "a\r\nb"}, "token has characters"),
         ({"address": "unix:///nowhere.sock"}, "address must be"),
-        ({"ca_cert": "text"}, "ca_cert"),
-        ({"client_cert": HOLDER.pem}, "must be set together"),
-        ({"client_cert": HOLDER.pem, "client_key": SERVER.key_pem}, "do not match"),
     ]:
         assert words in rejection(world.configure(**fields))
 
+    assert world.credentials().lease
+
+
+@pytest.mark.parametrize(
+    ("fields", "words"),
+    [
+        ({"ca_cert": "text"}, "ca_cert"),
+        ({"client_cert": HOLDER.pem}, "must be set together"),
+        ({"client_key": HOLDER.key_pem}, "must be set together"),
+        ({"client_cert": HOLDER.pem, "client_key": SERVER.key_pem}, "do not match"),
+    ],
+    ids=["ca", "no key", "no certificate", "other key"],
+)
+def test_unusable_certificates_are_stored_with_a_warning_and_never_ignored(world, fields, words):
+    assert words in world.configure(**fields).warnings[0]
+
+    assert words in rejection(world.credentials())
+    assert is_done(world.configure(ca_cert="", client_cert="", client_key=""))
     assert world.credentials().lease
 
 

@@ -193,7 +193,7 @@ def test_default_endpoints_are_those_that_botocore_lists():
         {"iam_endpoint": "ftp://localhost"},
         {"sts_endpoint": "http://a:b@localhost"},
         {"sts_endpoint": "http://localhost:99999"},
-        {"access_key": "alone"},
+        {"secret_key": "alone"},
         {"secret_key": "two\nlines", "access_key": "a"},
         {"max_retries": -2},
     ],

@@ -6,7 +6,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from conclave.engines.aws.names import DEFAULT_TEMPLATE, check_template
-from conclave.providers.aws import AwsClient, AwsSettings, Endpoint, Key, RootKey, check_settings
+from conclave.providers.aws import AwsClient, AwsSettings, Endpoint, Key, RootKey, check_key_pair, check_settings
 from conclave.sdk import (
     HIDDEN,
     NOT_SECRET,
@@ -142,9 +142,11 @@ class ConfigOperations(Engine):
         sent = {name: value for name in Config.__struct_fields__ if (value := getattr(body, name)) is not None}
         if body.access_key == "":
             sent.setdefault("secret_key", "")
-        config = replace(ctx.storage.get("config/root", Config) or Config(), **sent)
+        before = ctx.storage.get("config/root", Config) or Config()
+        config = replace(before, **sent)
         check_config(ctx, config)
         settings = config.settings(is_confined=False)
+        check_key_pair(ctx, settings, before.secret_key)
         ctx.storage.put("config/root", replace(config, access_key=settings.access_key, secret_key=settings.secret_key))
         ROOT_KEY.save(ctx, body, is_disabled=config.disable_automated_rotation)
         return Response()

@@ -15,7 +15,7 @@ from msgspec import Meta, Struct, structs
 from typing_extensions import override
 
 from conclave.engines.consul.roles import ROLES, Role, WriteRole, described_role, new_role, token_fields
-from conclave.providers.acl_client import BOOTSTRAP_PATH, Access, AclClient, Id, bootstrap, checked_access
+from conclave.providers.acl_client import BOOTSTRAP_PATH, Access, AclClient, Id, bootstrap, storable_access
 from conclave.sdk import (
     MULTILINE,
     Context,
@@ -128,7 +128,7 @@ class Consul(Engine):
     async def configure(self, ctx: MountContext, body: WriteAccess) -> Step:
         """Set or replace the connection to Consul."""
         config = new_config(with_stored(body, body.keep_stored, _keepable(ctx, body)))
-        access = checked_access(config.access)
+        access = storable_access(ctx, config.access)
         if not access.token:
             access = structs.replace(access, token=await bootstrap(ctx, HEADER, access))
 

@@ -149,7 +149,11 @@ class Kubernetes(Engine):
             before.ignores_pod if body.disable_local_ca_jwt is None else body.disable_local_ca_jwt,
             host,
         )
-        check_config(config)
+        check_config(structs.replace(config, authorities_pem=""))
+        try:
+            check_config(config)
+        except InvalidRequest as error:  # Vault stores any text.
+            ctx.advise(f"the cluster cannot be called until kubernetes_ca_cert is corrected: {error}")
         ctx.storage.put("config", config)
         return Response()
 
@@ -224,9 +228,7 @@ class Kubernetes(Engine):
         uids: dict[str, str] = {}
         try:
             await cluster.create(objects, await _with_rules(ctx, role), uids)
-            response = await _issued(
-                ctx, cluster, objects, lease, role.token_default_audiences if body.audiences is None else body.audiences
-            )
+            response = await _issued(ctx, cluster, objects, lease, body.audiences or role.token_default_audiences)
         except RequestError:
             if uids:
                 with contextlib.suppress(RequestError):  # the revocation then finds the objects by their mark

@@ -13,7 +13,7 @@ from typing_extensions import override
 
 from conclave.engines.nomad import tokens
 from conclave.engines.nomad.tokens import NAME_BYTES_MAX, UNIQUE_CHARACTERS, Created, Token
-from conclave.providers.acl_client import BOOTSTRAP_PATH, Access, AclClient, bootstrap, checked_access
+from conclave.providers.acl_client import BOOTSTRAP_PATH, Access, AclClient, bootstrap, checked_access, storable_access
 from conclave.sdk import (
     MULTILINE,
     NOT_SECRET,
@@ -153,12 +153,16 @@ class Nomad(Engine):
         """Set or change the connection to Nomad."""
         if 0 < body.max_token_name_length < UNIQUE_CHARACTERS:
             raise InvalidRequest(f"max_token_name_length must be 0, or at least {UNIQUE_CHARACTERS} for unique names")
-        access = checked_access(changed_config(ctx.storage.get("config/access", Config), body).access)
-        sent = body if access.token else structs.replace(body, token=await bootstrap(ctx, HEADER, access))
+        access = changed_config(ctx.storage.get("config/access", Config), body).access
+        sent = (
+            body
+            if clean_value(access.token)
+            else structs.replace(body, token=await bootstrap(ctx, HEADER, checked_access(access)))
+        )
 
         def keep(step: MountContext) -> Response:
             config = changed_config(step.storage.get("config/access", Config), sent)
-            step.storage.put("config/access", structs.replace(config, access=checked_access(config.access)))
+            step.storage.put("config/access", structs.replace(config, access=storable_access(step, config.access)))
             step.storage.delete(BOOTSTRAP_PATH)
             return Response()
 

@@ -286,7 +286,11 @@ def checked_role(role: Role) -> Role:
     if role.key_type == "otp":
         if not role.default_user:
             raise InvalidRequest("missing default user")
-        check_cidrs(entries(role.cidr_list) + entries(role.exclude_cidr_list))
+        for field in ("cidr_list", "exclude_cidr_list"):
+            try:
+                check_cidrs(entries(getattr(role, field)))
+            except InvalidRequest as error:
+                raise InvalidRequest(f"failed to validate {field} entry: invalid CIDR address: {error}") from None
         return role
     if role.key_type != "ca":
         raise InvalidRequest("invalid key type" if role.key_type else "missing key type")

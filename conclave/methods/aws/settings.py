@@ -5,7 +5,7 @@ from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Struct, structs
 
-from conclave.providers.aws import AwsSettings, Key, RootKey, check_settings
+from conclave.providers.aws import AwsSettings, Key, RootKey, check_key_pair, check_settings
 from conclave.sdk import (
     HIDDEN,
     NOT_SECRET,
@@ -171,7 +171,11 @@ class SettingsOperations(Engine):
         for name in WEB_IDENTITY_FIELDS:
             if getattr(body, name):
                 raise InvalidRequest(f"{name} is not supported: use access_key, or give the nodes an AWS role")
-        config = checked_config(ctx, overwritten(stored_config(ctx.storage), body))
+        before = stored_config(ctx.storage)
+        if body.access_key == "" and body.secret_key is None:
+            body = structs.replace(body, secret_key="")
+        config = checked_config(ctx, overwritten(before, body))
+        check_key_pair(ctx, config.connection(ctx), before.secret_key)
         if config.use_sts_region_from_client and config.sts_endpoint:
             ctx.advise(FIXED_STS)
         if body.endpoint:
@@ -217,7 +221,7 @@ class SettingsOperations(Engine):
     def write_account(self, ctx: Context, account_id: str, body: WriteAccountRole) -> Response:
         """Create or change the role for look-ups in another account's IAM."""
         if not _ACCOUNT_ID.fullmatch(account_id):
-            raise InvalidRequest("the id of an AWS account has 12 digits")
+            ctx.advise("this role is never used: the id of an AWS account has 12 digits")
         path = ACCOUNT_ROLES.path(account_id)
         role = overwritten(ctx.storage.get(path, AccountRole) or AccountRole(), body)
         if not clean_value(role.sts_role):

@@ -11,7 +11,7 @@ from msgspec import Meta, Struct, structs
 from conclave.methods.cert import chains
 from conclave.methods.cert.responders import CacheSettings, Responders, Unverifiable
 from conclave.methods.cert.revocation_lists import RevocationList, RevocationListOperations, is_revoked
-from conclave.methods.cert.roles import Role, WriteRole, changed, is_strict
+from conclave.methods.cert.roles import Role, WriteRole, changed, is_strict, ocsp_authorities
 from conclave.sdk import (
     Collection,
     Context,
@@ -174,6 +174,8 @@ class Cert(RevocationListOperations):
         role = changed(before or Role(), body, name.lower())
         if not is_strict(role):
             ctx.require(Feature.VAULT_FIELDS, "a certificate that is not strict DER")
+        if role.ocsp_ca_certificates and not ocsp_authorities(role):
+            ctx.advise("ocsp_ca_certificates has no effect: it contains no certificate in PEM form")
         ctx.storage.put(ROLES.path(name), role)
         health_of(ctx, self.type).forget(_responder_of(name))
         return Response()

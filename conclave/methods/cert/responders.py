@@ -26,7 +26,7 @@ from cryptography.x509.oid import AuthorityInformationAccessOID, ExtendedKeyUsag
 from msgspec import Struct
 
 from conclave.methods.cert.certificates import UNREADABLE, extension, read_bundle
-from conclave.methods.cert.roles import RESPONDERS_MAX, Role
+from conclave.methods.cert.roles import RESPONDERS_MAX, Role, ocsp_authorities, ocsp_servers
 from conclave.sdk import Unavailable
 from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.connectors.failover import in_turn
@@ -97,10 +97,10 @@ class Responders:
             Unverifiable: see there.
             Unavailable: no responder can be reached.
         """
-        own, extra = certificates[0], read_bundle(role.ocsp_ca_certificates)
+        own, extra = certificates[0], read_bundle(ocsp_authorities(role))
         candidates = (*read_bundle(role.certificate), *extra, *certificates)
         issuer = next((each for each in candidates if own.is_issued_by(each)), None)
-        addresses = role.ocsp_servers_override or _addresses_in(own)
+        addresses = ocsp_servers(role) or _addresses_in(own)
         if issuer is None:
             raise Unverifiable("the certificate's issuer is unknown: add it to ocsp_ca_certificates")
         if not addresses:

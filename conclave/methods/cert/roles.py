@@ -128,7 +128,17 @@ def check_usable(role: Role) -> None:
 
 def is_strict(role: Role) -> bool:
     """Whether all certificates of a valid role are strict DER; older nodes can read no others."""
-    return all(each.is_strict for text in (role.certificate, role.ocsp_ca_certificates) for each in read_bundle(text))
+    return all(each.is_strict for text in (role.certificate, ocsp_authorities(role)) for each in read_bundle(text))
+
+
+def ocsp_authorities(role: Role) -> str:
+    """Return `ocsp_ca_certificates`. As in Vault, a text that is not PEM counts as empty."""
+    return role.ocsp_ca_certificates if "-----BEGIN" in role.ocsp_ca_certificates else ""
+
+
+def ocsp_servers(role: Role) -> list[str]:
+    """Return the addresses of `ocsp_servers_override`. The default scheme is that of most responders, http."""
+    return [each if "://" in each else f"http://{each.strip()}" for each in role.ocsp_servers_override or ()]
 
 
 def _bundle(text: str, field: str) -> tuple[Certificate, ...]:
@@ -149,10 +159,12 @@ def _check_sizes(role: Role) -> None:
 
 
 def _check_ocsp(role: Role) -> None:
-    _bundle(role.ocsp_ca_certificates, "ocsp_ca_certificates")
+    _bundle(ocsp_authorities(role), "ocsp_ca_certificates")
     if len(role.ocsp_servers_override or ()) > RESPONDERS_MAX:
         raise InvalidRequest(f"'ocsp_servers_override' has at most {RESPONDERS_MAX} addresses")
-    for address in role.ocsp_servers_override or ():
+    for address in ocsp_servers(role):
         check_address(address, "ocsp_servers_override")
-    if not 0 <= role.ocsp_max_retries <= RETRIES_MAX:
+    if role.ocsp_max_retries < 0:
+        raise InvalidRequest("ocsp_max_retries can not be a negative number")
+    if role.ocsp_max_retries > RETRIES_MAX:
         raise InvalidRequest(f"'ocsp_max_retries' must be between 0 and {RETRIES_MAX}")

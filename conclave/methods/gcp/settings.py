@@ -109,17 +109,24 @@ def changed(before: Config, sent: WriteConfig) -> Config:
             raise InvalidRequest(f"invalid {name}: must be one of: role_id, {other}")
     return structs.replace(
         after,
-        iam_metadata=before.iam_metadata if sent.iam_metadata is None else _selected(sent.iam_metadata, IAM_METADATA),
-        gce_metadata=before.gce_metadata if sent.gce_metadata is None else _selected(sent.gce_metadata, GCE_METADATA),
+        iam_metadata=_selected("iam", before.iam_metadata, sent.iam_metadata, IAM_METADATA),
+        gce_metadata=_selected("gce", before.gce_metadata, sent.gce_metadata, GCE_METADATA),
     )
 
 
-def _selected(sent: list[str], available: tuple[str, ...]) -> tuple[str, ...]:
+def _selected(
+    kind: str, before: tuple[str, ...], sent: list[str] | None, available: tuple[str, ...]
+) -> tuple[str, ...]:
+    if sent is None:
+        return before
     names = {name for each in sent if (name := each.strip().lower())}
     if names in ({"default"}, set(available)):
         return available
     if not names.issubset(available):
-        raise InvalidRequest(f"the metadata has an unavailable field: use default, or some of {', '.join(available)}")
+        raise InvalidRequest(
+            f'failed to parse {kind} metadata: "{min(names.difference(available))[:64]}" contains an unavailable field, '
+            f'please select from "{", ".join(available)}"'
+        )
     return tuple(sorted(names))
 
 

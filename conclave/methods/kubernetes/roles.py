@@ -120,7 +120,9 @@ def _check(role: Role) -> None:
     if not role.names:
         raise InvalidRequest('"bound_service_account_names" can not be empty')
     if not role.namespaces and not role.namespace_selector:
-        raise InvalidRequest('"bound_service_account_namespaces" can not be empty')
+        raise InvalidRequest(
+            '"bound_service_account_namespaces" can not be empty if "bound_service_account_namespace_selector" is not set'
+        )
     for patterns in (role.names, role.namespaces):
         if "*" in patterns and len(patterns) > 1:
             raise InvalidRequest('can not mix "*" with values')

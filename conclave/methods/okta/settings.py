@@ -25,7 +25,7 @@ _BASE_URL: Final = re.compile(
     rf"((https://)?{_NAME}|https?://(localhost|127\.0\.0\.1|\[::1\])){_PORT}", re.IGNORECASE | re.ASCII
 )
 """A domain, or a complete origin. Passwords leave this machine only with TLS."""
-_API_TOKEN: Final = re.compile(r"[!-~]{0,1024}")
+_API_TOKEN: Final = re.compile(r"[ -~]{0,1024}")
 
 
 class Config(Struct, frozen=True, array_like=True):
@@ -88,7 +88,7 @@ def changed(before: Config, sent: WriteConfig) -> Config:
             "http:// is only for localhost, 127.0.0.1 and [::1]"
         )
     if not _API_TOKEN.fullmatch(api_token):
-        raise InvalidRequest("api_token has at most 1024 ASCII characters, and no spaces")
+        raise InvalidRequest("api_token has at most 1024 printable ASCII characters")
     return structs.replace(
         config,
         org_name=name,

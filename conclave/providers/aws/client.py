@@ -164,6 +164,8 @@ class AwsClient:
 
     async def _configured_key(self) -> Key:
         if self._settings.access_key:
+            if not self._settings.secret_key:
+                raise InvalidRequest("access_key is configured without its secret_key")
             return Key(self._settings.access_key, self._settings.secret_key)
         if self._settings.is_confined:
             raise InvalidRequest(

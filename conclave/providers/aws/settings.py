@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from conclave.formats.text import clean_value
 from conclave.sdk.connectors.http_client import check_address
+from conclave.sdk.engine import Context
 from conclave.sdk.errors import InvalidRequest
 
 DEFAULT_REGION: Final = "us-east-1"
@@ -19,6 +20,7 @@ FALLBACKS_MAX: Final = 4
 """Limit of further STS endpoints."""
 KEY_TEXT: Final = re.compile(r"[!-~]{1,16384}")
 """Any part of a key. It goes into a header."""
+_BOTH_OR_NEITHER: Final = "set both access_key and secret_key, or neither"
 _REGION: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
 _ENDPOINT: Final = re.compile(r"(?ai)https?://(\[[0-9a-f:.]+\]|[\w.-]{1,253})(:\d{1,5})?(/[\w./~-]{0,1024})?")
 
@@ -160,8 +162,8 @@ def check_settings(settings: AwsSettings) -> AwsSettings:
     for name, value in (("access_key", access_key), ("secret_key", secret_key)):
         if value and not KEY_TEXT.fullmatch(value):
             raise InvalidRequest(f"{name} must be one word of ASCII characters")
-    if bool(access_key) != bool(secret_key):
-        raise InvalidRequest("set both access_key and secret_key, or neither")
+    if secret_key and not access_key:
+        raise InvalidRequest(_BOTH_OR_NEITHER)
     if settings.max_retries < -1:
         raise InvalidRequest("max_retries must be 0 or more, or -1 for the default")
     if len(settings.sts_fallbacks) > FALLBACKS_MAX:
@@ -180,6 +182,14 @@ def check_settings(settings: AwsSettings) -> AwsSettings:
         sts_region=_checked_region(settings.sts_region, "sts_region"),
         sts_fallbacks=fallbacks,
     )
+
+
+def check_key_pair(ctx: Context, settings: AwsSettings, stored_secret: str) -> None:
+    """Let a write store an access key before its secret, as Vault does, unless that would drop a stored secret."""
+    if settings.access_key and not settings.secret_key:
+        if stored_secret:
+            raise InvalidRequest(_BOTH_OR_NEITHER)
+        ctx.advise("AWS cannot be called until the secret_key of this access_key is set")
 
 
 def _checked_region(text: str, name: str) -> str:

@@ -14,7 +14,6 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
-from conclave.providers.azure.resource_ids import check_guid
 from conclave.sdk import one_of
 from conclave.sdk.connectors.http_client import check_address
 from conclave.sdk.engine import Context
@@ -153,6 +152,9 @@ def checked(account: Account) -> Account:
     tenant, environment = clean_value(account.tenant_id), clean_value(account.environment)
     if tenant and not _TENANT.fullmatch(tenant):
         raise InvalidRequest("tenant_id must be a GUID or a domain name")
+    client = clean_value(account.client_id)
+    if client and not _TENANT.fullmatch(client):  # Vault takes any text, but it goes into addresses.
+        raise InvalidRequest("client_id must be a GUID, such as 00000000-0000-0000-0000-000000000000")
     if environment and environment.lower() not in _CLOUDS:
         raise InvalidRequest(
             f'no cloud configuration matching the name "{environment}"; '
@@ -164,7 +166,7 @@ def checked(account: Account) -> Account:
         account,
         tenant_id=tenant,
         environment=environment,
-        client_id=check_guid(account.client_id, "client_id"),
+        client_id=client,
         client_secret=clean_value(account.client_secret),
         **{name: _address(getattr(account, name), name) for name in _ADDRESS_FIELDS},
     )

@@ -306,6 +306,8 @@ class Google:
         is_stored: Callable[[], bool] = lambda: True,
     ) -> AccessToken:
         """Get an access token with a key, or raise `Rejected`. A key that `is_new` is awaited while it `is_stored`."""
+        if not key.private_key:
+            raise InvalidRequest("the credentials in config have no usable key")
         assertion = await self.ctx.call(
             partial(key.signed, assertion_claims(key.client_email, scopes, self.ctx.wall_ns))
         )

@@ -19,6 +19,7 @@ from conclave.crypto.google_keys import (
     PROJECT_ID,
     TOKEN_ADDRESS,
     Credentials,
+    KeyMissing,
     account_name,
     read_key_file,
 )
@@ -39,6 +40,7 @@ __all__ = [
     "default_token",
     "library",
     "read_credentials",
+    "read_leniently",
 ]
 
 LIBRARY_SECONDS_MAX: Final = 5
@@ -49,6 +51,16 @@ def read_credentials(text: str, *, needs_id: bool = True) -> Credentials:
     """Do the same as `read_key_file`, but raise `InvalidRequest`."""
     try:
         return read_key_file(text, needs_id=needs_id)
+    except ValueError as error:
+        raise InvalidRequest(f"invalid credentials JSON file: {error}") from None
+
+
+def read_leniently(text: str) -> tuple[Credentials, str]:
+    """Like `read_credentials`, but a file without a usable key gives credentials without one, and the reason."""
+    try:
+        return read_key_file(text), ""
+    except KeyMissing as error:
+        return error.rest, f"invalid credentials JSON file: {error}"
     except ValueError as error:
         raise InvalidRequest(f"invalid credentials JSON file: {error}") from None
 

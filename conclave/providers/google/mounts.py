@@ -12,7 +12,7 @@ from msgspec import Meta, json, structs
 from typing_extensions import override
 
 from conclave.providers.google.api import Access, Google, Rejected, ServiceAccount
-from conclave.providers.google.credentials import CLOUD_SCOPE, Credentials, read_credentials
+from conclave.providers.google.credentials import CLOUD_SCOPE, Credentials, read_leniently
 from conclave.providers.google.keys import Key, adopt, create_key, removals_of, remove_key, retire
 from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.connectors.http_client import check_address
@@ -92,14 +92,18 @@ async def access_change(
             )
     endpoints = {name: _endpoint(name, text, services) for name, text in (sent.custom_endpoint or {}).items()}
     text = clean_value(sent.credentials or "")
-    credentials = await ctx.in_thread(lambda: read_credentials(text)) if text else None
-    if credentials is not None:
+    credentials, fault = await ctx.in_thread(lambda: read_leniently(text)) if text else (None, "")
+    if credentials is not None and not fault:
         cleaned = structs.replace(sent, credentials=_secret_of(credentials), custom_endpoint=endpoints)
         screened = await ROOT_KEY.screened(ctx, cleaned)
         sent = screened if screened.credentials is None else sent
 
     def store(step: MountContext, is_disabled: bool) -> Response:
         access = access_of(step)
+        if fault:  # Vault stores any JSON. Here, it must not replace a key.
+            if access.credentials and access.credentials.private_key:
+                raise InvalidRequest(fault)
+            step.advise(f"Google cannot be called until this is corrected: {fault}")
         if sent.credentials is not None and credentials != access.credentials:
             if access.is_generated and access.credentials:
                 retire(step, _key_of(access.credentials))  # Its private half is lost now.

@@ -7,7 +7,7 @@ from tests.clients import client, rejection
 pytestmark = pytest.mark.usefixtures("loopback_only")
 USER = {"credential_type": "iam_user"}
 INVALID = [
-    ("config/root", {"access_key": "alone"}, "both access_key and secret_key"),
+    ("config/root", {"secret_key": "alone"}, "both access_key and secret_key"),
     ("config/root", {"region": "evil.example/"}, "region must be"),
     ("config/root", {"sts_fallback_regions": "eu-west-1"}, "same length"),
     ("config/root", {"username_template": "{{"}, "invalid username template"),
@@ -44,6 +44,23 @@ def test_invalid_writes_are_rejected(vault):
     for path, fields, message in INVALID:
         assert message in rejection(vault.write(f"aws/{path}", fields))
         assert rejection(vault.read(f"aws/{path}")).startswith("NotFound")
+
+
+@pytest.mark.parametrize("path", ["aws/config/root", "auth/aws/config/client"])
+def test_an_access_key_may_come_before_its_secret_but_not_drop_one(vault, path):
+    vault.write("sys/auth/aws", {"type": "aws"})
+
+    assert "until the secret_key" in vault.write(path, {"access_key": "AKIA1"}).warnings[0]
+    assert not vault.write(path, {"secret_key": "hidden"}).warnings
+    assert "both access_key and secret_key" in rejection(vault.write(path, {"access_key": "AKIA1", "secret_key": ""}))
+    assert not vault.write(path, {"access_key": ""}).warnings
+
+
+def test_an_access_key_without_its_secret_makes_no_call(vault):
+    vault.write("aws/config/root", {"access_key": "AKIA1", "sts_endpoint": "http://127.0.0.1:1"})
+    vault.write("aws/roles/a", {"credential_type": "session_token"})
+
+    assert "without its secret_key" in rejection(vault.read("aws/creds/a"))
 
 
 def test_pasted_values_are_cleaned_and_the_secret_is_not_returned(vault):

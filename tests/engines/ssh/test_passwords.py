@@ -98,7 +98,7 @@ def test_a_field_of_the_other_type_gives_a_warning(vault: Client) -> None:
         ({}, "missing key type"),
         ({"key_type": "dynamic"}, "invalid key type"),
         ({"key_type": "otp"}, "missing default user"),
-        (ROLE | {"exclude_cidr_list": "10.0.0.0/33"}, "error parsing address"),
+        (ROLE | {"exclude_cidr_list": "10.0.0.0/33"}, "exclude_cidr_list entry: invalid CIDR"),
         ({"key_type": "ca"}, "allow_user_certificates"),
         (CA | {"ttl": 2, "max_ttl": 1}, "must be less"),
         (CA | {"algorithm_signer": "md5"}, "unknown algorithm"),

@@ -262,11 +262,15 @@ def test_invalid_writes_change_nothing(vault):
         ("role/web/tag", {}, "no auth type ec2"),
         ("config/client", {"iam_server_id_header_value": " "}, "not only spaces"),
         ("config/client", {"sts_endpoint": "ftp://127.0.0.1"}, "sts_endpoint must be"),
-        ("config/sts/web", {"sts_role": "a"}, "12 digits"),
     ]:
         assert reason in rejection(vault.write(f"auth/aws/{path}", fields))
 
     assert (vault.data("auth/aws/role/web"), vault.data("auth/aws/config/client")) == before
+
+
+def test_a_role_for_an_impossible_account_is_stored_with_a_warning(vault):
+    assert "12 digits" in vault.write("auth/aws/config/sts/1234", {"sts_role": "a"}).warnings[0]
+    assert vault.data("auth/aws/config/sts/1234") == {"sts_role": "a"}
 
 
 def test_a_namespace_cannot_use_the_credentials_of_the_node(vault, front, monkeypatch):

@@ -190,7 +190,7 @@ class SettingsOperations(Engine):
     def read_config(self, ctx: Context) -> Response:
         """Return the configuration, without the secret key."""
         config = or_not_found(ctx.storage.get(CLIENT, Config))
-        shown = structs.asdict(config) | {"allowed_sts_header_values": config.allowed_sts_header_values or None}
+        shown = structs.asdict(config)
         del shown["secret_key"]
         shown |= WEB_IDENTITY_FIELDS | described_rotation(is_disabled=config.disable_automated_rotation)
         shown |= ROOT_KEY.described(ctx)

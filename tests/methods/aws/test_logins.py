@@ -268,6 +268,14 @@ def test_invalid_writes_change_nothing(vault):
     assert (vault.data("auth/aws/role/web"), vault.data("auth/aws/config/client")) == before
 
 
+def test_null_removes_the_allowed_headers(vault):
+    vault.write("auth/aws/config/client", {"allowed_sts_header_values": ["x-a"]})
+
+    vault.write("auth/aws/config/client", {"allowed_sts_header_values": None})
+
+    assert vault.data("auth/aws/config/client")["allowed_sts_header_values"] == []
+
+
 def test_a_role_for_an_impossible_account_is_stored_with_a_warning(vault):
     assert "12 digits" in vault.write("auth/aws/config/sts/1234", {"sts_role": "a"}).warnings[0]
     assert vault.data("auth/aws/config/sts/1234") == {"sts_role": "a"}

@@ -15,6 +15,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from conclave.core.background.job_runner import JobRunner
+from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.events.emitting import emit_mount
 from conclave.core.identity.alias_names import CASE_OPTION, check_case_option
@@ -47,7 +48,7 @@ from conclave.core.state.mount_index import index_mount
 from conclave.core.state.view import AREA_MOUNTS, AREA_QUOTAS, Limits, StateView
 from conclave.crypto.primitives import new_uuid
 from conclave.formats.durations import parse_seconds
-from conclave.sdk.engine import Feature, Later, Response, Step, Works, operation
+from conclave.sdk.engine import Feature, Later, Operation, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, unsupported_path
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.fields.marks import (
@@ -170,7 +171,7 @@ class Enable(Struct):
         ),
         nested(NewSettings),
     ] = {}
-    options: Annotated[dict[str, str] | None, Meta(description=_OPTIONS), NULL_IS_OMITTED] = None
+    options: Annotated[dict[str, str] | None, Meta(description=_OPTIONS)] = None
     local: Annotated[bool, ignored("there is no performance replication")] = False
     seal_wrap: Annotated[bool, ignored("everything is encrypted alike")] = False
     external_entropy_access: Annotated[bool, ignored("randomness comes from the system alone")] = False
@@ -234,7 +235,7 @@ class MountOperations:
     @operation("mounts/{path...}/tune", update=Tune, works=Works.IN_NAMESPACES)
     def tune_mount(self, ctx: RequestContext, path: str, body: Tune) -> Response | Later:
         """Change settings of a secrets engine."""
-        return _tune_when_loaded(ctx, self.jobs, normalize(path, is_auth=False), body)
+        return _tune_when_loaded(ctx, self.jobs, _meant_mount(ctx, normalize(path, is_auth=False)), body)
 
     @operation("mounts/{path...}", read=True, works=Works.IN_NAMESPACES)
     def read_mount(self, ctx: RequestContext, path: str) -> Response:
@@ -502,6 +503,14 @@ def _move(ctx: RequestContext, source: str, target: str) -> None:
 
 
 # -- tuning --
+
+
+def _meant_mount(ctx: RequestContext, path: str) -> str:
+    """Vault tunes the mount of any path, and Terraform tunes a gcp method at its `config`. The mount's own rules apply."""
+    mount = _table(ctx).at(path.removesuffix("config/")) if path.endswith("/config/") else None
+    if mount and permits(ctx, f"sys/mounts/{mount.path}tune", Operation.UPDATE, ctx.request.parameters()):
+        return mount.path
+    return path
 
 
 def _tune_when_loaded(ctx: RequestContext, jobs: JobRunner, path: str, body: Tune) -> Response | Later:

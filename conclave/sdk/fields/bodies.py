@@ -3,7 +3,7 @@
 * `decode_fields` reads a body into the Struct that an operation declares.
 * The accepted forms are Vault's: "5" and 5 for an integer, "1h", "3600" and 3600 for a duration, "a,b" for a list, "k=v" for
   a map; a missing body is an empty object.
-* null counts as omitted, but it empties an optional list or map: that is how Go sends an empty one.
+* null counts as omitted. In a Struct with `null_empties`, it empties an optional list or map: Go sends an empty one so.
 * `canonical_json` is the stored form of clients' JSON: sorted keys, no white space, unchanged number literals (30 digits,
   1.50), and `<`, `>`, `&` escaped as in Go.
 
@@ -23,7 +23,7 @@ from conclave.formats.durations import parse_seconds
 from conclave.sdk.body_check import VALUES_MAX, decode_json, no_object
 from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import InvalidRequest, TooLarge
-from conclave.sdk.fields.marks import KEEPS_NULL, marked_fields
+from conclave.sdk.fields.marks import KEEPS_NULL, NULL_EMPTIES, marked_fields
 from conclave.sdk.formats import DATA_KIND
 
 S = TypeVar("S", bound=Struct)
@@ -163,6 +163,8 @@ def emptied_by_null(struct_type: type[Struct], request: Request) -> Mapping[str,
 
 @cache
 def _empty_values(struct_type: type[Struct]) -> dict[str, object]:
+    if not hasattr(struct_type, NULL_EMPTIES):
+        return {}
     kept = {field.encode_name for field, _ in marked_fields(struct_type, KEEPS_NULL)}
     empty: dict[type, object] = {msgspec.inspect.ListType: [], msgspec.inspect.DictType: {}}
     return {

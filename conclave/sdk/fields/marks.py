@@ -46,6 +46,7 @@ KEEPS_NULL: Final = "keeps_null"
 FORM: Final = "form."
 """Starts the marks that set an attribute of `descriptions.Field`."""
 COMMON_NAMES: Final = "__conclave_common__"
+NULL_EMPTIES: Final = "__conclave_null_empties__"
 KEEPS_OMITTED: Final = "__conclave_keeps_omitted__"
 
 S = TypeVar("S", bound=type[Struct])
@@ -86,7 +87,7 @@ def _for_forms(**attributes: Any) -> Meta:
 
 
 NULL_IS_OMITTED: Final = Meta(extra={KEEPS_NULL: True})
-"""Marks an optional list or map whose null counts as omitted. In others, null is the empty value."""
+"""Marks an exception from `null_empties`."""
 MULTILINE: Final = _for_forms(is_multiline=True)
 """Marks text with line breaks, such as PEM; in a list, each item has them."""
 HIDDEN: Final = _for_forms(is_hidden=True)
@@ -264,6 +265,12 @@ def common(*names: str) -> Callable[[S], S]:
 def keeps_omitted(declared: S) -> S:
     """Mark a Struct whose omitted fields stay unchanged, so that forms send only changes. Subclasses do not inherit this."""
     setattr(declared, KEEPS_OMITTED, True)
+    return null_empties(declared)
+
+
+def null_empties(declared: S) -> S:
+    """Mark a Struct in which null empties an optional list or map, as Go's clients expect. `keeps_omitted` implies it."""
+    setattr(declared, NULL_EMPTIES, True)
     return declared
 
 

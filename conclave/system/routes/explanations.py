@@ -29,7 +29,6 @@ from conclave.core.tokens.store import TokenRecord, Tokens
 from conclave.sdk.auth.token_fields import POLICIES_MAX
 from conclave.sdk.engine import Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
-from conclave.sdk.fields.marks import NULL_IS_OMITTED
 from conclave.system.access.decisions import denial, query_for, rank_of
 from conclave.system.access.holders import Holder, login_holder
 from conclave.system.access.logins import Logins
@@ -56,14 +55,12 @@ class Explain(Access):
     accessor: Annotated[str, Meta(description="The accessor of a token.")] = ""
     entity_id: Annotated[str, Meta(description="The id of an entity whose logins and tokens are checked.")] = ""
     name: Annotated[str, Meta(description="A user or role, as `kate` or `userpass/kate`; or an entity's name.")] = ""
-    policies: Annotated[list[str] | None, Meta(description="Names of policies."), NULL_IS_OMITTED] = None
+    policies: Annotated[list[str] | None, Meta(description="Names of policies.")] = None
     document: Annotated[
         str, Meta(description="The text of an unsaved policy, which is used in addition to `policies`.")
     ] = ""
     parameters: Annotated[
-        dict[str, Any] | None,
-        Meta(description="The fields of the request, where rules restrict them."),
-        NULL_IS_OMITTED,
+        dict[str, Any] | None, Meta(description="The fields of the request, where rules restrict them.")
     ] = None
 
 

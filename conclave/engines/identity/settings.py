@@ -12,6 +12,9 @@ S = TypeVar("S", bound=Struct)
 SECONDS_MAX: Final = 100 * 365 * 86_400
 """The longest duration: its expiry must fit into a timestamp."""
 
+_TEXTS: Final = ("description", "template")
+"""These keep their line breaks at both ends; Terraform would take their loss for drift."""
+
 Name: TypeAlias = Annotated[str, Meta(max_length=NAME_CHARACTERS_MAX)]
 Names: TypeAlias = Annotated[list[Name], Meta(max_length=ENTRIES_MAX)]
 Duration: TypeAlias = Annotated[int, Meta(le=SECONDS_MAX, extra={"kind": SECONDS_KIND})]
@@ -20,7 +23,7 @@ Duration: TypeAlias = Annotated[int, Meta(le=SECONDS_MAX, extra={"kind": SECONDS
 def updated(record: S, body: Struct) -> S:
     """Return a record with the fields of a request. Fields at their default were not sent, and stay unchanged."""
     sent = {
-        field.name: _cleaned(value)
+        field.name: value if field.name in _TEXTS and _is_plain(value) else _cleaned(value)
         for field in structs.fields(body)
         if (value := getattr(body, field.name)) != field.default
     }
@@ -31,6 +34,11 @@ def shown(record: Struct, fields: type[Struct]) -> dict[str, Any]:
     """Return a record's writable fields by their names in the API."""
     names = zip(fields.__struct_encode_fields__, fields.__struct_fields__, strict=True)
     return {name: getattr(record, attribute) for name, attribute in names}
+
+
+def _is_plain(text: str) -> bool:
+    """Tell whether a text has content, and only JSON's white space around it."""
+    return "" != clean_value(text) == text.strip(" \t\r\n")
 
 
 def _cleaned(value: object) -> object:

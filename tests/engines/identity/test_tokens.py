@@ -104,10 +104,11 @@ def test_a_template_adds_claims(company: Company, template: str, value: Any) -> 
     assert company.verified(signed(company), OIDC, "app")["x"] == value
 
 
-def test_a_template_in_base64_keeps_its_last_line_break(company: Company) -> None:
+@pytest.mark.parametrize("is_encoded", [False, True])
+def test_a_template_keeps_its_last_line_break(company: Company, is_encoded: bool) -> None:
     template = '{"x": {{identity.entity.name}}}\n'
 
-    company.put(ROLE, template=base64.b64encode(template.encode()).decode())
+    company.put(ROLE, template=base64.b64encode(template.encode()).decode() if is_encoded else template)
 
     assert company.vault.data(ROLE)["template"] == template
 

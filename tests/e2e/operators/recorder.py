@@ -25,25 +25,34 @@ def recorded(site: Site, name: str) -> Iterator[None]:
 
     The block must begin with the set-up of Conclave, and must not depend on how much time passes.
     """
-    with _Proxy(site) as proxy:
-        threading.Thread(target=proxy.serve_forever, daemon=True).start()
-        site.address = f"https://127.0.0.1:{proxy.server_address[1]}"
-        try:
-            yield
-        finally:
-            site.address = ""
-            proxy.shutdown()
+    with proxied(site) as exchanges:
+        yield
     authority, administrator = site.plane.authority.read_text(), site.vault.variables()["VAULT_TOKEN"]
     replacer = Replacer(known_values(administrator, site.plane.address, authority, site.postgres))
-    lines = [json.dumps(replacer.replaced(each)) + "\n" for each in _without_repeats(list(proxy.exchanges))]
+    lines = [json.dumps(replacer.replaced(each)) + "\n" for each in _without_repeats(list(exchanges))]
     if os.environ.get("RECORD"):
         (RECORDINGS / f"{name}.jsonl").write_text("".join(lines))
 
 
+@contextlib.contextmanager
+def proxied(site: Site) -> Iterator[list[Exchange]]:
+    """Give the site the address of the proxy, and yield the list to which it adds."""
+    with _Proxy(site) as proxy:
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        site.address = f"https://127.0.0.1:{proxy.server_address[1]}"
+        try:
+            yield proxy.exchanges
+        finally:
+            site.address = ""
+            proxy.shutdown()
+
+
 def _without_repeats(exchanges: list[Exchange]) -> Iterator[Exchange]:
-    """Leave out the reads that were sent before, with no write since."""
+    """Leave out the reads that were sent before, with no write since, and the health of standbys."""
     seen: list[object] = []
     for each in exchanges:
+        if each["status"] == 429 and "/sys/health" in each["request"]:
+            continue
         if not each["request"].startswith("GET "):
             seen.clear()
         elif (read := (each["request"], each["headers"], each["status"])) in seen and not _has_lease(each):

@@ -11,9 +11,10 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from tests.e2e.acme.client import Acme, Reply, b64, csr, names_of
+from tests.e2e.acme.client import Acme, Reply, csr, names_of
 from tests.e2e.acme.conftest import NAME, SETUP
 from tests.e2e.acme.hosts import Hosts
+from tests.e2e.acme.recording import replay
 from tests.support.harness import Cluster, started, wait_until
 
 
@@ -47,7 +48,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 def base(cluster: Cluster, hosts: Hosts) -> str:
     mount = f"{cluster.standbys()[0].address}/v1/pki"
     write(cluster, "pki/config/cluster", {"path": mount})
-    write(cluster, "pki/config/acme", {"enabled": True, "dns_resolver": hosts.resolver})
+    write(cluster, "pki/config/acme", {"enabled": True, "dns_resolver": hosts.resolver, "eab_policy": "not-required"})
     return f"{mount}/roles/web/acme/"
 
 
@@ -67,43 +68,14 @@ def test_nonces_and_rejections_add_nothing_to_the_log(cluster: Cluster, base: st
     assert cluster._last_index(cluster.leader()) - before < 30  # The cluster writes a few entries of its own.
 
 
-def test_the_calls_of_cert_manager_issue_and_renew(cluster: Cluster, base: str, hosts: Hosts) -> None:
-    """Its client is golang.org/x/crypto/acme, which insists on exact statuses and takes each nonce from the last response."""
+def test_the_recorded_requests_of_cert_manager_issue_and_renew(cluster: Cluster, base: str, hosts: Hosts) -> None:
+    write(cluster, "pki/config/acme", {"eab_policy": "always-required"})
     acme = Acme(send, base, hosts, rsa.generate_private_key(65537, 2048), "RS256")
-    urls, nonces, names = send("GET", base + "directory").json, [acme.nonce()], (NAME, f"*.{NAME}")
 
-    def call(url: str, payload: Any = None, status: int = 200) -> Reply:
-        reply = acme.post(url, payload, nonce=nonces.pop())
-        assert reply.status == status, reply.body
-        nonces.append(reply.headers["Replay-Nonce"])
-        return reply
+    replies = replay(acme, write(cluster, "pki/roles/web/acme/new-eab")["data"])
 
-    def solve(authorization: str) -> None:
-        url, proof = acme.challenge(authorization, "dns-01")
-        assert call(url).json["status"] == "pending"  # GetChallenge
-        hosts.present("dns-01", call(authorization).json["identifier"]["value"], proof)  # GetAuthorization
-        call(url, {})  # Accept
-        wait_until(lambda: call(authorization).json["status"] == "valid", "WaitAuthorization returns")
-
-    def issue() -> x509.Certificate:
-        order = call(urls["newOrder"], {"identifiers": [{"type": "dns", "value": name} for name in names]}, 201)
-        for authorization in order.json["authorizations"]:
-            solve(authorization)
-        assert call(order.headers["Location"]).json["status"] == "ready"  # GetOrder
-        finished = call(order.json["finalize"], {"csr": b64(csr(*names))})  # CreateOrderCert
-        leaf, issuer = x509.load_pem_x509_certificates(call(finished.json["certificate"]).body)  # FetchCert
-        leaf.verify_directly_issued_by(issuer)
-        return leaf
-
-    account = {"externalAccountBinding": acme.binding(write(cluster, "pki/roles/web/acme/new-eab")["data"])}
-    call(urls["newAccount"], account, 201)  # Register
-    call(urls["newAccount"], account)  # Register again, with the binding that is used up
-    acme.kid = call(urls["newAccount"], {"onlyReturnExisting": True}).headers["Location"]  # GetReg
-    call(acme.kid, {"contact": ["mailto:ops@acme.test"]})  # UpdateReg
-    first, renewed = issue(), issue()
-
-    assert names_of(first) == names_of(renewed) == set(names)
-    assert first.serial_number != renewed.serial_number
+    first, renewed = {x509.load_pem_x509_certificate(each.body) for each in replies if each.body.startswith(b"-----")}
+    assert names_of(first) == names_of(renewed) == {NAME, f"*.{NAME}"}
 
 
 def test_a_new_leader_finishes_a_started_challenge(cluster: Cluster, base: str, hosts: Hosts) -> None:

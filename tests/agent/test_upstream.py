@@ -85,7 +85,7 @@ def test_a_replaced_ca_file_is_trusted_without_a_signal(peer: Server, tmp_path: 
 
 
 @pytest.mark.parametrize("damage", [Path.unlink, lambda file: file.write_text("half")], ids=["missing", "invalid"])
-def test_an_unusable_ca_file_leaves_the_old_authorities_and_one_warning(damage, tmp_path: Path, caplog) -> None:
+def test_an_unusable_ca_file_leaves_the_old_authorities_and_one_warning(damage, tmp_path, caplog):
     with certificates(str(tmp_path), []):
         trust = TlsContextCache(Settings(ca_cert=str(tmp_path / AUTHORITY_FILE)))
         first = trust.context()

@@ -152,7 +152,7 @@ class Node:
     def _get(self, path: str) -> Json:
         status, text = self._site.plane.request("GET", path)
         assert status == 200, text
-        return json.loads(text)
+        return dict(json.loads(text))
 
 
 def _wait_listening(path: Path) -> None:

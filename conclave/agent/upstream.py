@@ -192,7 +192,9 @@ class Upstream:
         if reply.stream and is_endless:
             reply.stream.sock.settimeout(None)
         if reply.status == 400 and json_object(reply.body).get("errors") == [SECONDARY]:
-            return reply._replace(status=503)
+            reply = reply._replace(status=503)
+        if reply.status == 503:  # A load balancer leaves a sealed node's connections open; a new one reaches another.
+            self._transport.close()
         return reply
 
 

@@ -1,11 +1,13 @@
 """The way to the server: redirects, proxies, and errors."""
 
 import shutil
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
 
-from conclave.agent.upstream import TlsContextCache, Upstream
+from conclave.agent.upstream import Request, TlsContextCache, Upstream
 from conclave.client.errors import CommandError, Rejected
 from conclave.client.http_proxy import proxy_for
 from conclave.client.settings import Settings
@@ -94,3 +96,24 @@ def test_an_unusable_ca_file_leaves_the_old_authorities_and_one_warning(damage, 
 
         assert [trust.context(), trust.context()] == [first, first]
         assert caplog.text.count("reload failed") == 1
+
+
+@pytest.mark.parametrize(("status", "connections"), [(200, 1), (403, 1), (503, 2)])
+def test_the_connection_to_an_unavailable_node_is_not_reused(status: int, connections: int) -> None:
+    clients = set()
+
+    class Handler(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
+        def do_GET(self) -> None:
+            clients.add(self.connection)
+            self.wfile.write(b"HTTP/1.1 %d X\r\nContent-Length: 0\r\n\r\n" % status)
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as node:
+        threading.Thread(target=node.serve_forever, args=(0.01,), daemon=True).start()
+        server = Upstream(TlsContextCache(Settings(f"http://127.0.0.1:{node.server_port}")))
+        statuses = [server.send(Request("GET", "/", {})).status for _ in range(2)]
+        server._transport.close()
+        node.shutdown()
+
+    assert (statuses, len(clients)) == ([status] * 2, connections)

@@ -159,6 +159,12 @@ nav:
               - Rotate the key of Kubernetes Secrets: guides/operate/kubernetes-kms-keys.md
               - Sign Kubernetes' tokens: guides/operate/kubernetes-signer.md
               - Control service account tokens: guides/operate/kubernetes-tokens.md
+      - Pods:
+          - Give pods their secrets: guides/pods/index.md
+          - Use Vault Secrets Operator: guides/pods/vault-secrets-operator.md
+          - Use External Secrets Operator: guides/pods/external-secrets.md
+          - Mount secrets with the CSI provider: guides/pods/csi.md
+          - Get certificates with cert-manager: guides/pods/cert-manager.md
       - Clients:
           - Install the client on a laptop: guides/clients/laptop.md
           - Work with several servers: guides/clients/servers.md
@@ -166,7 +172,7 @@ nav:
           - Deliver secrets with the agent: guides/clients/agent.md
           - Send requests through the proxy: guides/clients/proxy.md
           - Subscribe to events: guides/clients/events.md
-          - Use Terraform and client libraries: guides/clients/terraform.md
+          - Use Terraform, Python or HTTP: guides/clients/terraform.md
           - Prepare the server for an application: guides/clients/applications.md
           - Use secrets in Go: guides/clients/go.md
           - Use secrets in Java: guides/clients/java.md
@@ -240,6 +246,7 @@ nav:
               - userpass: reference/api/auth/userpass.md
       - Limits: reference/limits.md
       - Compatibility: reference/compatibility.md
+      - Tested clients: reference/clients.md
       - Security: reference/security.md
       - Glossary: reference/glossary.md
       - Running a cluster:

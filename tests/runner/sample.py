@@ -15,7 +15,7 @@ _EVERY = [
     (0, "advisories/test_processes agent/test_page agent/proxy/test_own_login agent/test_with_openbao"),
     (0, "api/ui/engines/test_database bench/suite/test_commits cli/backup/test_restoring compat/test_bao e2e/"),
     (0, "engines/database/test_mysql engines/database/test_shared_accounts engines/ldap/test_slapd"),
-    (0, "kubernetes/test_operators storage/archive/test_providers telemetry/test_memory workers/test_three_nodes"),
+    (0, "kubernetes/test_recordings storage/archive/test_providers telemetry/test_memory workers/test_three_nodes"),
     (1, "e2e/processes/test_cluster.py e2e/processes/test_quickstart e2e/setup_command/test_first_node"),
     (1, "e2e/diary/"),
     (12, "client/test_origin e2e/acme/test_certificates e2e/processes/test_server.py"),

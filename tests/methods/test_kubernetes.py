@@ -360,10 +360,12 @@ def test_a_token_is_renewed_after_the_token_of_its_login_has_expired(world, boun
         ("uids", {"shop/cart": "another"}, "permission denied"),
         ("pods", {}, "reading the pod failed"),
         ("pods", {"shop/cart-0": "another"}, "permission denied"),
-        ("rules", [REVIEW_TOKENS], "the token of the login has expired, and reading the pod failed"),
+        ("more_metadata", {"deletionTimestamp": "2001-01-01T00:00:00Z"}, "permission denied"),
+        ("lies", {"error": "[invalid bearer token, error in cryptographic primitive]"}, "permission denied"),
+        ("rules", [REVIEW_TOKENS], "the token of the login has expired, and reading the service account failed"),
     ],
 )
-def test_such_a_renewal_needs_the_same_account_and_pod(world, changed, value, reason):
+def test_such_a_renewal_needs_the_same_account_pod_and_signing_key(world, changed, value, reason):
     token = outlived_login(world, **POD)
 
     setattr(world.cluster, changed, value)
@@ -444,7 +446,7 @@ def test_a_client_that_may_no_longer_ask_about_itself_is_not_renewed(world: Worl
 
     world.cluster.broken = (401, None)
 
-    assert rejection(world.renew(token)).startswith("PermissionDenied")
+    assert "without token_reviewer_jwt" in rejection(world.renew(token))
 
 
 def test_a_cluster_with_a_public_certificate_needs_no_ca(world: World) -> None:

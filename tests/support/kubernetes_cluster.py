@@ -30,6 +30,7 @@ class Cluster:
         self.uids = {"shop/cart": "uid-1", "shop/mail": "uid-2", "shop-test/cart": "uid-3", "bank/cart": "uid-4"}
         self.labels = {"shop": {"tier": "front"}, "bank": {"tier": "back"}}
         self.pods = {"shop/cart-0": "uid-5"}
+        self.more_metadata: dict[str, str] = {}
         self.now = NOW
         self.reviewers = {"reviewer"}
         self.rules = list(_DOCUMENTED)
@@ -67,7 +68,7 @@ class Cluster:
             case ["api", "v1", "namespaces", namespace, "serviceaccounts" | "pods" as resource, name]:
                 annotations = {"vault.hashicorp.com/alias-metadata-team": "blue", "x": "y"}
                 if uid := (self.pods if resource == "pods" else self.uids).get(f"{namespace}/{name}"):
-                    return 200, {"metadata": {"uid": uid, "annotations": annotations}}
+                    return 200, {"metadata": {"uid": uid, "annotations": annotations} | self.more_metadata}
         return 404, {"message": "not found"}
 
     def review(self, spec: dict[str, Any]) -> dict[str, Any]:
@@ -77,7 +78,9 @@ class Cluster:
             return {"user": {}, "error": "invalid bearer token"}
         namespace, name = claims["sub"].split(":")[2:]
         heard = [each for each in spec.get("audiences", [ISSUER]) if each in claims.get("aud", [ISSUER])]
-        if f"{namespace}/{name}" not in self.uids or not heard or claims.get("exp", self.now) < self.now:
+        if heard and claims.get("exp", self.now) < self.now:
+            return {"user": {}, "error": "[invalid bearer token, service account token has expired]"}
+        if f"{namespace}/{name}" not in self.uids or not heard:
             return {"user": {}, "error": "invalid bearer token"}
         user = {"username": claims["sub"], "uid": self.uids[f"{namespace}/{name}"], "groups": []}
         return {"authenticated": True, "user": user, "audiences": heard}

@@ -5,6 +5,7 @@ Both kinds of tokens are supported: bound tokens, and tokens from secrets, which
 Source: Kubernetes' page "Managing service accounts"; its API reference, TokenReview.
 """
 
+from enum import Enum, auto
 from typing import Any, Final
 from urllib.parse import quote
 
@@ -16,6 +17,8 @@ from conclave.sdk.connectors.kubernetes_client import ApiServer
 from conclave.sdk.jwt import BadToken, Claims, audiences
 
 REVIEWS: Final = "/apis/authentication.k8s.io/v1/tokenreviews"
+DELETION_LEEWAY_SECONDS: Final = 60
+"""Kubernetes accepts the tokens of an object that is being deleted for so long."""
 _LEGACY: Final = "kubernetes.io/serviceaccount/"
 
 
@@ -62,13 +65,22 @@ class _Status(Struct, frozen=True):
     authenticated: bool = False
     user: _User = _User()
     audiences: list[str] = []
+    error: str = ""
 
 
 class _Review(Struct, frozen=True):
     status: _Status
 
 
-async def review(server: ApiServer, token: str, claims: Claims, audience: str) -> bool:
+class Verdict(Enum):
+    """The result of a review. The cluster checks the signature and the audience before the expiry."""
+
+    VALID = auto()
+    EXPIRED = auto()
+    INVALID = auto()
+
+
+async def review(server: ApiServer, token: str, claims: Claims, audience: str) -> Verdict:
     """Check with the cluster that a token is valid and belongs to the account in its claims.
 
     Args:
@@ -92,24 +104,28 @@ async def review(server: ApiServer, token: str, claims: Claims, audience: str) -
         raise rejected(reply, "the TokenReview request failed")
     status, account = reply.read(_Review).status, account_of(claims)
     is_same = (status.user.username, status.user.uid) == (account.username, account.uid)
-    return status.authenticated and is_same and (not heard or not set(heard).isdisjoint(status.audiences))
+    if status.authenticated and is_same and (not heard or not set(heard).isdisjoint(status.audiences)):
+        return Verdict.VALID
+    return Verdict.EXPIRED if "token has expired" in status.error.lower() else Verdict.INVALID
 
 
-async def still_exists(server: ApiServer, claims: Claims) -> bool:
-    """Check that a token's account, and its pod if it has one, were not replaced; errors as for `ApiServer.metadata`.
+async def still_exists(server: ApiServer, claims: Claims, now_seconds: float) -> bool:
+    """Do the rest of the review for an expired token: look up its account, and its pod if it has one.
 
-    This stands in for the review of a token that was valid and has expired. One that is bound to another object fails.
+    A token that is bound to another object fails. Errors are as for `ApiServer.metadata`.
     """
     account, bound = account_of(claims), _part(claims, "kubernetes.io")
+    objects = [("service account", "serviceaccounts", account.name, account.uid)]
     if pod := _part(bound, "pod"):
-        found = await server.metadata(_path(account, "pods", _text(pod, "name")), "pod")
-        if found.uid != _text(pod, "uid"):
-            return False
+        objects.append(("pod", "pods", _text(pod, "name"), _text(pod, "uid")))
     elif "secret" in bound or "node" in bound:
         return False
-    return (
-        await server.metadata(_path(account, "serviceaccounts", account.name), "service account")
-    ).uid == account.uid
+    for kind, resource, name, uid in objects:
+        found = await server.metadata(_path(account, resource, name), kind)
+        deleted = found.deletion_timestamp
+        if found.uid != uid or (deleted and deleted.timestamp() + DELETION_LEEWAY_SECONDS < now_seconds):
+            return False
+    return True
 
 
 async def annotations(server: ApiServer, account: Account) -> dict[str, str]:

@@ -164,13 +164,13 @@ class _Pod(Struct, frozen=True):
     text: str
     claims: Claims
     reads_annotations: bool = False
-    has_expired: bool = False  # only at a renewal
+    is_renewal: bool = False
 
     async def review(self, ctx: MountContext) -> _Review:
         """Ask the cluster; raise `Unavailable` if that fails."""
         reviewer = _reviewer(ctx, self.config, self.text)
         try:
-            await reviewer.check(self.role, self.text, self.claims, has_expired=self.has_expired)
+            await reviewer.check(self.role, self.text, self.claims, is_renewal=self.is_renewal)
             return _Review("", await reviewer.alias_metadata(account_of(self.claims)) if self.reads_annotations else {})
         except PermissionDenied as rejection:
             return _Review(str(rejection) or DENIED)
@@ -277,8 +277,7 @@ class Kubernetes(RoleMethod):
             config, text = _configured(ctx), token.evidence
             if text:
                 claims = _claims(ctx, config, role, text, now_seconds=None)
-                has_expired = 0 < (claims.get("exp") or 0) < ctx.wall_ns / 1e9  # The login has checked its type.
-                call: _Call = _Pod(config, role, text, claims, has_expired=has_expired).review
+                call: _Call = _Pod(config, role, text, claims, is_renewal=True).review
             else:
                 call = partial(_review_imported, config, role, token)
             review = ctx.prefetched((config, role, token), call, _Review)

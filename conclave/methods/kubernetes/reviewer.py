@@ -4,7 +4,7 @@ import logging
 from collections.abc import Awaitable
 from typing import Final, TypeVar
 
-from conclave.methods.kubernetes.accounts import Account, account_of, annotations, review, still_exists
+from conclave.methods.kubernetes.accounts import Account, Verdict, account_of, annotations, review, still_exists
 from conclave.methods.kubernetes.roles import Role
 from conclave.sdk import Context, InvalidRequest, PermissionDenied, Unavailable
 from conclave.sdk.auth.provider_health import ProviderHealth
@@ -20,6 +20,7 @@ ANNOTATION: Final = "vault.hashicorp.com/alias-metadata-"
 """Prefix of annotations that are copied into the metadata of aliases."""
 DENIED: Final = "permission denied"
 OTHER_NAMESPACE: Final = "namespace not authorized"
+_NO_REVIEWER: Final = f"{DENIED}: without token_reviewer_jwt, a renewal needs the token of the login to be still valid"
 _REVIEWS: Final = "API server (TokenReview)"
 _OBJECTS: Final = "API server (namespaces and service accounts)"
 PROVIDERS: Final = (_REVIEWS, _OBJECTS)
@@ -39,25 +40,26 @@ class Reviewer:
     def __init__(self, ctx: Context, server: ApiServer, health: ProviderHealth, *, has_own_token: bool) -> None:
         self._ctx, self._server, self._health, self.has_own_token = ctx, server, health, has_own_token
 
-    async def check(self, role: Role, token: str, claims: Claims, *, has_expired: bool = False) -> None:
+    async def check(self, role: Role, token: str, claims: Claims, *, is_renewal: bool = False) -> None:
         """Let the cluster review a token, and check the labels of its namespace if the role does not name it.
 
         Args:
-            has_expired: the token has expired since it passed the review of a login. Operators log in with tokens of
-                ten minutes, and then renew for days.
+            is_renewal: the token may have expired. Operators log in with tokens of ten minutes, and then renew for days.
         """
         try:
-            is_valid = await self._watched(_REVIEWS, review(self._server, token, claims, role.audience))
+            verdict = await self._watched(_REVIEWS, review(self._server, token, claims, role.audience))
         except InvalidRequest as rejection:
             if self.has_own_token:  # this says nothing about the client's token
                 raise Unavailable(*rejection.messages) from None
             log.info("a client's token may not request its own review", extra={"reason": str(rejection)})
-            is_valid = False
-        if not is_valid and has_expired and self.has_own_token:
+            raise PermissionDenied(_NO_REVIEWER if is_renewal else DENIED) from None
+        if verdict is Verdict.EXPIRED and is_renewal:
             try:
-                is_valid = await still_exists(self._server, claims)
+                is_valid = await still_exists(self._server, claims, self._ctx.wall_ns / 1e9)
             except InvalidRequest as rejection:
                 raise PermissionDenied(f"the token of the login has expired, and {rejection}") from None
+        else:
+            is_valid = verdict is Verdict.VALID
         if not is_valid:
             raise PermissionDenied(DENIED)
         namespace = account_of(claims).namespace

@@ -6,6 +6,7 @@ Source: the API reference of Kubernetes 1.24 and later; its page "Accessing the 
 import asyncio
 import os
 from collections.abc import Mapping
+from datetime import datetime
 from pathlib import Path
 from typing import Any, Final, TypeVar
 from urllib.parse import quote
@@ -36,6 +37,7 @@ class Metadata(Struct, frozen=True, rename="camel"):
     resource_version: str = ""
     labels: dict[str, str] = {}
     annotations: dict[str, str] = {}
+    deletion_timestamp: datetime | None = None
 
 
 class Object(Struct, frozen=True):

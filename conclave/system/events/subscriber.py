@@ -41,12 +41,19 @@ class Notice:
 
     @cached_property
     def frame(self) -> bytes:
-        return formats.event_frame(self.cursor, self._json())
+        return formats.event_frame(self.cursor, self._json(self.event))
 
     @cached_property
     def line(self) -> bytes:
         """With a line end, because Vault's command line prints messages as they are."""
-        return self._json() + b"\n"
+        return self._json(self.event) + b"\n"
+
+    @cached_property
+    def operator_line(self) -> bytes:
+        """Vault Secrets Operator compares `path` with `MOUNT/data/NAME`, so it would overlook an undeleted secret."""
+        return self._json(
+            msgspec.structs.replace(self.event, metadata={**self.event.metadata, "path": self.event.path})
+        )
 
     @cached_property
     def protobuf(self) -> bytes:
@@ -54,15 +61,15 @@ class Notice:
 
         return to_protobuf(self.cursor, self.namespace.path, self.event)
 
-    def _json(self) -> bytes:
-        return formats.to_json(self.cursor, self.namespace.path, self.event, self._source, self._ahead_ns)
+    def _json(self, event: Event) -> bytes:
+        return formats.to_json(self.cursor, self.namespace.path, event, self._source, self._ahead_ns)
 
 
 class Wish(NamedTuple):
     """A request for a subscription.
 
     Attributes:
-        cursor: None starts with the next event, or with those from `since_ns` on.
+        cursor: None starts with the next event, or for Vault Secrets Operator with those from `since_ns` on.
         is_binary: whether a WebSocket's messages are in protobuf.
     """
 
@@ -72,6 +79,7 @@ class Wish(NamedTuple):
     cursor: Cursor | None
     is_websocket: bool
     is_binary: bool
+    is_operator: bool = False
     since_ns: int = 0
 
 
@@ -131,7 +139,10 @@ class Subscriber:
     def push(self, notice: Notice) -> None:
         wish = self.wish
         self.cursor = notice.cursor
-        self._add(notice.frame if not wish.is_websocket else notice.protobuf if wish.is_binary else notice.line)
+        if not wish.is_websocket:
+            self._add(notice.frame)
+        else:
+            self._add(notice.protobuf if wish.is_binary else notice.operator_line if wish.is_operator else notice.line)
 
     def beat(self) -> None:
         """Send a heartbeat, unless its connection has something to send anyway."""

@@ -191,6 +191,11 @@ def test_a_wrap_ttl_is_rounded_up_to_seconds() -> None:
     assert parse(b"GET", b"/v1/a", x_vault_wrap_ttl=b"0").wrap_ttl_seconds == 0
 
 
+@pytest.mark.parametrize(("agent", "expected"), [(b"vso/1.4.1", True), (b"Go-http-client/1.1", False)])
+def test_the_stream_of_vault_secrets_operator_is_recognised(agent, expected):
+    assert parse(b"GET", b"/v1/a", upgrade=b"websocket", user_agent=agent).stream.is_operator is expected
+
+
 def test_headers_about_forwarding_are_passed_on() -> None:
     assert parse(b"POST", b"/v1/a", x_vault_no_request_forwarding=b"true").is_forwarding_rejected
     assert parse(b"GET", b"/v1/a", x_vault_forward=b"active-node").is_for_leader

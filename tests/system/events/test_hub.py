@@ -2,10 +2,13 @@
 
 import asyncio
 import json
+from contextlib import aclosing
 
+import msgspec
 import pytest
 
 from conclave.sdk.errors import Gone, InvalidRequest, TooManyRequests, Unavailable
+from conclave.sdk.messages import Stream
 from conclave.system.events import hub
 from conclave.system.events.subscriber import Subscriber
 from tests.support.fakes import FakeReplica, data_of, on_loop, on_real_loop, started_standby, started_vault, until
@@ -51,6 +54,22 @@ async def test_an_operator_that_reconnects_gets_the_recent_events_since_its_logi
         await until(lambda: "next" in operator.names)
 
     assert (operator.names, other.names) == (expected, ["next"])
+
+
+@pytest.mark.parametrize(("is_operator", "path"), [(True, "secret/data/a"), (False, "secret/undelete/a")])
+@on_loop
+async def test_an_operator_finds_an_undeleted_secret_under_the_path_that_it_reads(is_operator, path):
+    async with started_vault() as fake:
+        await put(fake, "a")
+        await fake.delete("secret/data/a")
+        stream = Stream(is_websocket=True, is_operator=is_operator)
+        response = await fake.read("sys/events/subscribe/kv*", stream=stream, query={"json": "true"})
+
+        await fake.write("secret/undelete/a", {"versions": [1]})
+
+        async with aclosing(aiter(response.download)) as pieces:
+            (message,) = msgspec.msgpack.decode(await anext(pieces))
+    assert json.loads(message)["data"]["event"]["metadata"]["path"] == path
 
 
 @on_loop

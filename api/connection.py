@@ -586,7 +586,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
 
     def _send(self, response: HttpResponse) -> None:
         """Send a response, and close the connection if it is the last."""
-        if self._skipped_certificates and self._context.rules.wants_certificates:
+        if response.is_last or (self._skipped_certificates and self._context.rules.wants_certificates):
             self._is_last = True
         self._write_response(response)
         if self._is_last:

@@ -13,6 +13,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
+from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.request.outcomes import Outcome, json_text
 from conclave.formats.redaction import redacted
 from conclave.sdk import errors
@@ -77,6 +78,7 @@ class HttpResponse(Struct, frozen=True):
         content_type: empty for none.
         headers: besides the constant ones; names in lower case.
         is_streamed: the body follows piece by piece, so its length is not known.
+        is_last: the connection closes after it.
     """
 
     status: int
@@ -84,6 +86,7 @@ class HttpResponse(Struct, frozen=True):
     content_type: bytes = JSON
     headers: tuple[tuple[bytes, bytes], ...] = ()
     is_streamed: bool = False
+    is_last: bool = False
 
 
 def respond(request: Request, outcome: Outcome) -> HttpResponse:
@@ -117,7 +120,9 @@ def rejection(error: errors.RequestError) -> HttpResponse:
     headers = encoded(error.headers)
     if isinstance(error, errors.Unavailable):
         headers = (*headers, (b"retry-after", b"%d" % error.retry_after_seconds))
-    return HttpResponse(STATUS[errors.kind_of(error)], body, headers=headers)
+    # A load balancer leaves open connections alone, so a busy client would stay with a node that cannot serve.
+    is_last = isinstance(error, errors.Sealed) or any(each.startswith(NO_LEADER) for each in error.messages)
+    return HttpResponse(STATUS[errors.kind_of(error)], body, headers=headers, is_last=is_last)
 
 
 def encoded(headers: Mapping[str, str]) -> tuple[tuple[bytes, bytes], ...]:

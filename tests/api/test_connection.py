@@ -8,9 +8,11 @@ from typing import Any
 import pytest
 
 from conclave.api.connection import LINGER_QUIET_SECONDS_MAX, Connection
+from conclave.api.load.admission import OVERLOADED
 from conclave.api.protocol.body import Body
+from conclave.core.node.forwarding import NO_LEADER, unavailable
 from conclave.sdk.engine import AuditedHeader, Response
-from conclave.sdk.errors import InvalidRequest, TooManyRequests
+from conclave.sdk.errors import InvalidRequest, Sealed, TooManyRequests, Unavailable
 from tests.support.fakes import until
 
 READ = b"GET /v1/kv/a HTTP/1.1\r\nHost: a\r\n\r\n"
@@ -80,6 +82,26 @@ def test_a_status_that_forbids_a_body_gets_none(serve, status, content):
     head, _, body = serve(scenario).partition(b"\r\n\r\n")
 
     assert (int(head.split()[1]), b"content-length" in head, body) == (status, False, b"")
+
+
+@pytest.mark.parametrize(
+    ("error", "closes"),
+    [
+        (Sealed("Vault is sealed"), True),
+        (unavailable(NO_LEADER, "etcd is down"), True),
+        (Unavailable(OVERLOADED), False),
+    ],
+)
+def test_a_node_that_cannot_serve_sends_its_clients_back_to_the_load_balancer(serve, error, closes):
+    async def scenario(served):
+        served.vault.respond = lambda _: error
+        async with served.connect() as client:
+            client.send(b"GET /v1/secret/a HTTP/1.1\r\nHost: a\r\n\r\n")
+            return bytes(await (client.rest() if closes else client.receive()))
+
+    response = serve(scenario)
+
+    assert (response.split()[1], b"connection: close" in response) == (b"503", closes)
 
 
 def test_a_client_that_goes_leaves_nothing_unfinished(serve: Callable[..., Any]) -> None:

@@ -55,7 +55,7 @@ class TlsContextCache:
     def __init__(self, settings: Settings, fallback: "TlsContextCache | None" = None) -> None:
         self.settings, self.fallback = settings, fallback
         self._context: ssl.SSLContext | None = None
-        self._ca_content = b""
+        self._ca_content, self._failure = b"", ""
 
     def context(self) -> ssl.SSLContext:
         """Return the context for a new connection. It follows the CA file, because nothing sends a pod SIGHUP."""
@@ -63,7 +63,9 @@ class TlsContextCache:
             try:
                 self.reload()
             except ServerError as error:
-                log.warning("reload failed", extra={"reason": str(error)})
+                if self._failure != (failure := str(error)):
+                    log.warning("reload failed", extra={"reason": failure})
+                self._failure = failure
         return self._context or self.reload()
 
     def reload(self) -> ssl.SSLContext:
@@ -72,14 +74,14 @@ class TlsContextCache:
         Raises:
             ServerError: they cannot be used; the old context stays.
         """
-        self._ca_content = self._read_ca()  # first, so that a change in between is noticed later
+        ca_content = self._read_ca()  # first, so that a change in between is noticed later
         context = tls_context(self.settings)
         if self.fallback:
             self.fallback.reload()
             context.set_alpn_protocols(
                 ["http/1.1", NO_LOGIN_PROTOCOL]
             )  # Some servers require a protocol that they know.
-        self._context = context
+        self._context, self._ca_content, self._failure = context, ca_content, ""
         return context
 
     def _read_ca(self) -> bytes:

@@ -83,7 +83,7 @@ def storable_access(ctx: MountContext, access: Access) -> Access:
     try:
         return checked_access(access)
     except InvalidRequest as error:
-        ctx.advise(f"no token can be created or revoked until this is corrected: {error}")
+        ctx.warn(f"no token can be created or revoked until this is corrected: {error}")
         return structs.replace(access, url=plain.url, token=plain.token)
 
 

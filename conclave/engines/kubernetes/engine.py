@@ -153,7 +153,7 @@ class Kubernetes(Engine):
         try:
             check_config(config)
         except InvalidRequest as error:  # Vault stores any text.
-            ctx.advise(f"the cluster cannot be called until kubernetes_ca_cert is corrected: {error}")
+            ctx.warn(f"the cluster cannot be called until kubernetes_ca_cert is corrected: {error}")
         ctx.storage.put("config", config)
         return Response()
 

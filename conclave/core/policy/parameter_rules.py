@@ -110,11 +110,12 @@ class _Comparer:
             return True
         _check_length(sent)
         texts, patterns = set(map(_text, _entries([sent]))), set(map(_text, denied))
+        texts.update(field.implied if field else ())
         decoders = () if field is None or sent is None else (field.decode, field.loose_decode)
         for decode in filter(None, decoders):
             if field is None or (meant := decode(sent)) is None:
                 continue
-            texts.update(map(_text, _entries(meant) or [""]), field.implied)
+            texts.update(map(_text, _entries(meant) or [""]))
             texts.update([clean_value(text) for text in texts])
             for values in filter(None, map(decode, denied)):
                 if len(values) == 1:

@@ -24,7 +24,7 @@ from conclave.sdk import (
     operation,
     or_not_found,
 )
-from conclave.sdk.fields.marks import implied_by
+from conclave.sdk.fields.marks import implied_by, null_means
 from conclave.sdk.formats import Seconds, clean_value
 
 IAM_USER: Final = "iam_user"
@@ -105,6 +105,7 @@ class WriteRole(Struct):
         list[str] | None,
         Meta(description="Managed policies. They are attached to a user, and restrict a session."),
         implied_by(partial(_legacy_values, "policy_arns")),
+        null_means([]),
     ] = None
     policy_document: Annotated[
         str | None,

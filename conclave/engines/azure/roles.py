@@ -17,7 +17,7 @@ from conclave.providers.azure.session import Session, literal
 from conclave.sdk import Collection, Context, InvalidRequest, common, one_of
 from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT
-from conclave.sdk.fields.marks import null_empties, sent_as
+from conclave.sdk.fields.marks import sent_as
 from conclave.sdk.formats import Seconds, clean_value
 
 T = TypeVar("T")
@@ -82,7 +82,6 @@ ROLES: Final = Collection("roles/{name}", "roles", Role, str.lower)
 
 
 @common("azure_roles", "azure_groups", "application_object_id", "ttl", "max_ttl")
-@null_empties
 class WriteRole(Struct):
     """The fields of a role. Fields that are left out keep their values, except `permanently_delete`."""
 

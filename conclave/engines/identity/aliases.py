@@ -32,12 +32,10 @@ from conclave.sdk import (
     operation,
     or_not_found,
 )
-from conclave.sdk.fields.marks import null_empties
 from conclave.sdk.formats import rfc3339
 
 
 @common("name", "mount_accessor", "canonical_id")
-@null_empties
 class WriteAlias(TrimmedIds):
     """The fields of an alias; missing ones stay unchanged."""
 

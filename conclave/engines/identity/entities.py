@@ -48,7 +48,7 @@ from conclave.sdk import (
     operation,
 )
 from conclave.sdk.errors import permission_denied
-from conclave.sdk.fields.marks import ignored_until, null_empties
+from conclave.sdk.fields.marks import ignored_until
 from conclave.sdk.formats import rfc3339
 from conclave.sdk.names import ROOT_NAME
 
@@ -67,7 +67,6 @@ OWN_MERGE: Final = "to merge your own entity, you need sudo on this path, or per
 
 
 @common("name", "policies", "metadata", "disabled")
-@null_empties
 class WriteEntity(WriteRecord):
     """The fields of an entity; missing ones stay unchanged."""
 

@@ -43,7 +43,6 @@ from conclave.sdk import (
     one_of,
     operation,
 )
-from conclave.sdk.fields.marks import null_empties
 from conclave.sdk.formats import DATA_KIND, clean_value, rfc3339
 from conclave.sdk.names import ROOT_NAME
 
@@ -54,7 +53,6 @@ COUNTED_AT_ONCE_MAX: Final = 20_000
 
 
 @common("name", "type", "policies", "member_entity_ids", "member_group_ids")
-@null_empties
 class WriteGroup(WriteRecord):
     """The fields of a group; missing ones stay unchanged."""
 

@@ -8,7 +8,7 @@ from msgspec import Meta, Struct
 from conclave.engines.kv import generating, reports
 from conclave.engines.kv.records import NO_UPKEEP, VERSIONS_MAX, Secret, Upkeep, load_config, save
 from conclave.sdk import Context, Feature, InvalidRequest, MountContext, needs
-from conclave.sdk.fields.marks import null_empties, sent_as
+from conclave.sdk.fields.marks import sent_as
 from conclave.sdk.formats import Seconds, SignedSeconds
 
 CUSTOM_KEYS_MAX: Final = 64
@@ -47,7 +47,6 @@ class Settings(Struct):
     ] = None
 
 
-@null_empties
 class MetadataWrite(Settings):
     delete_version_after: Annotated[
         Seconds | None,

@@ -41,7 +41,6 @@ from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.engine.restores import Compared, Loss
-from conclave.sdk.fields.marks import null_empties
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, shown_address
 from conclave.sdk.messages import REQUEST_SECONDS_MAX
 
@@ -117,7 +116,6 @@ class WriteLease(Struct):
     max_ttl: Annotated[Seconds, Meta(description="How long renewals can keep a token; 0 for the mount's maximum.")] = 0
 
 
-@null_empties
 class WriteRole(Struct):
     """The fields of a role; those that are not sent stay as they are, except for the type."""
 

@@ -27,6 +27,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.fields.marks import null_means
 from conclave.sdk.fields.root_rotation import ScheduleFields, described_rotation
 from conclave.sdk.formats import Seconds, clean_value
 
@@ -120,6 +121,7 @@ class WriteConfig(ScheduleFields):
         list[str] | None,
         Meta(description="The names of further headers that a signed request may have."),
         normalized(str.lower),
+        null_means([]),
     ] = None
     max_retries: Annotated[
         int | None, Meta(description="Retries of a throttled or failed call; `-1` by default, which means three.")

@@ -15,7 +15,7 @@ from conclave.methods.jwt.claims import bound_values, check_bindable
 from conclave.sdk import InvalidRequest, TokenParameters, common, older_name_of, one_of
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.token_fields import TokenFields
-from conclave.sdk.fields.marks import null_empties, sent_as
+from conclave.sdk.fields.marks import sent_as
 from conclave.sdk.formats import Seconds, SignedSeconds
 from conclave.sdk.jwt import Leeways
 
@@ -73,7 +73,6 @@ class Role(Struct, frozen=True, array_like=True, dict=True):
     "token_policies",
     "token_ttl",
 )
-@null_empties
 class WriteRole(TokenFields):
     role_type: Annotated[
         str,

@@ -51,7 +51,6 @@ from conclave.sdk.crypto import (
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.errors import OTHER_ROUTE, InvalidReference, permission_denied
-from conclave.sdk.fields.marks import null_empties
 
 _NOBODYS_HASH: Final = "$2b$12$DAjfAmn97xC7ZV44h7wlLeR5f9rW5iX6FOXnbQUj.eLKfVvr1PmUy"
 """The hash for unknown users. It has the highest cost, and every failed login takes as long as a comparison with it."""
@@ -99,7 +98,6 @@ class PasswordChange(Struct):
     password: Annotated[str, Meta(description="Required. The new password."), confidential()] = ""
 
 
-@null_empties
 class Policies(Struct):
     token_policies: Annotated[list[str] | None, Meta(description="The policies."), POLICY_NAMES] = None
     policies: Annotated[list[str] | None, older_name_of("token_policies")] = None

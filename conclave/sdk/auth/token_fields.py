@@ -13,7 +13,7 @@ from conclave.formats.duration_fields import Seconds
 from conclave.sdk.engine import Feature, TokenParameters
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.cidrs import check_cidrs
-from conclave.sdk.fields.marks import POLICY_NAMES, ignored_until, needs, older_name_of, one_of
+from conclave.sdk.fields.marks import POLICY_NAMES, ignored_until, needs, null_means, older_name_of, one_of
 from conclave.sdk.fields.metadata import check_metadata
 from conclave.sdk.names import ROOT
 
@@ -35,7 +35,7 @@ _OLDER_NAMES: Final = {
 
 class TokenFields(Struct):
     token_policies: Annotated[
-        list[str] | None, Meta(description="The policies of tokens from a login."), POLICY_NAMES
+        list[str] | None, Meta(description="The policies of tokens from a login."), POLICY_NAMES, null_means([])
     ] = None
     token_ttl: Annotated[Seconds | None, Meta(description="A token's lifetime; the mount's by default.")] = None
     token_max_ttl: Annotated[
@@ -50,7 +50,7 @@ class TokenFields(Struct):
     ] = None
     token_num_uses: Annotated[int | None, Meta(description="Number of requests per token; 0: unlimited.")] = None
     token_bound_cidrs: Annotated[
-        list[str] | None, Meta(description="Networks from which tokens can be used; empty: any.")
+        list[str] | None, Meta(description="Networks from which tokens can be used; empty: any."), null_means([])
     ] = None
     token_no_default_policy: Annotated[bool | None, Meta(description="Leave out the policy `default`.")] = None
     token_type: Annotated[
@@ -66,6 +66,7 @@ class TokenFields(Struct):
     alias_metadata: Annotated[
         dict[str, str] | None,
         Meta(description="The `custom_metadata` of the alias that a first login creates."),
+        null_means({}),
         ignored_until(Feature.VAULT_FIELDS),
     ] = None
     policies: Annotated[list[str] | None, older_name_of("token_policies")] = None

@@ -3,7 +3,6 @@
 * `decode_fields` reads a body into the Struct that an operation declares.
 * The accepted forms are Vault's: "5" and 5 for an integer, "1h", "3600" and 3600 for a duration, "a,b" for a list, "k=v" for
   a map; a missing body is an empty object.
-* null counts as omitted. In a Struct with `null_empties`, it empties an optional list or map: Go sends an empty one so.
 * `canonical_json` is the stored form of clients' JSON: sorted keys, no white space, unchanged number literals (30 digits,
   1.50), and `<`, `>`, `&` escaped as in Go.
 
@@ -23,7 +22,7 @@ from conclave.formats.durations import parse_seconds
 from conclave.sdk.body_check import VALUES_MAX, decode_json, no_object
 from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import InvalidRequest, TooLarge
-from conclave.sdk.fields.marks import KEEPS_NULL, NULL_EMPTIES, marked_fields
+from conclave.sdk.fields.marks import NULL_MEANS, marked_fields
 from conclave.sdk.formats import DATA_KIND
 
 S = TypeVar("S", bound=Struct)
@@ -150,29 +149,10 @@ def decode_fields(struct_type: type[S], request: Request) -> tuple[S, list[str]]
     if request.operation not in _WITH_BODY:
         return _fill(struct_type, request.query, is_json=False)
     given = decode_json(_RAW_OBJECT, request.body) or {}
-    for name, empty in emptied_by_null(struct_type, request).items():
-        if name in given and bytes(given[name]) == b"null":
-            given[name] = Raw(msgspec.json.encode(empty))
+    for field, empty in marked_fields(struct_type, NULL_MEANS):
+        if given.get(field.encode_name) == Raw(b"null"):
+            given[field.encode_name] = Raw(msgspec.json.encode(empty))
     return _fill(struct_type, given, is_json=True)
-
-
-def emptied_by_null(struct_type: type[Struct], request: Request) -> Mapping[str, object]:
-    """Return the value that null stands for, by the names of such fields. In a merge patch, null has its own meaning."""
-    return {} if request.operation is Operation.PATCH or b"null" not in request.body else _empty_values(struct_type)
-
-
-@cache
-def _empty_values(struct_type: type[Struct]) -> dict[str, object]:
-    if not hasattr(struct_type, NULL_EMPTIES):
-        return {}
-    kept = {field.encode_name for field, _ in marked_fields(struct_type, KEEPS_NULL)}
-    empty: dict[type, object] = {msgspec.inspect.ListType: [], msgspec.inspect.DictType: {}}
-    return {
-        field.encode_name: empty[kind]
-        for field in msgspec.structs.fields(struct_type)
-        if field.default is None and field.encode_name not in kept
-        if (kind := type(_bare(msgspec.inspect.type_info(field.type)))) in empty
-    }
 
 
 def reject_long(body: bytes, struct_type: type[Struct]) -> None:

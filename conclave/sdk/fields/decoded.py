@@ -12,12 +12,13 @@ from msgspec import Struct, structs
 
 from conclave.sdk.engine import Declaration, Request
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.bodies import converters_of, emptied_by_null, reject_long
+from conclave.sdk.fields.bodies import converters_of, reject_long
 from conclave.sdk.fields.marks import (
     DENIED_AS,
     IMPLIED_BY,
     IN_PATH,
     NORMALIZED,
+    NULL_MEANS,
     OLDER_NAME_OF,
     POLICY_NAMES,
     marked_fields,
@@ -65,9 +66,10 @@ def decoded_fields(request: Request, declared: Declaration | None, arguments: Ma
         return request.parameters()
     reject_long(request.body, declared.fields)
     given, known = request.parameters(), _declared(declared.fields)
-    emptied = emptied_by_null(declared.fields, request)
-    given = given | {name: empty for name, empty in emptied.items() if name in given and given[name] is None}
     found = {name: Decoded(value, *known[name]) if name in known else value for name, value in given.items()}
+    for field, _ in marked_fields(declared.fields, NULL_MEANS):
+        if given.get(name := field.encode_name, "") is None:
+            found[name] = structs.replace(found[name], implied=("",))
     for field, (values_of, only_denies) in marked_fields(declared.fields, IMPLIED_BY):
         name, implied = field.encode_name, values_of(given)
         if implied and only_denies:

@@ -42,11 +42,10 @@ IMPLIED_BY: Final = "implied_by"
 OLDER_NAME_OF: Final = "older_name_of"
 IN_PATH: Final = "in_path"
 NESTED: Final = "nested"
-KEEPS_NULL: Final = "keeps_null"
+NULL_MEANS: Final = "null_means"
 FORM: Final = "form."
 """Starts the marks that set an attribute of `descriptions.Field`."""
 COMMON_NAMES: Final = "__conclave_common__"
-NULL_EMPTIES: Final = "__conclave_null_empties__"
 KEEPS_OMITTED: Final = "__conclave_keeps_omitted__"
 
 S = TypeVar("S", bound=type[Struct])
@@ -82,12 +81,15 @@ def seconds_in(text: str) -> int | str:
         return text
 
 
+def null_means(empty: list[str] | dict[str, str]) -> Meta:
+    """Mark a list or map that null empties, because Terraform's provider sends an empty one so. Elsewhere, null keeps it."""
+    return Meta(extra={NULL_MEANS: empty})
+
+
 def _for_forms(**attributes: Any) -> Meta:
     return Meta(extra={FORM + name: value for name, value in attributes.items()})
 
 
-NULL_IS_OMITTED: Final = Meta(extra={KEEPS_NULL: True})
-"""Marks an exception from `null_empties`."""
 MULTILINE: Final = _for_forms(is_multiline=True)
 """Marks text with line breaks, such as PEM; in a list, each item has them."""
 HIDDEN: Final = _for_forms(is_hidden=True)
@@ -265,12 +267,6 @@ def common(*names: str) -> Callable[[S], S]:
 def keeps_omitted(declared: S) -> S:
     """Mark a Struct whose omitted fields stay unchanged, so that forms send only changes. Subclasses do not inherit this."""
     setattr(declared, KEEPS_OMITTED, True)
-    return null_empties(declared)
-
-
-def null_empties(declared: S) -> S:
-    """Mark a Struct in which null empties an optional list or map, as Go's clients expect. `keeps_omitted` implies it."""
-    setattr(declared, NULL_EMPTIES, True)
     return declared
 
 

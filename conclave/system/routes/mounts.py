@@ -52,7 +52,6 @@ from conclave.sdk.engine import Feature, Later, Operation, Response, Step, Works
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, unsupported_path
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.fields.marks import (
-    NULL_IS_OMITTED,
     check_marks,
     common,
     ignored,
@@ -126,7 +125,6 @@ class Settings(Struct):
             description="Auth methods: `lockout_threshold`, `lockout_duration`, `lockout_counter_reset` and "
             "`lockout_disable`; the server's by default."
         ),
-        NULL_IS_OMITTED,
         nested(LockoutFields),
     ] = None
     trim_request_trailing_slashes: Annotated[
@@ -185,9 +183,7 @@ class Tune(Settings):
     """The changes of a mount."""
 
     description: Annotated[str | None, Meta(description="A human-readable description.")] = None
-    options: Annotated[
-        dict[str, str] | None, Meta(description=f"{_OPTIONS} Omitted options are kept."), NULL_IS_OMITTED
-    ] = None
+    options: Annotated[dict[str, str] | None, Meta(description=f"{_OPTIONS} Omitted options are kept.")] = None
 
 
 _FOLDER: Final = normalized(lambda path: path.strip("/"))

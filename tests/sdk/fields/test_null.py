@@ -1,4 +1,4 @@
-"""Go sends an empty list or map as null, so null empties one."""
+"""Go sends an empty list or map as null, so null empties the fields that Terraform's provider sends in that way."""
 
 import pytest
 
@@ -9,7 +9,6 @@ from tests.clients import client, is_done, rejection
 def vault():
     with client() as vault:
         vault.write("sys/mounts/aws", {"type": "aws"})
-        vault.write("sys/mounts/kv", {"type": "kv-v2"})
         vault.write("sys/auth/approle", {"type": "approle"})
         yield vault
 
@@ -19,10 +18,8 @@ def vault():
     [
         ("aws/roles/a", "policy_arns", ["arn:aws:iam::1:policy/a"], {"credential_type": "iam_user"}),
         ("auth/approle/role/a", "token_policies", ["a"], {}),
-        ("auth/token/roles/a", "allowed_policies", ["a"], {}),
-        ("identity/entity/name/a", "policies", ["a"], {}),
-        ("identity/group/name/a", "metadata", {"a": "b"}, {}),
-        ("kv/metadata/a", "custom_metadata", {"a": "b"}, {}),
+        ("auth/approle/role/a", "token_bound_cidrs", ["10.0.0.0/8"], {}),
+        ("auth/approle/role/a", "alias_metadata", {"a": "b"}, {}),
     ],
 )
 def test_null_empties_a_list_or_map_and_omitting_it_does_not(vault, path, field, value, others):
@@ -35,25 +32,33 @@ def test_null_empties_a_list_or_map_and_omitting_it_does_not(vault, path, field,
     assert not vault.data(path)[field]
 
 
-def test_null_keeps_a_duration(vault):
-    vault.write("auth/approle/role/a", {"token_ttl": 60})
+def test_null_keeps_other_fields(vault):
+    fields = {"token_ttl": 60, "token_bound_cidrs": ["10.0.0.0/8"], "secret_id_bound_cidrs": ["10.0.0.0/8"]}
+    vault.write("auth/approle/role/a", fields)
 
-    vault.write("auth/approle/role/a", {"token_ttl": None})
+    vault.write("auth/approle/role/a", dict.fromkeys(("token_ttl", "bound_cidrs", "secret_id_bound_cidrs")))
 
-    assert vault.data("auth/approle/role/a")["token_ttl"] == 60
+    assert vault.data("auth/approle/role/a").items() >= fields.items()
 
 
-def test_a_policy_that_denies_the_empty_list_denies_null(vault):
-    rule = 'path "auth/approle/role/a" { capabilities = ["update"]\ndenied_parameters = { token_bound_cidrs = [""] } }'
-    vault.write("sys/policies/acl/p", {"policy": rule})
+def test_the_nulls_that_hvac_sends_by_default_keep_the_members_of_a_group(vault):
+    vault.write("identity/entity/name/a", {})
+    members = [vault.data("identity/entity/name/a")["id"]]
+    vault.write("identity/group/name/a", {"member_entity_ids": members})
+
+    vault.write("identity/group/name/a", {"policies": ["p"], "member_entity_ids": None, "member_group_ids": None})
+
+    assert vault.data("identity/group/name/a")["member_entity_ids"] == members
+
+
+@pytest.mark.parametrize(
+    "rule",
+    ['denied_parameters = { token_bound_cidrs = [""] }', 'allowed_parameters = { token_bound_cidrs = ["10.*"] }'],
+)
+def test_null_is_no_way_around_a_rule(vault, rule):
+    vault.write("sys/policies/acl/p", {"policy": f'path "auth/approle/role/a" {{ capabilities = ["update"]\n{rule} }}'})
     vault.write("auth/approle/role/a", {"token_bound_cidrs": "10.0.0.0/8"})
     token = vault.new_token(policies=["p"]).client_token
 
     assert is_done(vault.write("auth/approle/role/a", {"token_bound_cidrs": "10.0.0.0/9"}, token=token))
     assert "PermissionDenied" in rejection(vault.write("auth/approle/role/a", {"token_bound_cidrs": None}, token=token))
-
-
-def test_null_options_are_no_change_of_a_built_in_mount(vault):
-    fields = {"options": None, "user_lockout_config": None, "audit_non_hmac_request_keys": ["a"]}
-
-    assert is_done(vault.write("sys/mounts/cubbyhole/tune", fields))

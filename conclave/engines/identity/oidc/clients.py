@@ -29,13 +29,11 @@ from conclave.sdk import (
     reset_by,
 )
 from conclave.sdk.crypto import new_base62
-from conclave.sdk.fields.marks import null_empties
 
 _REDIRECT_URI: Final = re.compile(r"(?!javascript:|data:)[a-z][a-z0-9+.-]*:\S+", re.IGNORECASE)
 
 
 @common("redirect_uris", "assignments", "client_type", "key")
-@null_empties
 class WriteClient(Struct):
     """The settings of a client; missing ones stay unchanged."""
 

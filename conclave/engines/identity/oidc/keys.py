@@ -29,7 +29,6 @@ from conclave.sdk import (
     reset_by,
 )
 from conclave.sdk.crypto import new_uuid
-from conclave.sdk.fields.marks import null_empties
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.key_pairs import ALGORITHMS, KeyPair, RetiredKey, new_pair
 
@@ -38,7 +37,6 @@ RETIRED_MAX: Final = 50
 _TASK: Final = "rotate/"
 
 
-@null_empties
 class WriteKey(Struct):
     """The settings of a key; missing ones stay unchanged."""
 

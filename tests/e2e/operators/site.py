@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import shutil
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -35,6 +36,7 @@ class Site:
     def shell(self, script: str, **variables: str) -> str:
         """Run commands of `conclave` and `kubectl`, with the real address in place of that of the guides."""
         address = self.address or self.vault.address
+        shutil.copy(self.vault.ca_file, self.vault.directory / "conclave-ca.pem")
         variables |= {"VAULT_ADDR": address, "KUBECONFIG": str(self.plane.kubeconfig)}
         return follow(script.replace(ADDRESS_IN_GUIDES, address), self.vault.variables() | variables).stdout
 

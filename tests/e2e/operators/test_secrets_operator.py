@@ -27,6 +27,10 @@ RULES = [
     {"apiGroups": ["secrets.hashicorp.com"], "resources": ["*"], "verbs": ["*"]},
     {"apiGroups": [""], "resources": ["serviceaccounts/token"], "verbs": ["create"]},
 ]
+RIGHTS, OBJECTS, LEASES = (
+    each.commands.replace("  syncConfig:", "  refreshAfter: 1h\n  syncConfig:")  # so that only events bring changes
+    for each in blocks_of(PAGE)
+)
 wait = partial(wait_until, seconds_max=WAIT_SECONDS_MAX, poll_seconds=0.2)
 
 
@@ -79,9 +83,8 @@ def west(site, tmp_path_factory):
     ):
         operator.restart()
         operator.site.connect("west")
-        rights, objects, _ = (each.commands for each in blocks_of(PAGE))
-        role = rights[rights.index("conclave write") :].replace("auth/kubernetes/", "auth/west/")
-        operator.site.shell(role + objects.replace("mount: kubernetes", "mount: west"))
+        role = RIGHTS[RIGHTS.index("conclave write") :].replace("auth/kubernetes/", "auth/west/")
+        operator.site.shell(role + OBJECTS.replace("mount: kubernetes", "mount: west"))
         yield operator
 
 
@@ -103,7 +106,7 @@ def test_the_guide_gives_a_pod_its_secret_an_account_and_a_certificate(site, ope
         site.connect()
         site.add_database()
         site.add_ca()
-        site.follow(PAGE)
+        site.shell(RIGHTS + OBJECTS + LEASES)
 
         arrives("correct-horse", operator)
         assert site.can_log_in(site.wait_secret("account"))
@@ -123,8 +126,7 @@ def test_the_guide_gives_a_pod_its_secret_an_account_and_a_certificate(site, ope
 
 
 def test_a_secret_of_kv_version_1_in_a_namespace_arrives_at_once(site, operator):
-    rights, *_ = blocks_of(PAGE)
-    policy = rights.commands[rights.commands.index("conclave policy") :].replace("secret/data/", "plain/")
+    policy = RIGHTS[RIGHTS.index("conclave policy") :].replace("secret/data/", "plain/")
     site.shell("conclave namespace create team; conclave namespace create -namespace=team blue")
     inside = {"VAULT_NAMESPACE": "team/blue"}
     site.connect(**inside)
@@ -187,17 +189,15 @@ def test_a_change_arrives_that_was_made_while_no_stream_was_open(site, operator,
         arrives("in the gap", operator, west)
 
 
-def test_a_deleted_secret_keeps_its_last_value_until_it_is_written_again(site, operator):
-    def status():
-        return json.dumps(site.plane.json("get", "vaultstaticsecret/db", "--namespace=shop")["status"])
+def test_an_undeleted_secret_returns_at_once(site, operator):
+    change(site, "kept")
+    version = site.vault.call("GET", "secret/metadata/shop/db")["current_version"]
+    site.shell("conclave kv delete secret/shop/db")
+    wait(lambda: "password" not in site.secret("db"), "the operator has followed the deletion")
 
-    with site.watched("db"):
-        site.shell("conclave kv metadata delete secret/shop/db")
-        operator.restart()
-        wait(lambda: "empty response" in status(), "the operator has noticed")
+    site.shell(f"conclave kv undelete -versions={version} secret/shop/db")
 
-        change(site, "back")
-        arrives("back", operator)
+    arrives("kept", operator)
 
 
 def test_secrets_stay_valid_while_tokens_and_leases_reach_their_maximum(site, operator, west):

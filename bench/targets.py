@@ -113,6 +113,11 @@ BENCHMARKS: Final = {
     "commands": Benchmark("`run` beside `kv get`; the growth of `kv copy`", ["bench.comparisons.commands"], ()),
     "client": Benchmark("fails if conclave.pyz takes more CPU than `bao`", ["bench.comparisons.client"], ()),
     "signer": Benchmark("Kubernetes' token requests with the signer", ["bench.signer"], ("wrk", "kube-apiserver")),
+    "operator": Benchmark(
+        "Vault Secrets Operator with 1,000 Secrets",
+        ["bench.comparisons.secrets_operator"],
+        ("vault", "kube-apiserver", "haproxy"),
+    ),
     "events": Benchmark("events, read times and the audit chain", ["bench.observing"], flags={"FIGURES": "--figures"}),
     "rotation": Benchmark(
         "fails if replacing all keys slows down the fleet, or grows too fast", ["bench.rotation"], ()

@@ -67,16 +67,22 @@ def running_operator(
 def watched_secrets(plane: ControlPlane, names: Sequence[str]) -> Iterator[dict[str, list[dict[str, str]]]]:
     """Yield the data of each version of these Secrets, as it arrives."""
     versions: dict[str, list[dict[str, str]]] = {name: [] for name in names}
-    # Without a version, the watch can fail while the API server's cache waits for etcd's newest revision.
-    url = f"{plane.address}/api/v1/namespaces/{NAMESPACE}/secrets?watch=true&resourceVersion=0&timeoutSeconds=86400"
-    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {plane.admin_token}"})
-    stream = urllib.request.urlopen(request, context=ssl.create_default_context(cafile=plane.authority))
+    url, tls = (
+        f"{plane.address}/api/v1/namespaces/{NAMESPACE}/secrets",
+        ssl.create_default_context(cafile=plane.authority),
+    )
+    headers = {"Authorization": f"Bearer {plane.admin_token}"}
 
     def collect() -> None:
-        with stream, contextlib.suppress(Exception):  # It ends with the API server.
-            for event in map(json.loads, stream):
-                data = {} if event["type"] == "DELETED" else data_of(event["object"])
-                versions.get(event["object"]["metadata"]["name"], []).append(data)
+        position = "0"  # Without one, the watch can fail while the API server's cache waits for etcd.
+        with contextlib.suppress(Exception):  # It ends with the API server.
+            while True:  # The API server ends a watch that lags behind.
+                request = urllib.request.Request(f"{url}?watch=true&resourceVersion={position}", headers=headers)
+                with urllib.request.urlopen(request, context=tls) as stream:
+                    for event in map(json.loads, stream):
+                        data, metadata = data_of(event["object"]), event["object"]["metadata"]
+                        versions.get(metadata["name"], []).append({} if event["type"] == "DELETED" else data)
+                        position = max(position, metadata["resourceVersion"], key=int)
 
     (thread := threading.Thread(target=collect, daemon=True)).start()
     yield versions

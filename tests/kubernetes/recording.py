@@ -48,7 +48,7 @@ class Replacer:
         self._sent: set[str] = set()
 
     def replaced(self, exchange: Exchange) -> Exchange:
-        sent = mapped({name: exchange[name] for name in ("request", "headers", "body")}, self._of_request)
+        sent: Exchange = mapped({name: exchange[name] for name in ("request", "headers", "body")}, self._of_request)
         return sent | {"status": exchange["status"], "response": mapped(exchange["response"], self._of_response)}
 
     def _of_request(self, value: Any, _key: str) -> Any:

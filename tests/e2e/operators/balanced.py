@@ -52,13 +52,13 @@ class BalancedVault(Vault):
 
     @property
     def ca_file(self) -> Path:
-        return self.nodes[0].tls.file
+        return _ca_file_of(self.nodes[0])
 
     @override
-    def start_nodes(self, nodes=None) -> None:
+    def start_nodes(self, nodes=None):
         for node in self.nodes:
             node.certificate, node.key_file = self.directory / f"tls-{node.name}" / "node.pem", ""
-            trust = SimpleNamespace(file=node.certificate.with_name("ca.pem"))
+            trust = SimpleNamespace(file=_ca_file_of(node))
             node.configure(tls=trust, more_listener="tls_managed = true")
             node.launch()
         for node in self.nodes:
@@ -120,9 +120,13 @@ class BalancedVault(Vault):
 
     def _wait_trusted(self, bundle: str, count: int | None = None) -> None:
         def is_current(node: Node) -> bool:
-            return node.tls.file.read_text().strip() == bundle.strip() and node.health() != 0
+            return _ca_file_of(node).read_text().strip() == bundle.strip() and node.health() != 0
 
         wait_until(lambda: all(map(is_current, self.nodes[:count])), "the nodes have certificates of this CA")
+
+
+def _ca_file_of(node: Node) -> Path:
+    return node.certificate.with_name("ca.pem")
 
 
 @contextlib.contextmanager

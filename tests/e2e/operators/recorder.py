@@ -9,6 +9,7 @@ import socketserver
 import ssl
 import threading
 from collections.abc import Iterator
+from typing import Any
 from urllib.parse import urlsplit
 
 import h11
@@ -77,7 +78,7 @@ class _Proxy(socketserver.ThreadingTCPServer):
         self._server_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self._server_tls.load_cert_chain(site.vault.nodes[0].certificate)
 
-    def finish_request(self, request, _address) -> None:
+    def finish_request(self, request, _address):
         with (
             contextlib.suppress(OSError),
             self._server_tls.wrap_socket(request, server_side=True) as client,
@@ -101,11 +102,11 @@ class _Proxy(socketserver.ThreadingTCPServer):
 
 
 class _Message:
-    head: h11.Request | h11.Response | h11.InformationalResponse
+    head: Any  # of h11
     body = unsent = b""
 
 
-def _pass_on(source, parser, target, writer, *, is_held=False) -> _Message | None:
+def _pass_on(source, parser, target, writer, *, is_held=False):
     """Read one message, and send it on unless it is held. Return None at the end of the connection."""
     message = _Message()
     while True:
@@ -127,7 +128,7 @@ def _pass_on(source, parser, target, writer, *, is_held=False) -> _Message | Non
             return message
 
 
-def _pipe(one: ssl.SSLSocket, other: ssl.SSLSocket) -> None:
+def _pipe(one, other):
     with selectors.DefaultSelector() as selector:
         selector.register(one, selectors.EVENT_READ, other)
         selector.register(other, selectors.EVENT_READ, one)

@@ -89,7 +89,7 @@ class Site:
         def fitting() -> dict[str, str]:
             return data if values.items() <= (data := self.secret(name, namespace)).items() else {}
 
-        return wait_until(fitting, f"the Secret {name} has {values or 'data'}", WAIT_SECONDS_MAX, poll_seconds=0.1)
+        return dict(wait_until(fitting, f"{name} has {values or 'data'}", WAIT_SECONDS_MAX, poll_seconds=0.1))
 
     @contextlib.contextmanager
     def watched(self, *names: str) -> Iterator[dict[str, list[dict[str, str]]]]:
@@ -103,5 +103,5 @@ class Site:
     def can_log_in(self, account: Mapping[str, str]) -> bool:
         return self.postgres.ask("SELECT 1", (account["username"], account["password"])) == "1"
 
-    def database_accounts(self) -> list[str]:
+    def database_accounts(self):
         return self.postgres.ask("SELECT rolname FROM pg_roles WHERE rolname LIKE 'v-%'").split()

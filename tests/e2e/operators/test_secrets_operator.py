@@ -47,14 +47,14 @@ class Operator:
     def close(self) -> None:
         self._run.close()
 
-    def add(self, kind: str, name: str, **spec) -> None:
+    def add(self, kind, name, **spec):
         spec = {"vaultAuthRef": "cart", "destination": {"name": name, "create": True}} | spec
         metadata = {"name": name, "namespace": "shop"}
         self.site.plane.apply(
             {"apiVersion": "secrets.hashicorp.com/v1beta1", "kind": kind, "metadata": metadata, "spec": spec}
         )
 
-    def follow(self, name: str, **spec) -> None:
+    def follow(self, name, **spec):
         """Add a static secret that only an event can refresh in time."""
         self.add("VaultStaticSecret", name, refreshAfter="1h", syncConfig={"instantUpdates": True}, **spec)
 

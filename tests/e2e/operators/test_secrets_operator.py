@@ -247,4 +247,4 @@ def test_secrets_arrive_after_the_listeners_ca_was_replaced(site, operator):
             lambda: len(versions["account"]) > known and site.can_log_in(versions["account"][-1]), "a new account works"
         )
 
-    assert site.vault.refusals() == set()
+    assert site.vault.refusals() <= {"update sys/leases/revoke"}  # The operator also tries it for a static account.

@@ -178,7 +178,10 @@ def _check_references(ctx: Context, new: Settings) -> None:
         if not authority.issuer_id(ctx, reference):
             raise InvalidRequest(f"allowed_issuers: unable to find PKI issuer for reference: {reference}")
     if new.enabled:
-        authority.mount_url(ctx)
+        try:
+            authority.mount_url(ctx)
+        except InvalidRequest as error:  # Terraform writes both configurations at the same time.
+            ctx.warn(str(error))
 
 
 def resolver_address(text: str) -> tuple[str, int]:

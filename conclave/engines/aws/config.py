@@ -146,7 +146,7 @@ class ConfigOperations(Engine):
         config = replace(before, **sent)
         check_config(ctx, config)
         settings = config.settings(is_confined=False)
-        check_key_pair(ctx, settings, before.secret_key)
+        check_key_pair(ctx, settings, is_strict=bool(before.secret_key))
         ctx.storage.put("config/root", replace(config, access_key=settings.access_key, secret_key=settings.secret_key))
         ROOT_KEY.save(ctx, body, is_disabled=config.disable_automated_rotation)
         return Response()

@@ -9,7 +9,7 @@ from conclave.engines.aws import static_roles, users
 from conclave.engines.aws.config import ROOT_KEY, Config, LeaseTimes, check_config
 from conclave.engines.aws.roles import ROLES, Role, legacy_role
 from conclave.engines.aws.sessions import Session
-from conclave.providers.aws import Key
+from conclave.providers.aws import Key, check_key_pair
 from conclave.providers.aws.root_key import TARGET
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
@@ -70,6 +70,7 @@ def _import_config(ctx: ImportContext, record: Record) -> None:
         ctx.note("config/root", "in a namespace, the node's credentials cannot be used", "configure an access key")
     with noting_rejection(ctx, "config/root"):
         check_config(ctx, config)
+        check_key_pair(ctx, config.settings(is_confined=False), is_strict=True)
 
 
 def _role(record: Record) -> Role:

@@ -21,6 +21,7 @@ from conclave.methods.aws.settings import (
     Config,
     checked_config,
 )
+from conclave.providers.aws import check_key_pair
 from conclave.sdk.auth.named_roles import role_path
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.importing import (
@@ -97,7 +98,8 @@ def _config(ctx: ImportContext, record: Record) -> Config:
         ctx.note(CLIENT, FIXED_STS, "remove sts_endpoint if clients sign for several regions")
     with noting_rejection(ctx, CLIENT):
         config = checked_config(ctx, config)
-    return config  # noqa: RET504  # After a rejection, it is the unchecked one.
+        check_key_pair(ctx, config.connection(ctx), is_strict=True)
+    return config  # After a rejection, it may be the unchecked one.
 
 
 def _identity(_ctx: ImportContext, record: Record) -> Identity:

@@ -56,6 +56,9 @@ class Config(Struct, frozen=True, array_like=True):
     allowed_sts_header_values: list[str] = []
     max_retries: int = -1
     disable_automated_rotation: bool = False
+    has_header_list: bool = (
+        False  # As in Vault, an emptied list is shown as a list, and one that was never set as null.
+    )
 
     def __repr__(self) -> str:
         return f"Config({self.access_key!r})"
@@ -177,7 +180,9 @@ class SettingsOperations(Engine):
         if body.access_key == "" and body.secret_key is None:
             body = structs.replace(body, secret_key="")
         config = checked_config(ctx, overwritten(before, body))
-        check_key_pair(ctx, config.connection(ctx), before.secret_key)
+        if body.allowed_sts_header_values is not None:
+            config = structs.replace(config, has_header_list=True)
+        check_key_pair(ctx, config.connection(ctx), is_strict=bool(before.secret_key))
         if config.use_sts_region_from_client and config.sts_endpoint:
             ctx.advise(FIXED_STS)
         if body.endpoint:
@@ -194,6 +199,8 @@ class SettingsOperations(Engine):
         config = or_not_found(ctx.storage.get(CLIENT, Config))
         shown = structs.asdict(config)
         del shown["secret_key"]
+        if not shown.pop("has_header_list"):
+            shown["allowed_sts_header_values"] = config.allowed_sts_header_values or None
         shown |= WEB_IDENTITY_FIELDS | described_rotation(is_disabled=config.disable_automated_rotation)
         shown |= ROOT_KEY.described(ctx)
         return Response(dict(sorted(shown.items())))

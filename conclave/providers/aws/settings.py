@@ -184,10 +184,10 @@ def check_settings(settings: AwsSettings) -> AwsSettings:
     )
 
 
-def check_key_pair(ctx: Context, settings: AwsSettings, stored_secret: str) -> None:
-    """Let a write store an access key before its secret, as Vault does, unless that would drop a stored secret."""
+def check_key_pair(ctx: Context, settings: AwsSettings, *, is_strict: bool) -> None:
+    """Let a write store an access key before its secret, as Vault does. One that would drop a secret must be strict."""
     if settings.access_key and not settings.secret_key:
-        if stored_secret:
+        if is_strict:
             raise InvalidRequest(_BOTH_OR_NEITHER)
         ctx.advise("AWS cannot be called until the secret_key of this access_key is set")
 

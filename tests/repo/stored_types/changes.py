@@ -17,6 +17,7 @@ CHANGES: Final[dict[str, Change]] = {
     ),
     "system.backup.archive_settings:ArchiveSettings.reports_loss": Harmless("older leaders show only the gap"),
     "system.backup.archive_settings:ArchiveSettings.mark": Harmless("without it, any segment counts as the newest"),
+    "methods.aws.settings:Config.has_header_list": Harmless("without it, an empty list is shown as null"),
     "sdk.messages:Stream.is_operator": Harmless("only sent; the node that serves a stream has read it itself"),
     "core.audit.search.parsing:_Request": NotStored("it only reads the lines of a log"),
     **dict.fromkeys(

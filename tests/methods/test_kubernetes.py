@@ -339,7 +339,7 @@ def outlived_login(world, **bound):
     claims = {"namespace": "shop", "serviceaccount": {"name": "cart", "uid": "uid-1"}, **bound}
     token = auth_of(world.login(world.cluster.token(**{"kubernetes.io": claims}))).client_token
     world.vault.fake.clock.advance(5000)
-    world.cluster.now += 5000
+    world.cluster.now = NOW + 5000
     return token
 
 
@@ -379,7 +379,8 @@ def test_such_a_renewal_is_rejected_if_the_token_was_bound_to_another_object(wor
 
 
 def test_an_existing_account_does_not_stand_in_for_the_review_of_a_login(world):
-    just_expired = world.cluster.token(exp=world.cluster.now - 1)
+    world.cluster.now = NOW
+    just_expired = world.cluster.token(exp=NOW - 1)
 
     assert rejection(world.login(just_expired)).startswith("PermissionDenied")
 

@@ -15,7 +15,7 @@ RULES = {
         r"login .*-method=(approle|aws|azure|cert|gcp|jwt|kubernetes)|write .*auth/\w+/login",
         r"=\$\(.*(-token-only|-field=token)|>/dev/null",
     ),
-    "a role has a lifetime": (r"write auth/\w+/(role|certs)/[\w-]+ ", "token_ttl="),
+    "a role has a lifetime": (r"write auth/\w+/(role|certs)/[\w-]+ ", "token_(ttl|period)="),
     "a person's login ends": (
         r"write .*auth/(userpass/users/\w+|oidc/role/\w+|(github|ldap|okta|radius)/config) ",
         "token_max_ttl=",

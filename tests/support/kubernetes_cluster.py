@@ -19,7 +19,7 @@ class Cluster:
     Attributes:
         uids: of the accounts, by "namespace/name".
         pods: the same for pods.
-        now: its time, by which tokens expire.
+        now: its time, for a test in which tokens expire.
         reviewers: tokens that may ask.
         rules: the rights of these tokens; by default those in the manual.
         lies: what the status of a review says besides.
@@ -31,7 +31,7 @@ class Cluster:
         self.labels = {"shop": {"tier": "front"}, "bank": {"tier": "back"}}
         self.pods = {"shop/cart-0": "uid-5"}
         self.more_metadata: dict[str, str] = {}
-        self.now = NOW
+        self.now = 0
         self.reviewers = {"reviewer"}
         self.rules = list(_DOCUMENTED)
         self.lies: dict[str, Any] = {}

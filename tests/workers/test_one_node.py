@@ -74,12 +74,13 @@ def test_check_and_set_through_all_workers_loses_no_update(lines):
     assert lines[1].ok("GET", "secret/data/a")["data"]["metadata"]["version"] == 121
 
 
-def test_a_seal_and_an_unseal_take_effect_everywhere_at_once(cluster, lines):
-    assert reads(lines) == [200] * 3
-    lines[1].ok("POST", "sys/seal")
-    assert reads(lines) == [503] * 3
-    lines[2].ok("POST", "sys/unseal", {"key": cluster.key})
-    assert reads(lines) == [200] * 3
+def test_a_seal_and_an_unseal_take_effect_everywhere_at_once(cluster, node, lines):
+    with lines_to(node, cluster.token, 3) as closed_by_the_seal:
+        assert reads(lines) == [200] * 3
+        lines[1].ok("POST", "sys/seal")
+        assert reads(closed_by_the_seal) == [503] * 3
+        lines[2].ok("POST", "sys/unseal", {"key": cluster.key})
+        assert reads(lines) == [200] * 3
 
 
 def test_every_worker_shows_the_metrics_of_all(lines):

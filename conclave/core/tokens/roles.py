@@ -22,7 +22,7 @@ from conclave.core.tokens.store import BATCH, with_default
 from conclave.formats.duration_fields import Seconds
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.cidrs import check_cidrs
-from conclave.sdk.fields.marks import POLICY_NAMES, common, keeps_omitted, normalized, older_name_of, one_of
+from conclave.sdk.fields.marks import POLICY_NAMES, common, keeps_omitted, normalized, null_means, older_name_of, one_of
 from conclave.sdk.names import DEFAULT
 
 T = TypeVar("T")
@@ -79,7 +79,9 @@ class RoleFields(Struct):
         Seconds | None, Meta(description="A maximum lifetime, also for periodic tokens.")
     ] = None
     token_num_uses: Annotated[int | None, Meta(description="Number of requests per token; 0: unlimited.")] = None
-    token_bound_cidrs: Annotated[list[str] | None, Meta(description="Networks from which tokens can be used.")] = None
+    token_bound_cidrs: Annotated[
+        list[str] | None, Meta(description="Networks from which tokens can be used."), null_means([])
+    ] = None
     token_no_default_policy: Annotated[bool | None, Meta(description="Leave out the policy `default`.")] = None
     period: Annotated[Seconds | None, older_name_of("token_period")] = None
     explicit_max_ttl: Annotated[Seconds | None, older_name_of("token_explicit_max_ttl")] = None

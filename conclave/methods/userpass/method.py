@@ -51,6 +51,7 @@ from conclave.sdk.crypto import (
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.errors import OTHER_ROUTE, InvalidReference, permission_denied
+from conclave.sdk.fields.marks import null_means
 
 _NOBODYS_HASH: Final = "$2b$12$DAjfAmn97xC7ZV44h7wlLeR5f9rW5iX6FOXnbQUj.eLKfVvr1PmUy"
 """The hash for unknown users. It has the highest cost, and every failed login takes as long as a comparison with it."""
@@ -99,7 +100,7 @@ class PasswordChange(Struct):
 
 
 class Policies(Struct):
-    token_policies: Annotated[list[str] | None, Meta(description="The policies."), POLICY_NAMES] = None
+    token_policies: Annotated[list[str] | None, Meta(description="The policies."), POLICY_NAMES, null_means([])] = None
     policies: Annotated[list[str] | None, older_name_of("token_policies")] = None
 
 

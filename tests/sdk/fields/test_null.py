@@ -19,6 +19,7 @@ def vault():
         ("aws/roles/a", "policy_arns", ["arn:aws:iam::1:policy/a"], {"credential_type": "iam_user"}),
         ("auth/approle/role/a", "token_policies", ["a"], {}),
         ("auth/approle/role/a", "token_bound_cidrs", ["10.0.0.0/8"], {}),
+        ("auth/token/roles/a", "token_bound_cidrs", ["10.0.0.0/8"], {}),
         ("auth/approle/role/a", "alias_metadata", {"a": "b"}, {}),
     ],
 )
@@ -29,7 +30,16 @@ def test_null_empties_a_list_or_map_and_omitting_it_does_not(vault, path, field,
 
     assert is_done(vault.write(path, {field: None}))
 
-    assert not vault.data(path)[field]
+    assert not vault.data(path).get(field)
+
+
+def test_null_also_empties_the_policies_of_a_user_at_their_own_route(vault):
+    vault.write("sys/auth/userpass", {"type": "userpass"})
+    vault.write("auth/userpass/users/a", {"password": "correct-horse", "token_policies": ["a"]})
+
+    vault.write("auth/userpass/users/a/policies", {"token_policies": None})
+
+    assert vault.data("auth/userpass/users/a")["token_policies"] == []
 
 
 def test_null_keeps_other_fields(vault):

@@ -97,7 +97,7 @@ def main() -> None:
     parser = results.new_parser("bench.comparisons.secrets_operator", __doc__)
     parser.add_argument("--secrets", type=int, default=1000, help="the larger number; the smaller is a tenth (1000)")
     parser.add_argument("--changes", type=int, default=60, help="single changes in each measurement (60)")
-    parser.add_argument("--rounds", type=int, default=5, help="restarts, of which the median counts (5)")
+    parser.add_argument("--rounds", type=int, default=3, help="restarts, of which the median counts (3)")
     arguments = parser.parse_args()
     if not shutil.which(COMMAND[0]) or not os.environ.get("CRDS"):
         parser.error(f"this needs {COMMAND[0]} on PATH, and the variable CRDS; see docs/internals/testing.md")

@@ -23,20 +23,27 @@ def nginx_in(directory: Path) -> list[str]:
 
 
 @contextmanager
+def running_nginx(command: list[str], log: Path) -> Iterator[None]:
+    """Run the command of `nginx_in`, once its sites are written."""
+    with log.open("wb") as opened, subprocess.Popen(command, stderr=opened) as process:
+        try:
+            wait_until(lambda: "start worker process" in log.read_text() or process.poll() is not None, "nginx runs")
+            assert process.poll() is None, log.read_text()
+            yield
+        finally:
+            process.terminate()
+
+
+@contextmanager
 def tls_proxy(directory: Path, upstream: str, directives: str = "") -> Iterator[str]:
     """Yield the address of a proxy with a self-signed certificate. Its location has `proxy_pass` and the directives."""
     (port,) = free_ports(1)
     directory /= f"nginx-{port}"
-    command, log = nginx_in(directory), directory / "log"
+    command = nginx_in(directory)
     pem = issue("CN=proxy", None, LOOPBACK).save(directory / "proxy.pem")
     (directory / "sites/proxy.conf").write_text(
         f"server {{ listen 127.0.0.1:{port} ssl; ssl_certificate {pem}; ssl_certificate_key {pem};"
         f"location / {{ proxy_pass {upstream}; {directives}\n}} }}"
     )
-    with log.open("wb") as opened, subprocess.Popen(command, stderr=opened) as process:
-        try:
-            wait_until(lambda: "start worker process" in log.read_text() or process.poll() is not None, "nginx runs")
-            assert process.poll() is None, log.read_text()
-            yield f"https://127.0.0.1:{port}"
-        finally:
-            process.terminate()
+    with running_nginx(command, directory / "log"):
+        yield f"https://127.0.0.1:{port}"

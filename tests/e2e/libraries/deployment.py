@@ -2,14 +2,13 @@
 
 import json
 import re
-import subprocess
 from contextlib import ExitStack, contextmanager
 
 from conclave.client.api import Client
 from conclave.client.settings import Settings
 from tests.support.harness import Authority, Cluster, environment, free_ports, wait_until
 from tests.support.manual import DOCS, administrator, blocks_of, follow
-from tests.support.nginx import nginx_in
+from tests.support.nginx import nginx_in, running_nginx
 from tests.support.servers import postgres_server
 
 SET_UP, APPROLE_VARIABLES, POD_VARIABLES = (each.commands for each in blocks_of("guides/clients/applications.md"))
@@ -117,7 +116,7 @@ def deployed(directory):
 def _proxy(cluster, authority):
     """Yield the address of an nginx with the manual's configuration, in front of all nodes."""
     directory, (port,) = cluster.directory / "nginx", free_ports(1)
-    command, log = nginx_in(directory), directory / "log"
+    command = nginx_in(directory)
     certificate, key = authority.issue("proxy")
     [site] = re.findall(r"```nginx\n(.*?)```", (DOCS / "guides/operate/reverse-proxy.md").read_text(), re.DOTALL)
     for shown, used in {
@@ -130,10 +129,5 @@ def _proxy(cluster, authority):
         site = site.replace(shown, used)
     servers = "".join(f"server 127.0.0.1:{node.api_port};" for node in cluster.nodes)
     (directory / "sites/proxy.conf").write_text(f"upstream nodes {{ {servers} }}\n{site}")
-    with log.open("wb") as opened, subprocess.Popen(command, stderr=opened) as process:
-        try:
-            wait_until(lambda: "start worker process" in log.read_text() or process.poll() is not None, "nginx runs")
-            assert process.poll() is None, log.read_text()
-            yield f"https://127.0.0.1:{port}"
-        finally:
-            process.terminate()
+    with running_nginx(command, directory / "log"):
+        yield f"https://127.0.0.1:{port}"

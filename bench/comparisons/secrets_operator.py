@@ -162,9 +162,9 @@ def _single_changes(setup: Setup, count: int) -> tuple[float, float, float]:
 
 def _turn(setup: Setup, count: int) -> tuple[float, float]:
     """The CPU time is that of all nodes, for the write, the events and the operator's read, less that of idle nodes."""
-    time.sleep(IDLE_SECONDS)  # The streams open.
+    time.sleep(IDLE_SECONDS)  # The last streams open, which must not count as idle work.
     before = setup.cluster.usage().cpu_seconds
-    time.sleep(IDLE_SECONDS)
+    time.sleep(IDLE_SECONDS)  # This wait is the measurement of idle nodes.
     start, began, delays = setup.cluster.usage().cpu_seconds, time.monotonic(), []
     for name in (setup.names[number * len(setup.names) // count] for number in range(count)):
         sent = time.monotonic()

@@ -56,9 +56,7 @@ class Config(Struct, frozen=True, array_like=True):
     allowed_sts_header_values: list[str] = []
     max_retries: int = -1
     disable_automated_rotation: bool = False
-    has_header_list: bool = (
-        False  # As in Vault, an emptied list is shown as a list, and one that was never set as null.
-    )
+    has_header_list: bool = False  # As in Vault, only a list that was never set is shown as null.
 
     def __repr__(self) -> str:
         return f"Config({self.access_key!r})"

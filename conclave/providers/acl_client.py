@@ -77,14 +77,27 @@ def checked_access(access: Access) -> Access:
     return checked
 
 
-def storable_access(ctx: MountContext, access: Access) -> Access:
-    """Like `checked_access`, but unusable certificates only give a warning, because Vault stores them, too."""
+def storable_access(ctx: MountContext, access: Access, stored: Access | None) -> Access:
+    """Like `checked_access`, but unusable certificates only give a warning, because Vault stores them, too.
+
+    They never replace usable ones, which the revocation of leases needs.
+    """
     plain = checked_access(Access(access.url, access.token))
     try:
         return checked_access(access)
     except InvalidRequest as error:
+        if stored is not None and _has_usable_certificates(stored):
+            raise
         ctx.warn(f"no token can be created or revoked until this is corrected: {error}")
         return structs.replace(access, url=plain.url, token=plain.token)
+
+
+def _has_usable_certificates(access: Access) -> bool:
+    try:
+        checked_access(access)
+    except InvalidRequest:
+        return False
+    return bool(access.ca_cert or access.client_cert)
 
 
 def _http_settings(access: Access) -> HttpSettings:

@@ -18,6 +18,7 @@ from conclave.sdk.connectors import kubernetes_objects
 from conclave.sdk.engine import Response, Storage
 from tests.clients import Client, client, is_done, rejection
 from tests.kubernetes.rights import allows, allows_request, documented_rules
+from tests.support.certificates import CA, issue
 from tests.support.fakes import data_of
 from tests.support.outside import Asked, HttpResponse, OutsideServer, outside_server
 
@@ -418,6 +419,15 @@ def test_an_unreadable_ca_is_stored_with_a_warning_and_never_ignored(world: Worl
     assert "PEM is expected" in str(world.vault.write("kubernetes/config", config))
 
     assert "PEM is expected" in rejection(world.vault.write("kubernetes/creds/app"))
+
+
+def test_an_unreadable_ca_does_not_replace_a_usable_one(world: World) -> None:
+    usable = issue("CN=Cluster", None, CA).pem
+    world.vault.write("kubernetes/config", {"kubernetes_host": "https://127.0.0.1:1", "kubernetes_ca_cert": usable})
+
+    assert "PEM is expected" in rejection(world.vault.write("kubernetes/config", {"kubernetes_ca_cert": "text"}))
+
+    assert world.vault.data("kubernetes/config")["kubernetes_ca_cert"] == usable
 
 
 @pytest.mark.parametrize("audiences", [None, []])

@@ -144,5 +144,6 @@ def test_both_sides_of_tls_are_checked(world, tmp_path):
 
         world.configure(ca_cert=AUTHORITY.pem, token=f"\ufeff{TOKEN}\r\n", **fields)
 
+        assert "ca_cert" in rejection(world.configure(ca_cert="text", **fields))  # It would replace a usable one.
         assert world.credentials().lease
         assert "PRIVATE" not in str(world.vault.data(f"{world.kind}/config/access"))

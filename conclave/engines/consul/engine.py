@@ -128,7 +128,8 @@ class Consul(Engine):
     async def configure(self, ctx: MountContext, body: WriteAccess) -> Step:
         """Set or replace the connection to Consul."""
         config = new_config(with_stored(body, body.keep_stored, _keepable(ctx, body)))
-        access = storable_access(ctx, config.access)
+        stored = ctx.storage.get("config/access", Config)
+        access = storable_access(ctx, config.access, stored.access if stored else None)
         if not access.token:
             access = structs.replace(access, token=await bootstrap(ctx, HEADER, access))
 

@@ -152,7 +152,9 @@ class Kubernetes(Engine):
         check_config(structs.replace(config, authorities_pem=""))
         try:
             check_config(config)
-        except InvalidRequest as error:  # Vault stores any text.
+        except InvalidRequest as error:  # Vault stores any text. Here, it must not replace a usable CA.
+            if _has_usable_authorities(before):
+                raise
             ctx.warn(f"the cluster cannot be called until kubernetes_ca_cert is corrected: {error}")
         ctx.storage.put("config", config)
         return Response()
@@ -336,6 +338,14 @@ def _created_path(objects: LeasedObjects) -> str:
 def check_config(config: Config) -> None:
     """Check the address and the authorities, without connecting."""
     HttpClient(_settings(config, config.authorities_pem)).check()
+
+
+def _has_usable_authorities(config: Config) -> bool:
+    try:
+        check_config(config)
+    except InvalidRequest:
+        return False
+    return bool(config.authorities_pem)
 
 
 def _settings(config: Config, authorities_pem: str) -> HttpSettings:

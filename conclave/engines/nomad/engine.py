@@ -161,8 +161,10 @@ class Nomad(Engine):
         )
 
         def keep(step: MountContext) -> Response:
-            config = changed_config(step.storage.get("config/access", Config), sent)
-            step.storage.put("config/access", structs.replace(config, access=storable_access(step, config.access)))
+            stored = step.storage.get("config/access", Config)
+            config = changed_config(stored, sent)
+            storable = storable_access(step, config.access, stored.access if stored else None)
+            step.storage.put("config/access", structs.replace(config, access=storable))
             step.storage.delete(BOOTSTRAP_PATH)
             return Response()
 

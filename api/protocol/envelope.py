@@ -13,6 +13,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
+from conclave.core.local_node import VAULT_IS_SEALED
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.request.outcomes import Outcome, json_text
 from conclave.formats.redaction import redacted
@@ -121,7 +122,7 @@ def rejection(error: errors.RequestError) -> HttpResponse:
     if isinstance(error, errors.Unavailable):
         headers = (*headers, (b"retry-after", b"%d" % error.retry_after_seconds))
     # A load balancer leaves open connections alone, so a busy client would stay with a node that cannot serve.
-    is_last = isinstance(error, errors.Sealed) or any(each.startswith(NO_LEADER) for each in error.messages)
+    is_last = any(each.startswith((VAULT_IS_SEALED, NO_LEADER)) for each in error.messages)
     return HttpResponse(STATUS[errors.kind_of(error)], body, headers=headers, is_last=is_last)
 
 

@@ -88,6 +88,7 @@ def test_a_status_that_forbids_a_body_gets_none(serve, status, content):
     ("error", "closes"),
     [
         (Sealed("Vault is sealed"), True),
+        (Sealed("namespace is sealed"), False),
         (unavailable(NO_LEADER, "etcd is down"), True),
         (Unavailable(OVERLOADED), False),
     ],

@@ -342,6 +342,7 @@ nav:
           - "0053: set-up, and the listeners' certificates": internals/adr/0053-setup.md
           - "0054: writes in stages": internals/adr/0054-writes-in-stages.md
           - "0055: commit delay": internals/adr/0055-commit-delay.md
+          - "0056: no write waits": internals/adr/0056-no-write-waits.md
 plugins:
   - search
   - redirects:

@@ -119,7 +119,6 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         self._remote = ("", 0)
         self._certificates: tuple[bytes, ...] = ()  # the client's, from the TLS handshake
         self._skipped_certificates = False  # the listener can request client certificates, but this handshake has not
-        self._follows_handshake = False  # until the first request
 
         self._received = b""  # unread bytes, or an incomplete head
         self._known: Headers | None = None
@@ -154,7 +153,6 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self.set_client((str(peer[0]), int(peer[1])))
         certificates = getattr(transport.get_extra_info("ssl_object"), "client_certificates", None)
         self._certificates = certificates or ()
-        self._follows_handshake = isinstance(transport, TlsTransport)
         self._skipped_certificates = certificates is None and self._context.can_request_certificates
         self._context.connections.add(self)
         self._context.capacity.occupants[self] = self
@@ -412,8 +410,6 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             return envelope.rejection(error)
         request.client_certificates = self._certificates
         request.arrived_sealed = rules.is_sealed
-        if self._follows_handshake:
-            request.follows_handshake, self._follows_handshake = True, False
         selected = self._selected
         if (
             selected is None

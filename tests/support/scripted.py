@@ -6,7 +6,9 @@ from typing import Annotated
 
 from msgspec import Struct
 
+from conclave.core.context.request_context import RequestContext
 from conclave.core.request.pipeline import call_handler
+from conclave.core.request.request_audit import DeferredAudit
 from conclave.sdk.engine import Engine, Response, operation
 from conclave.sdk.fields.marks import ignored
 from tests.clients import client
@@ -80,6 +82,13 @@ def routed(vault, kind, path, fields=None, **more):
     """Return the plan, the request and the view with which the steps of the pipeline begin."""
     request = request_for(kind, path, fields, **({"token": vault.fake.root} | more))
     return vault.fake.pipeline.planner.route(request, vault.fake.view())
+
+
+def prepared(vault, route):
+    """Run a handler as the node's `Preparer` would. Return the response, and the login that the leader must check."""
+    preparer, pipeline = vault.fake.vault.writes.preparer, vault.fake.pipeline
+    context = RequestContext(*route, pipeline.authorize(*route, DeferredAudit()), preparer._runtime)
+    return pipeline.run_handler(context, preparer._preparation), preparer._preparation.lockouts.checked
 
 
 class Onlooker:

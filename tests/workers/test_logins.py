@@ -2,7 +2,6 @@
 
 import pytest
 
-from conclave.core.node import commit_delay
 from conclave.sdk.engine import Operation
 from tests.clients import auth_of, rejection
 from tests.support.fakes import data_of, until
@@ -71,17 +70,3 @@ def test_a_right_guess_does_not_overtake_wrong_ones_that_the_leader_has_not_seen
     assert worker.sent == RELAYED
     assert "invalid role or secret ID" in rejection(worker.finish())
     assert auth_of(worker.run(right)).entity_id == entity_id
-
-
-def test_the_prepared_logins_of_new_connections_share_an_entry(worker, namespace, entity_id, monkeypatch):
-    for name in ("GAP_SECONDS", "DELAY_SECONDS_MAX"):
-        monkeypatch.setattr(commit_delay, name, 3600)
-    auth_of(worker.finish())
-    before, logins = worker.fake.overlay.applied_index, []
-
-    for _ in range(1 + commit_delay.LOGINS_MAX):
-        logins.append(worker.begin(Operation.UPDATE, namespace + LOGIN, CREDENTIALS, follows_handshake=True))
-        worker.run(until(lambda: worker.sent and logins[0].done()))
-
-    assert {auth_of(worker.run(each)).entity_id for each in logins} == {entity_id}
-    assert worker.fake.overlay.applied_index - before == 2

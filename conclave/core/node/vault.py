@@ -299,7 +299,7 @@ class Vault(CoreNode, Owner):
         self.is_stopping = True
         try:
             self.pacer.start_all()
-            self.writes.start_all()
+            self.writes.submissions.flush()
             await asyncio.sleep(0)  # A task that is cancelled before its first step would not respond to its request.
             if self._audit_chains is not None:
                 await self._audit_chains.finish()

@@ -3,9 +3,7 @@
 Writing clients send in bursts, because one commit releases all their responses. If a burst ran in one iteration of the
 event loop, reads would wait for all of it, and followers and workers would be idle. So each iteration executes a slice
 of about ten milliseconds. A certificate takes several times as long as other writes, so such writes have their own queue,
-with smaller slices. Beside many reads, that queue rests after each burst. The next burst is larger then, and needs
-fewer commits. Without that queue, reads beside certificates take three times as long. The leader's main process runs its
-preparable writes in stages instead (`core/node/staging.py`), except costly ones beside reads.
+with smaller slices. Without that queue, reads beside certificates take three times as long. No write waits for a timer.
 
 Thousands of leases can expire at once. While the leader is busy with reads, it revokes them one by one, with pauses.
 """
@@ -27,11 +25,6 @@ SLICE_WRITES_MAX: Final = 64
 """With any number of reads and waiting writes, so that heartbeats stay on time."""
 SLICE_SECONDS_MAX: Final = 0.025
 """Likewise with large writes."""
-REST_SECONDS: Final = 0.003
-REST_SECONDS_MAX: Final = 0.03
-"""The rest after a burst of costly writes: for each of its slices, and in total."""
-READS_PER_REST: Final = 2
-"""A slice adds to the rest only if there were this many reads for it, so that rare reads slow nothing down."""
 READING_NS: Final = 100_000_000
 BUSY_READS: Final = 200
 """A leader that serves this number of reads within `READING_NS` is busy."""
@@ -56,15 +49,7 @@ class Pacer:
         self.read_count = 0
         self.forwarded = _Queue(self, SLICE_WRITES_MAX, SLICE_WRITES_MAX)
         self._usual = _Queue(self, FIRST_WRITES, SLICE_WRITES)
-        self._costly = _Queue(self, SLICE_COSTLY_WRITES, SLICE_COSTLY_WRITES, rests=True)
-        self._seen_count, self._reading_until_seconds = 0, 0.0
-
-    @property
-    def is_reading(self) -> bool:
-        """Whether it has noticed a read within `READING_NS`."""
-        if self.read_count != self._seen_count:
-            self._seen_count, self._reading_until_seconds = self.read_count, self.now_seconds() + READING_NS / 1e9
-        return self.now_seconds() < self._reading_until_seconds
+        self._costly = _Queue(self, SLICE_COSTLY_WRITES, SLICE_COSTLY_WRITES, grows=False)
 
     def admit(self, *, is_costly: bool) -> bool:
         """Count a write for this iteration's slice; return False if it has to be deferred."""
@@ -87,16 +72,16 @@ class _Queue:
     Args:
         pacer: counts the reads.
         first_writes, writes: of the first slice of a burst, and of each later one.
-        rests: whether reads cause a rest after a burst, instead of larger slices.
+        grows: whether a slice has one more write for each read beside it.
     """
 
-    def __init__(self, pacer: Pacer, first_writes: int, writes: int, *, rests: bool = False) -> None:
+    def __init__(self, pacer: Pacer, first_writes: int, writes: int, *, grows: bool = True) -> None:
         self._pacer = pacer
-        self._first_writes, self._writes, self._rests = first_writes, writes, rests
+        self._first_writes, self._writes, self._grows = first_writes, writes, grows
         self._waiting: deque[Callable[[], None]] = deque()
         self._left: int | None = None  # of the current slice
         self._end_seconds = 0.0  # likewise
-        self._counted = self._burst_slices = self._burst_reads = 0
+        self._counted = 0
 
     def admit(self) -> bool:
         if self._left is None:
@@ -119,14 +104,12 @@ class _Queue:
         asyncio.get_running_loop().call_soon(self._next_slice)
         reads, self._counted = self._pacer.read_count - self._counted, self._pacer.read_count
         self._end_seconds = self._pacer.now_seconds() + SLICE_SECONDS_MAX
-        self._burst_slices += 1
-        self._burst_reads += reads
-        writes = self._writes if self._rests else self._writes + reads
+        writes = self._writes + reads if self._grows else self._writes
         return min(SLICE_WRITES_MAX, writes + len(self._waiting) // BACKLOG_PER_WRITE)
 
     def _next_slice(self) -> None:
         if not self._waiting:
-            self._end_burst()
+            self._left = None
             return
         self._left = self._begin_slice()
         while self._left and self._waiting:
@@ -134,14 +117,6 @@ class _Queue:
             self._waiting.popleft()()
             if self._pacer.now_seconds() > self._end_seconds:
                 break
-
-    def _end_burst(self) -> None:
-        rests = min(self._burst_slices, self._burst_reads // READS_PER_REST) if self._rests else 0
-        rest_seconds = min(REST_SECONDS_MAX, rests * REST_SECONDS)
-        self._burst_slices = self._burst_reads = 0
-        self._left = 0 if rest_seconds else None
-        if rest_seconds:
-            asyncio.get_running_loop().call_later(rest_seconds, self._next_slice)
 
 
 class Throttle:

@@ -34,6 +34,7 @@ from conclave.formats.text import clean_value
 from conclave.sdk.engine import Context, Feature
 
 NEEDS: Final = "needs"
+LEADER_NEEDS: Final = "leader_needs"
 DROPPED: Final = "dropped"
 IGNORED: Final = "ignored"
 NORMALIZED: Final = "normalized"
@@ -154,6 +155,11 @@ def nested(fields: type[Struct]) -> Meta:
 def needs(feature: Feature) -> Meta:
     """Mark a field that takes only an empty value or its default until every member has a feature."""
     return Meta(extra={NEEDS: feature})
+
+
+def leader_needs(feature: Feature) -> Meta:
+    """Mark a field that a standby does not forward to a leader without a feature, which would ignore the field."""
+    return Meta(extra={LEADER_NEEDS: feature})
 
 
 def ignored_until(feature: Feature) -> Meta:

@@ -5,8 +5,9 @@ from typing import Annotated, Any, Final, TypeAlias, TypeVar
 
 from msgspec import Meta, Struct, structs
 
+from conclave.sdk.engine import Feature
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.marks import HIDDEN
+from conclave.sdk.fields.marks import HIDDEN, leader_needs
 
 S = TypeVar("S", bound=Struct)
 
@@ -17,6 +18,7 @@ KeepStored: TypeAlias = Annotated[
         description="Names of secret fields to keep from the stored configuration, if the address and CA stay the same."
     ),
     HIDDEN,
+    leader_needs(Feature.KEEP_STORED),  # An older leader would drop the stored secret.
 ]
 
 

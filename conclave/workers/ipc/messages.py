@@ -68,7 +68,6 @@ class Commit(_Message):
     """Have the leader commit a prepared write if its read set is unchanged."""
 
     write: PreparedWrite
-    may_wait: bool = False  # see `core/node/commit_delay.py`
 
 
 class Borrow(_Message):

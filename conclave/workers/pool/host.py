@@ -69,7 +69,7 @@ class Host:
             else:
                 reply(Reply(Verdict.DONE if result else Verdict.REDO, clock_shift_ns=submissions.clock_shift_ns))
 
-        self._vault.writes.submit(message.write, submitted, may_wait=message.may_wait)
+        submissions.submit(message.write, submitted)
 
     def _count(self, message: messages.Count, reply: Replied) -> None:
         try:

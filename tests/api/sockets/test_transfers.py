@@ -98,24 +98,6 @@ def test_a_client_that_offers_its_session_is_served_but_resumes_only_in_tls_12(t
     assert reused == [False, resumes, resumes]
 
 
-@pytest.mark.parametrize(("has_tls", "count", "expected"), [(True, 1, True), (True, 2, False), (False, 1, False)])
-def test_only_the_first_request_of_a_tls_connection_follows_a_handshake(tmp_path, has_tls, count, expected):
-    file = str(SERVER.save(tmp_path / "server.pem"))
-
-    def talk(port):
-        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
-        if has_tls:
-            connection = http.client.HTTPSConnection("127.0.0.1", port, timeout=60, context=caller(tmp_path))
-        with contextlib.closing(connection):
-            for _ in range(count):
-                connection.request("GET", "/v1/a")
-                connection.getresponse().read()
-
-    request = uvloop.run(last_request(ListenerSettings(tls=TlsSettings(file, file) if has_tls else None), talk))
-
-    assert request.follows_handshake == expected
-
-
 def test_a_client_that_begins_its_handshake_only_after_it_was_accepted_is_served(tmp_path):
     file = str(SERVER.save(tmp_path / "server.pem"))
 

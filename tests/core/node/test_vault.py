@@ -333,17 +333,29 @@ async def test_an_older_leader_is_not_asked_for_what_it_does_not_know() -> None:
         assert rejection(outcome) == f"Unavailable: {OLDER_LEADER}"
 
 
+@pytest.mark.parametrize(
+    ("path", "field", "value"),
+    [
+        ("auth/k/config", "keep_stored", ["token_reviewer_jwt"]),
+        ("consul/config/access", "keep_stored", ["token"]),
+        ("sys/rotate", "revoke_batch_tokens", True),
+        ("sys/rotate/root", "revoke_batch_tokens", True),
+        ("sys/rekey/init", "revoke_batch_tokens", True),
+    ],
+)
 @on_loop
-async def test_a_leader_that_would_drop_a_stored_secret_is_not_asked() -> None:
+async def test_a_leader_that_would_ignore_a_field_is_not_asked(path: str, field: str, value: object) -> None:
     async with started_vault() as leader, started_standby(leader) as standby:
+        await leader.write("sys/auth/k", {"type": "kubernetes"})
+        await leader.mount("consul/", "consul")
+        await standby.read("sys/mounts", token=leader.root)
         leader.replica.protocol = 5
-        body = {"keep_stored": ["token_reviewer_jwt"]}
 
-        outcome = await standby.ask(
-            Operation.UPDATE, "auth/kubernetes/config", body, token=leader.root, is_for_leader=True
-        )
+        with_it = await standby.ask(Operation.UPDATE, path, {field: value}, token=leader.root, is_for_leader=True)
+        without = await standby.ask(Operation.UPDATE, path, {"other": field}, token="wrong", is_for_leader=True)
 
-        assert rejection(outcome) == f"Unavailable: {OLDER_LEADER}"
+        assert rejection(with_it) == f"Unavailable: {OLDER_LEADER}"
+        assert OLDER_LEADER not in str(without)
 
 
 @on_loop

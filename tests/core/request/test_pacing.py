@@ -12,9 +12,6 @@ from conclave.core.request.pacing import (
     ITEM_NS,
     PATIENCE_NS,
     READING_NS,
-    READS_PER_REST,
-    REST_SECONDS,
-    REST_SECONDS_MAX,
     SLICE_COSTLY_WRITES,
     SLICE_SECONDS_MAX,
     SLICE_WRITES,
@@ -78,35 +75,6 @@ async def test_other_writes_do_not_wait_behind_costly_writes() -> None:
     await asyncio.sleep(0)
 
     assert events == ["costly", "usual", "costly"]
-
-
-async def rest_after_a_burst(count, *, is_costly, reads_per_turn):
-    """Return the virtual time that a write waits right after a burst."""
-    pacer, loop, started = Pacer(lambda: 0), asyncio.get_running_loop(), []
-    for _ in range(count):
-        start(pacer, partial(started.append, None), is_costly=is_costly)
-    while len(started) < count:
-        pacer.read_count += reads_per_turn
-        await asyncio.sleep(0)
-    await asyncio.sleep(0)
-    began, last = loop.time(), loop.create_future()
-    start(pacer, lambda: last.set_result(loop.time()), is_costly=is_costly)
-    return await last - began
-
-
-@pytest.mark.parametrize(
-    ("count", "is_costly", "reads", "seconds"),
-    [
-        (6, True, 10, 6 * REST_SECONDS),
-        (50, True, 10, REST_SECONDS_MAX),
-        (2, True, READS_PER_REST - 1, 0),
-        (50, True, 0, 0),
-        (50, False, 10, 0),
-    ],
-)
-@on_loop
-async def test_only_costly_writes_beside_many_reads_rest_after_a_burst(count, is_costly, reads, seconds):
-    assert await rest_after_a_burst(count, is_costly=is_costly, reads_per_turn=reads) == pytest.approx(seconds)
 
 
 @on_loop

@@ -19,6 +19,9 @@ CHANGES: Final[dict[str, Change]] = {
     "system.backup.archive_settings:ArchiveSettings.mark": Harmless("without it, any segment counts as the newest"),
     "methods.aws.settings:Config.has_header_list": Harmless("without it, an empty list is shown as null"),
     "sdk.messages:Stream.is_operator": Harmless("only sent; the node that serves a stream has read it itself"),
+    "sdk.messages:Request.prefetched": Harmless("only sent; without it, the leader makes the call itself"),
+    "sdk.messages:Request.follows_handshake": Harmless("only sent; without it, an older leader delays no login"),
+    "methods.kubernetes.method:_Review": NotStored("it was only sent within `Request.prefetched`"),
     "core.audit.search.parsing:_Request": NotStored("it only reads the lines of a log"),
     **dict.fromkeys(
         (

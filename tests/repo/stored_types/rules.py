@@ -29,7 +29,7 @@ class Gated(NamedTuple):
 
 
 class Harmless(NamedTuple):
-    """A new field, value or default does no harm while versions are mixed, for this reason."""
+    """A new field, value or default, or the removal of an optional field, does no harm while versions are mixed."""
 
     reason: str
 
@@ -109,7 +109,11 @@ class _Comparison:
 
     def _of_struct(self, name: str, before: Shape, now: Shape) -> Iterator[str]:
         is_array = now.encoding.startswith("array")
-        today = {field: field for field in before.members}
+        # A map can lose a field with a default: new programs skip it, and older ones do without it.
+        optional = () if is_array else before.defaults.keys() - now.members.keys()
+        today = {
+            each: each for each in before.members if not (each in optional and self._take(f"{name}.{each}", Harmless))
+        }
         for field in now.members if is_array else ():
             if isinstance(change := self._changes.get(f"{name}.{field}"), Renamed) and change.old_name in today:
                 today[change.old_name] = field

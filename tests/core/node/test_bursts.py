@@ -9,8 +9,7 @@ from msgspec import Struct
 
 from conclave.core.audit import broker
 from conclave.core.audit.devices import DeviceFailed
-from conclave.core.node.staging import CROWDED_SECONDS, LOGIN_DELAY_SECONDS, SECONDS_MAX, WRITES_MAX, WRITES_MIN
-from conclave.core.request.pacing import FIRST_WRITES
+from conclave.core.request.pacing import FIRST_WRITES, SLICE_SECONDS_MAX
 from conclave.sdk import Context, Engine, MountContext, Response, operation
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import PermissionDenied, RequestError
@@ -23,26 +22,8 @@ def burst(fake, paths, fields=None, **more):
     return asyncio.gather(*[fake.start(request_for(Operation.UPDATE, path, fields, **more)) for path in paths])
 
 
-def staged(fake, verdict="committed"):
-    return fake.pipeline.metrics.prepared_writes.values.get(("leader", verdict), 0)
-
-
 def secrets(count):
     return [f"secret/data/{number}" for number in range(count)]
-
-
-@pytest.mark.parametrize(("count", "expected"), [(WRITES_MIN - 1, 0), (20, 20), (2 * WRITES_MAX, 2 * WRITES_MAX)])
-@on_loop
-async def test_all_but_the_first_writes_of_a_burst_are_staged(count, expected):
-    async with started_vault() as fake:
-        await fake.write("secret/data/first", {"data": {}})
-        await asyncio.sleep(0)
-        before, count = staged(fake), count + FIRST_WRITES
-
-        await burst(fake, secrets(count), {"data": {"k": "v"}})
-
-        assert staged(fake) - before == expected
-        assert [data_of(await fake.read(path))["data"] for path in secrets(count)] == [{"k": "v"}] * count
 
 
 @on_loop
@@ -89,7 +70,6 @@ async def test_a_burst_of_tokens_is_counted_once_and_stays_within_its_quota():
 
         assert sum(isinstance(each, Response) for each in outcomes) == 8
         assert data_of(await fake.read("sys/quotas/lease-count/q"))["counter"] == 12
-        assert staged(fake) >= 8 - FIRST_WRITES
 
 
 @on_real_loop
@@ -107,7 +87,7 @@ async def test_each_write_of_a_burst_has_two_audit_records(tmp_path):
         assert sum(isinstance(each, RequestError) for each in outcomes) == 1 + len(paths)
 
 
-@pytest.mark.parametrize("wrap_ttl_seconds", [0, 60], ids=["prepared", "never prepared"])
+@pytest.mark.parametrize("wrap_ttl_seconds", [0, 60], ids=["plain", "wrapped"])
 @on_loop
 async def test_failed_logins_of_a_burst_lock_out_a_later_right_one(wrap_ttl_seconds):
     async with started_vault() as fake:
@@ -125,32 +105,32 @@ async def test_failed_logins_of_a_burst_lock_out_a_later_right_one(wrap_ttl_seco
         assert isinstance((await right)[0], PermissionDenied)
 
 
-@pytest.mark.parametrize(
-    ("path", "pause_seconds", "is_staged"),
-    [("auth/approle/login", 0, True), ("auth/approle/login", CROWDED_SECONDS, False), ("auth/token/create", 0, False)],
-)
 @on_loop
-async def test_soon_after_a_burst_only_logins_wait_for_each_other(path, pause_seconds, is_staged):
+async def test_no_write_of_a_burst_waits_for_a_timer(monkeypatch):
     async with started_vault() as fake:
-        fields = {"role_id": "r", "secret_id": "right"} if "login" in path else {}
         await fake.write("sys/auth/approle", {"type": "approle"})
-        await fake.write("auth/approle/role/r", {"role_id": "r"})
-        await fake.write("auth/approle/role/r/custom-secret-id", {"secret_id": "right"})
-        await fake.write(path, fields)
-        await burst(fake, secrets(20), {"data": {}})
-        await asyncio.sleep(pause_seconds + LOGIN_DELAY_SECONDS)
-        before, outcomes = staged(fake), []
+        await fake.write(
+            "auth/approle/role/r", {"role_id": "r", "bind_secret_id": False, "token_bound_cidrs": "0.0.0.0/0"}
+        )
+        await fake.mount("pki/", "pki")
+        await fake.write("pki/root/generate/internal", {"common_name": "root", "key_type": "ec"})
+        await fake.write("pki/roles/web", {"allow_any_name": True, "key_type": "ec", "ttl": "1h"})
+        loop, timers = asyncio.get_running_loop(), []
+        call_at = loop.call_at
+        monkeypatch.setattr(loop, "call_at", lambda *given, **named: timers.append(given) or call_at(*given, **named))
 
-        for _ in range(WRITES_MIN):
-            outcomes.append(burst(fake, [path], fields))
-            await asyncio.sleep(LOGIN_DELAY_SECONDS / (WRITES_MIN + 1))
+        for _ in range(3):
+            logins = burst(fake, ["auth/approle/login"] * 20, {"role_id": "r"}, token="", remote_address="10.0.0.1")
+            certificates = burst(fake, ["pki/issue/web"] * 8, {"common_name": "web"})
+            while not certificates.done():
+                await asyncio.gather(*[fake.read("secret/data/a") for _ in range(10)])
+            assert {type(each) for each in await logins + await certificates} == {Response}
 
-        assert all(each.auth for [each] in await asyncio.gather(*outcomes))
-        assert staged(fake) - before == WRITES_MIN * is_staged
+        assert [callback for _, callback, *_ in timers if callback.__module__.startswith("conclave.")] == []
 
 
 class Calling(Engine):
-    """Makes a call before it can be prepared."""
+    """A plugin that asks for a prefetched call."""
 
     type = "calling"
     preparable = frozenset({"write"})
@@ -162,7 +142,7 @@ class Calling(Engine):
         async def call(_):
             return Result()
 
-        ctx.prefetched(name, call, Result)
+        assert ctx.prefetched(name, call, Result) is None
         ctx.storage.put(name, b"")
         return Response()
 
@@ -189,7 +169,7 @@ async def test_a_burst_with_a_call_is_answered_by_this_leader_or_the_next(steps_
 
 
 class Slow(Engine):
-    """Takes more than half of a stage's time."""
+    """Takes more than half of a slice's time."""
 
     type = "slow"
     preparable = frozenset({"write"})
@@ -199,14 +179,14 @@ class Slow(Engine):
     @operation("{name}", update=True)
     def write(self, ctx: Context, name: str) -> Response:
         """Store a record."""
-        self.clock.advance(0.6 * SECONDS_MAX)
+        self.clock.advance(0.6 * SLICE_SECONDS_MAX)
         self.calls += 1
         ctx.storage.put(name, b"")
         return Response()
 
 
 @on_loop
-async def test_slow_writes_end_a_stage_early_and_all_succeed():
+async def test_slow_writes_end_a_slice_early_and_all_succeed():
     engine = Slow()
     async with started_vault(engines={"slow": engine}) as fake:
         engine.clock = fake.clock
@@ -219,24 +199,6 @@ async def test_slow_writes_end_a_stage_early_and_all_succeed():
 
         assert {type(each) for each in await outcomes} == {Response}
         assert max(after - before for before, after in pairwise(calls)) <= FIRST_WRITES + 2
-
-
-@pytest.mark.parametrize("has_reads", [False, True])
-@on_loop
-async def test_certificates_are_staged_only_without_reads_beside_them(has_reads):
-    async with started_vault() as fake:
-        await fake.mount("pki/", "pki")
-        await fake.write("pki/root/generate/internal", {"common_name": "root", "key_type": "ec"})
-        await fake.write("pki/roles/web", {"allow_any_name": True, "key_type": "ec", "ttl": "1h"})
-        await burst(fake, ["pki/issue/web"] * 8, {"common_name": "web"})
-        fake.clock.advance(1)
-        before = staged(fake)
-        for _ in range(has_reads):
-            await fake.read("secret/data/a")
-
-        await burst(fake, ["pki/issue/web"] * 8, {"common_name": "web"})
-
-        assert (staged(fake) > before) is not has_reads
 
 
 @pytest.mark.parametrize(("kind", "is_stored"), [("request", False), ("response", True)])
@@ -255,7 +217,6 @@ async def test_a_rejected_audit_record_fails_only_its_own_write_of_a_slice(tmp_p
             patch.setattr(broker._Open, "take", reject_one)
             outcomes = await burst(fake, secrets(12), {"data": {}})
 
-        assert staged(fake) + staged(fake, "refused") > WRITES_MIN
         assert [isinstance(each, Response) for each in outcomes] == [number != 7 for number in range(12)]
         versions = [await fake.read(path) for path in secrets(12)]
         assert isinstance(versions.pop(7), Response) is is_stored

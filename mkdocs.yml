@@ -24,6 +24,7 @@ theme:
         name: Switch to light mode
 extra_css:
   - site.css
+not_in_nav: /internals/adr/0*.md  # Their index lists them.
 validation:
   nav:
     omitted_files: warn
@@ -286,63 +287,7 @@ nav:
       - Testing: internals/testing.md
       - Simulation and faults: internals/faults.md
       - Benchmarks: internals/benchmarks.md
-      - Decisions:
-          - internals/adr/index.md
-          - "0001: our own Raft core": internals/adr/0001-own-raft-instead-of-raftos.md
-          - "0002: top-level packages": internals/adr/0002-top-level-packages.md
-          - "0003: storage layout": internals/adr/0003-storage-layout.md
-          - "0004: execution on the leader": internals/adr/0004-execution-on-the-leader.md
-          - "0005: encrypted names": internals/adr/0005-encrypted-names.md
-          - "0006: licence": internals/adr/0006-licence.md
-          - "0007: the founding entry, and unlisted voters": internals/adr/0007-founding-entry-and-unlisted-voters.md
-          - "0008: an append-only log": internals/adr/0008-append-only-log.md
-          - "0009: restoring through the log": internals/adr/0009-restoring-through-the-log.md
-          - "0010: certificates that renew themselves": internals/adr/0010-certificates-that-renew-themselves.md
-          - "0011: recovering through the log": internals/adr/0011-recovering-through-the-log.md
-          - "0012: forced restore of a snapshot": internals/adr/0012-forced-restore.md
-          - "0013: one event loop a node": internals/adr/0013-one-event-loop-a-node.md
-          - "0014: root key rotation": internals/adr/0014-root-key-rotation.md
-          - "0015: one HTTP parser": internals/adr/0015-one-http-parser.md
-          - "0016: pending leases": internals/adr/0016-pending-leases.md
-          - "0017: automatic unseal": internals/adr/0017-automatic-unseal.md
-          - "0018: client certificates": internals/adr/0018-client-certificates.md
-          - "0019: namespaces": internals/adr/0019-namespaces.md
-          - "0020: worker processes": internals/adr/0020-worker-processes.md
-          - "0021: hot modules are not compiled": internals/adr/0021-compiling-hot-modules.md
-          - "0022: three linked packages": internals/adr/0022-three-linked-packages.md
-          - "0023: tuning that is left out": internals/adr/0023-tuning-that-is-left-out.md
-          - "0024: search": internals/adr/0024-search.md
-          - "0025: a server-rendered web interface": internals/adr/0025-a-server-rendered-interface.md
-          - "0026: importing into a copy of the state": internals/adr/0026-importing-into-a-copy.md
-          - "0027: a log and checkpoints in an external store": internals/adr/0027-external-stores.md
-          - "0028: plugins are Python packages in the server's process": internals/adr/0028-plugins.md
-          - "0029: events are rows in the replicated state": internals/adr/0029-event-log.md
-          - "0030: audit chains per node and run, verified without the key": internals/adr/0030-audit-chain.md
-          - "0031: read times are notes in memory": internals/adr/0031-read-times.md
-          - "0032: small writes share a log entry": internals/adr/0032-shared-entries.md
-          - "0033: standbys prepare writes": internals/adr/0033-standbys-prepare-writes.md
-          - "0034: tokens of one second are stored together": internals/adr/0034-bucketed-tokens.md
-          - "0035: conditions rank the members for leadership": internals/adr/0035-node-health.md
-          - "0036: members compare digests of key ranges": internals/adr/0036-state-digests.md
-          - "0037: the cluster's time is only for expiry": internals/adr/0037-clocks.md
-          - "0038: workers append to audit files under a lock": internals/adr/0038-workers-write-audit-files.md
-          - "0039: caches share one budget": internals/adr/0039-one-cache-budget.md
-          - "0040: prepared writes prefetch their calls": internals/adr/0040-prefetched-calls.md
-          - "0041: an archive is a chain of write sets": internals/adr/0041-archives.md
-          - "0042: a secondary replays the archive": internals/adr/0042-replication.md
-          - "0043: a release uses up its approval": internals/adr/0043-approvals.md
-          - "0044: normalise, then authorize": internals/adr/0044-normalise-then-authorize.md
-          - "0045: one level, and a scope for each": internals/adr/0045-levels-and-scopes.md
-          - "0046: an archive's owners have generations": internals/adr/0046-generations.md
-          - "0047: key epochs": internals/adr/0047-key-epochs.md
-          - "0048: replacing the authority": internals/adr/0048-replacing-the-authority.md
-          - "0049: each process accepts its own connections": internals/adr/0049-each-process-accepts.md
-          - "0050: the leader calls the holders of external keys": internals/adr/0050-external-keys.md
-          - "0052: an upgrade has a trial period": internals/adr/0052-upgrade-trial.md
-          - "0053: set-up, and the listeners' certificates": internals/adr/0053-setup.md
-          - "0054: writes in stages": internals/adr/0054-writes-in-stages.md
-          - "0055: commit delay": internals/adr/0055-commit-delay.md
-          - "0056: no write waits": internals/adr/0056-no-write-waits.md
+      - Decisions: internals/adr/index.md
 plugins:
   - search
   - redirects:

@@ -125,10 +125,11 @@ def test_every_page_is_in_the_menu() -> None:
     listed = re.findall(
         r"[\w./-]+\.md$", yaml.safe_dump(yaml.safe_load((ROOT / "mkdocs.yml").read_text())["nav"]), re.MULTILINE
     )
-    missing = [str(page.relative_to(DOCS)) for page in PAGES if str(page.relative_to(DOCS)) not in listed]
+    pages = [page for page in PAGES if not page.match("adr/0*.md")]  # Their index lists them.
+    missing = [str(page.relative_to(DOCS)) for page in pages if str(page.relative_to(DOCS)) not in listed]
 
     assert not missing, f"add to `nav` in mkdocs.yml: {missing}"
-    assert sorted(DOCS / name for name in listed) == PAGES, "mkdocs.yml lists a page twice, or one that does not exist"
+    assert sorted(DOCS / name for name in listed) == pages, "mkdocs.yml lists a page twice, or one that does not exist"
 
 
 def test_every_page_is_linked_from_an_index() -> None:

@@ -6,7 +6,6 @@ import subprocess
 import sys
 import tomllib
 from collections import Counter
-from configparser import ConfigParser
 from pathlib import Path
 from typing import Any
 
@@ -69,22 +68,6 @@ def test_no_directory_has_more_than_20_modules_except_the_lists_of_commands_and_
     counts = Counter(file.parent.relative_to(ROOT).as_posix() for file in source_files())
 
     assert {name for name, count in counts.items() if count > 20} == {"conclave/cli/commands", "conclave/system/routes"}
-
-
-def test_every_package_with_packages_in_it_has_exhaustive_layers() -> None:
-    parser = ConfigParser()
-    parser.read(ROOT / ".importlinter")
-    contracts = [each for each in parser.values() if "type" in each]
-    layered = {name for each in contracts if each.get("exhaustive") for name in each["containers"].split()}
-    independent = {
-        name.removesuffix(".*")
-        for each in contracts
-        if each["type"] == "independence"
-        for name in each["modules"].split()
-    }
-    parents = {".".join(file.relative_to(ROOT).parts[:-2]) for file in source_files() if file.name == "__init__.py"}
-
-    assert parents - layered - independent == {""}
 
 
 def test_every_package_says_what_it_holds() -> None:

@@ -6,7 +6,7 @@ from datetime import datetime
 
 import pytest
 
-from conclave.cluster.features import PROTOCOL, Feature
+from conclave.cluster.features import PROTOCOL
 from conclave.sdk.errors import InvalidRequest
 from conclave.system import upgrade
 from tests.support.fakes import data_of, started_standby, started_vault
@@ -175,13 +175,6 @@ async def test_an_upgrade_from_before_the_trials_finishes_when_the_last_node_is_
         standby.replica.announced["is_sealed"] = False
 
         assert await state_after(leader, 0) == "finished"
-
-
-def test_no_prepared_write_checks_a_feature_that_may_be_on_trial():
-    """A prepared write assumes every feature. If one checks a new feature, give `PREPARED_WRITES` that version."""
-    only_on_the_leader = {Feature.DISPLACED_PASSWORDS, Feature.LONG_PASSWORDS, Feature.LISTENER_CA}
-
-    assert {each for each in Feature if each.version > Feature.PREPARED_WRITES.version} <= only_on_the_leader
 
 
 @pytest.mark.parametrize(

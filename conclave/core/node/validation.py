@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 from typing_extensions import override
 
-from conclave.cluster.features import PROTOCOL, Feature
+from conclave.cluster.features import Feature
 from conclave.core.audit.broker import AuditBroker
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.attempts import Attempt
@@ -50,8 +50,10 @@ class Validation(Validator):
 
     def rules_id(self) -> bytes:
         """Return the id of this node's rules; empty if it cannot serve."""
-        keys, devices = self._node.keys, self._broker.devices
-        return b"" if keys is None or devices is None else rules_id(keys.barrier, self._node.pipeline.limits, devices)
+        node, devices = self._node, self._broker.devices
+        if node.keys is None or devices is None:
+            return b""
+        return rules_id(node.keys.barrier, node.pipeline.limits, devices, node.membership.cluster_version())
 
     @override
     def commit_encoded(self, batch: bytes, request_id: bytes, done: Settled) -> None:
@@ -93,8 +95,6 @@ class Validation(Validator):
         """Add a valid write to the batch."""
         try:
             if not (rules and write.rules_id == rules and 0 <= now_ns - write.time_ns <= AGE_NS_MAX):
-                return Verdict.REDO
-            if write.plugin and self._node.membership.cluster_version() < PROTOCOL:  # It may have read `is_upgraded`.
                 return Verdict.REDO
             barrier = self._node.serving_keys().barrier
             if barrier.encryption_count + write.encryptions >= RECORDS_PER_KEY_MAX:

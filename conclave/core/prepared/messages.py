@@ -60,12 +60,12 @@ class Verdicts(Struct, array_like=True, gc=False):
     verdicts: list[Verdict]  # empty if the leader cannot read the batch
 
 
-def rules_id(barrier: Barrier, limits: Limits, devices: Sequence[AuditDevice]) -> bytes:
+def rules_id(barrier: Barrier, limits: Limits, devices: Sequence[AuditDevice], cluster_version: int) -> bytes:
     """Return a keyed hash of the inputs of a write that are not records. A sealed node cannot compute it."""
-    program = (conclave.__version__, PROTOCOL)
+    versions = (conclave.__version__, PROTOCOL, cluster_version)
     lifetimes = (limits.default_lease_ttl_seconds, limits.max_lease_ttl_seconds)
     shared = (structs.replace(each, options=without_file(each.options)) for each in devices)
-    rules = (program, barrier.keyring.active, lifetimes, sorted(map(_encode, shared)))
+    rules = (versions, barrier.keyring.active, lifetimes, sorted(map(_encode, shared)))
     return barrier.child_key(_RULES, _encode(rules)).removeprefix(_RULES)
 
 

@@ -16,7 +16,6 @@ from typing import TypeVar
 from msgspec import Struct
 
 from conclave.api.listener import ListenerState
-from conclave.cluster.features import PROTOCOL
 from conclave.config.schema import Traces
 from conclave.core.audit.broker import AuditDevice
 from conclave.core.node.vault import Vault
@@ -42,7 +41,7 @@ class VaultRules(Struct, frozen=True):
     default_lease_ttl_seconds: int
     max_lease_ttl_seconds: int
     records_uses: bool = False
-    is_upgraded: bool = False  # Once it is true, it cannot become outdated.
+    cluster_version: int = 0  # It can become outdated, unless it is `PROTOCOL`.
     leader_address: str = ""
 
     def __repr__(self) -> str:
@@ -79,7 +78,7 @@ def rules_of(vault: Vault, known_revision: int | None = None) -> VaultRules:
         pipeline.limits.default_lease_ttl_seconds,
         pipeline.limits.max_lease_ttl_seconds,
         records_uses=pipeline.runtime.uses is not None,
-        is_upgraded=may_serve and vault.membership.cluster_version() == PROTOCOL,
+        cluster_version=vault.membership.cluster_version() if may_serve else 0,
         leader_address="" if leader is None else leader.api_address.rstrip("/"),
     )
 

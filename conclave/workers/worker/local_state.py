@@ -62,7 +62,7 @@ class LocalState:
         self.http_rules = HttpRules()
         self.rate_limits = pipeline.rate_limiter
         self.has_read_lease = self.is_leading = False
-        self._rules_id = b""
+        self._rules_id, self._cluster_version = b"", 0
         self._boot_ns = boot_ns
         self._await_config = await_config
         self._now_ns = self._offset_ns = self._used_end = 0
@@ -101,7 +101,7 @@ class LocalState:
     def basis(self) -> Basis:
         """Return the same state for a prepared write; raises like `view`."""
         view = self.view()
-        return Basis(self.mirror.overlay, view.barrier, view.now_ns, self._rules_id, self.styles)
+        return Basis(self.mirror.overlay, view.barrier, view.now_ns, self._rules_id, self.styles, self._cluster_version)
 
     def follow(self) -> bool:
         """Apply new entries; return whether the state is that of the main process."""
@@ -126,7 +126,9 @@ class LocalState:
             pipeline.caches.clear()  # plans hold the effective lifetimes of their mount
         self.styles = {each.path: each.style() for each in rules.audit_devices} or None
         self.audit_files.use(rules.audit_devices, self.barrier)
-        self._rules_id = b"" if self.barrier is None else rules_id(self.barrier, pipeline.limits, rules.audit_devices)
+        self._rules_id, self._cluster_version = b"", rules.cluster_version
+        if self.barrier is not None:
+            self._rules_id = rules_id(self.barrier, pipeline.limits, rules.audit_devices, rules.cluster_version)
         self.rate_limits.apply(rules.rate_limits)
         self.rate_limits.configure(rules.quota_settings)
         self.http_rules.settings = rules.http

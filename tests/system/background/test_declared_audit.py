@@ -160,7 +160,7 @@ async def test_a_standby_in_an_outage_accepts_a_spare_block_before_the_leader_do
 
 
 def rules_of(fake):
-    return rules_id(fake.vault.keys.barrier, fake.vault.pipeline.limits, fake.vault.audit_broker.devices)
+    return rules_id(fake.vault.keys.barrier, fake.vault.pipeline.limits, fake.vault.audit_broker.devices, 0)
 
 
 def test_a_block_only_moves_a_declared_device_from_one_file_to_another():

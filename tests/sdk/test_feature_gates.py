@@ -1,10 +1,13 @@
 """During an upgrade, only the features of the newer version wait."""
 
+from pathlib import Path
+from types import SimpleNamespace
 from typing import Annotated
 
 import pytest
-from msgspec import Struct
+from msgspec import Meta, Struct
 
+from conclave import sdk
 from conclave.cluster.features import PROTOCOL, Feature
 from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import Unavailable
@@ -145,3 +148,28 @@ def test_an_unlimited_pool_gets_the_older_maximum_during_an_upgrade(vault):
 
 def test_the_protocol_is_that_of_the_newest_feature():
     assert max(feature.version for feature in Feature) == PROTOCOL
+
+
+@pytest.mark.parametrize(("version", "kept"), [(Feature.LISTENER_CA.version - 1, ""), (PROTOCOL, "text")])
+def test_the_field_for_contributors_is_dropped_with_a_warning_until_the_upgrade(version, kept):
+    guide = (Path(__file__).parents[2] / "CONTRIBUTING.md").read_text().partition("## A new field")[2]
+    features = SimpleNamespace(KEY_DESCRIPTIONS=Feature.LISTENER_CA)
+    names = vars(sdk) | {"Annotated": Annotated, "Meta": Meta, "Struct": Struct, "Feature": features}
+    exec("class Fields(Struct):\n" + guide.partition("```python\n")[2].partition("```")[0], names)
+    fields = names["Fields"]
+
+    class Described(Engine):
+        type = "described"
+
+        @operation("key", update=fields)
+        def write(self, ctx: Context, body: fields) -> Response:
+            del ctx
+            return Response({"description": body.description})
+
+    with client({"described": Described()}) as vault:
+        vault.write("sys/mounts/m", {"type": "described"})
+        set_version(vault, version)
+
+        written = vault.write("m/key", {"description": "text"})
+
+    assert (written.data["description"], bool(written.warnings)) == (kept, not kept)

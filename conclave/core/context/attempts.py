@@ -16,7 +16,7 @@ class Attempt(Struct, eq=False):
         request_id: identifies a forwarded request in the log; empty for a request of this node's own clients.
         leadership: the scope of `Level.LEADING`. A later leader may have executed the request, or reported its outcome.
         is_concluded: whether its last step was run.
-        has_committed: whether a part of it is in the log, so that it must not be restarted.
+        has_committed: whether a part of it is or may be in the log, so that it must not be restarted.
         lease_ids: the leases that it has begun (`core/leases/secret_leases.py`).
         handed_out: the lease in the response of its last step.
         is_uncertain: whether the outcome of a step is unknown; it may still be committed.

@@ -33,3 +33,29 @@ def test_a_long_response_is_not_kept() -> None:
     responses.add(b"a", bytes(RESPONSE_BYTES_MAX + 1))
 
     assert responses.get(b"a") is None
+
+
+def test_a_response_of_the_greatest_length_is_kept_to_its_last_moment_beside_newer_ones() -> None:
+    clock = Clock()
+    responses = ResponseCache(clock.monotonic_seconds)
+    responses.add(b"a", bytes(RESPONSE_BYTES_MAX))
+
+    clock.advance(KEPT_SECONDS)
+    responses.add(b"b", b"newer")
+
+    assert [responses.get(each) for each in (b"a", b"b", b"c")] == [bytes(RESPONSE_BYTES_MAX), b"newer", None]
+
+
+def test_only_expired_responses_leave_the_memory_with_the_next_one() -> None:
+    clock = Clock()
+    responses = ResponseCache(clock.monotonic_seconds)
+
+    for name in (b"a", b"b", b"c"):
+        responses.add(name, b"answer")
+        clock.advance(0.6 * KEPT_SECONDS)
+
+    assert list(responses._responses) == [b"b", b"c"]
+
+
+def test_an_unknown_request_has_no_response_at_the_clocks_origin() -> None:
+    assert ResponseCache(lambda: 0.0).get(b"a") is None

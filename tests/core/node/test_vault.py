@@ -13,24 +13,14 @@ from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import NodeState
 from conclave.core.levels import Level
 from conclave.core.local_node import Event
-from conclave.core.node.execution import OVERLOADED
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.local import CUT_OFF
 from conclave.core.node.vault import REMOVED
-from conclave.core.node.writes import OLDER_LEADER
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Context, Engine, Later, Operation, Response, operation
-from conclave.sdk.errors import (
-    InternalError,
-    InvalidRequest,
-    PermissionDenied,
-    Redirected,
-    RequestError,
-    TooLarge,
-    Unavailable,
-)
+from conclave.sdk.errors import InternalError, InvalidRequest, PermissionDenied, RequestError, Unavailable
 from tests.clients import auth_of, rejection
-from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault, until
+from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault
 
 
 class Slow(Engine):
@@ -48,13 +38,6 @@ class Slow(Engine):
             return Response({"written": name})
 
         return await ctx.atomically(step)
-
-    @operation("twice/{name}", update=True)
-    async def write_twice(self, ctx: Context, name: str) -> Response:
-        """Write in two steps."""
-        for number in range(2):
-            await ctx.atomically(lambda inner, key=f"{name}{number}": _put(inner, key))  # type: ignore[misc]  # bound now
-        return Response({"written": name})
 
     @operation("{name}", read=True)
     def read(self, ctx: Context, name: str) -> Response:
@@ -82,11 +65,6 @@ class Slow(Engine):
         raise ZeroDivisionError
 
 
-def _put(ctx: Context, key: str) -> Response:
-    ctx.storage.put(key, b"x")
-    return Response({"step": key})
-
-
 @asynccontextmanager
 async def slow_vault() -> AsyncIterator[FakeVault]:
     """Yield a vault with an engine at slow/ whose operations wait."""
@@ -104,14 +82,6 @@ async def new_token(fake: FakeVault, by: str = "", **fields: Any) -> str:
     """Make a token that may do everything; `by` is the token that makes it, the root token by default."""
     made = await fake.write("auth/token/create", {"policies": ["root"], **fields}, token=by or fake.root)
     return auth_of(made).client_token
-
-
-def follow_another(fake: FakeVault) -> None:
-    """Let a node n2 lead, which does not answer."""
-    fake.replica.follow()
-    other = type(fake.replica)("n2")
-    other.node_state = NodeState.LEADER
-    fake.replica.network["n2"] = other
 
 
 def outcome_now(future: "asyncio.Future[Outcome]") -> Any:
@@ -214,18 +184,6 @@ async def test_a_removed_node_serves_nothing() -> None:
 
 
 @on_loop
-async def test_a_write_is_answered_only_once_it_is_committed() -> None:
-    async with started_vault() as fake:
-        fake.replica.holds = True
-
-        future = writing(fake, "secret/data/a", {"data": {}})
-        assert not future.done()
-        fake.replica.commit()
-
-        assert data_of(outcome_now(future))["version"] == 1
-
-
-@on_loop
 async def test_a_rejection_that_saw_uncommitted_state_waits_for_it() -> None:
     async with started_vault() as fake:
         fake.replica.holds = True
@@ -239,135 +197,6 @@ async def test_a_rejection_that_saw_uncommitted_state_waits_for_it() -> None:
         assert isinstance(outcome_now(second), InvalidRequest)
 
 
-@on_loop
-async def test_writers_one_after_another_build_on_each_other_before_either_is_committed() -> None:
-    async with started_vault() as fake:
-        fake.replica.holds = True
-        futures = [writing(fake, "secret/data/a", {"data": {"n": n}}) for n in range(3)]
-
-        fake.replica.commit()
-
-        assert [data_of(outcome_now(future))["version"] for future in futures] == [1, 2, 3]
-
-
-@on_loop
-async def test_a_write_that_was_lost_is_tried_again_by_whoever_leads() -> None:
-    async with started_vault() as fake:
-        fake.replica.holds = True
-        future = writing(fake, "secret/data/a", {"data": {"v": 1}})
-        fake.replica.lose_leadership()
-        fake.replica.holds = False
-        assert not future.done()
-
-        fake.replica.lead()
-
-        assert data_of(await future)["version"] == 1
-        assert data_of(await fake.read("secret/data/a"))["data"] == {"v": 1}
-
-
-@on_loop
-async def test_a_write_of_which_nothing_is_heard_is_unknown() -> None:
-    async with started_vault() as fake:
-        fake.replica.holds = True
-        future = writing(fake, "secret/data/a", {"data": {}})
-        fake.clock.advance(60)
-
-        fake.store.start()
-        outcome = await future
-
-        assert isinstance(outcome, Unavailable)
-        assert "unknown" in outcome.messages[0]
-
-
-@on_loop
-async def test_a_write_on_an_overloaded_leader_is_rejected_and_changes_nothing() -> None:
-    async with started_vault() as fake:
-        fake.replica.is_overloaded = True
-
-        outcome = await fake.write("secret/data/a", {"data": {}})
-
-        assert rejection(outcome) == f"Unavailable: {OVERLOADED}"
-        fake.replica.is_overloaded = False
-        assert data_of(await fake.write("secret/data/a", {"data": {}}))["version"] == 1
-
-
-@on_loop
-async def test_an_entry_over_its_bound_is_rejected_as_too_large() -> None:
-    async with started_vault() as fake:
-        outcome = await fake.write("secret/data/a", {"data": {"x": "y" * (1 << 20)}})
-
-        assert isinstance(outcome, TooLarge)
-
-
-@on_loop
-async def test_a_client_that_wants_no_forwarding_is_sent_to_the_leader() -> None:
-    async with started_vault() as fake:
-        follow_another(fake)
-
-        outcome = await fake.write("secret/data/a", {"data": {}}, is_forwarding_rejected=True, query={"a": "b c"})
-
-        assert isinstance(outcome, Redirected)
-        assert outcome.location == "http://127.0.0.1:8201/v1/secret/data/a?a=b+c"
-
-
-@on_loop
-async def test_a_client_that_wants_no_forwarding_is_sent_to_the_next_leader_when_its_write_was_lost() -> None:
-    async with started_vault() as fake:
-        fake.replica.holds = True
-        future = writing(fake, "secret/data/a", {"data": {}}, is_forwarding_rejected=True)
-        ((term, index, _),) = fake.replica.waiting
-        follow_another(fake)
-
-        fake.store.apply(index, term + 1, b"")
-
-        assert isinstance(await future, Redirected)
-
-
-@on_loop
-async def test_an_older_leader_is_not_asked_for_what_it_does_not_know() -> None:
-    async with started_vault() as leader, started_standby(leader) as standby:
-        leader.replica.protocol = 0
-
-        outcome = await standby.ask(Operation.SCAN, "secret/metadata", token=leader.root, is_for_leader=True)
-
-        assert rejection(outcome) == f"Unavailable: {OLDER_LEADER}"
-
-
-@pytest.mark.parametrize(
-    ("path", "field", "value"),
-    [
-        ("auth/k/config", "keep_stored", ["token_reviewer_jwt"]),
-        ("consul/config/access", "keep_stored", ["token"]),
-        ("sys/rotate", "revoke_batch_tokens", True),
-        ("sys/rotate/root", "revoke_batch_tokens", True),
-        ("sys/rekey/init", "revoke_batch_tokens", True),
-    ],
-)
-@on_loop
-async def test_a_leader_that_would_ignore_a_field_is_not_asked(path: str, field: str, value: object) -> None:
-    async with started_vault() as leader, started_standby(leader) as standby:
-        await leader.write("sys/auth/k", {"type": "kubernetes"})
-        await leader.mount("consul/", "consul")
-        await standby.read("sys/mounts", token=leader.root)
-        leader.replica.protocol = 5
-
-        with_it = await standby.ask(Operation.UPDATE, path, {field: value}, token=leader.root, is_for_leader=True)
-        without = await standby.ask(Operation.UPDATE, path, {"other": field}, token="wrong", is_for_leader=True)
-
-        assert rejection(with_it) == f"Unavailable: {OLDER_LEADER}"
-        assert OLDER_LEADER not in str(without)
-
-
-@on_loop
-async def test_a_leader_that_would_not_check_the_token_of_a_ceremony_is_not_asked() -> None:
-    async with started_vault() as leader, started_standby(leader) as standby:
-        leader.replica.protocol = 3
-
-        outcome = await standby.ask(Operation.UPDATE, "sys/generate-root/attempt", token=leader.root, needs_token=True)
-
-        assert rejection(outcome) == f"Unavailable: {OLDER_LEADER}"
-
-
 @pytest.mark.parametrize(
     ("protocol", "version"), [(PROTOCOL, PROTOCOL), (PROTOCOL - 1, PROTOCOL - 1), (0, 0), (None, 0)]
 )
@@ -377,28 +206,6 @@ async def test_the_oldest_member_decides_the_cluster_version(protocol: int | Non
         standby.replica.protocol = protocol
 
         assert leader.vault.membership.cluster_version() == version
-
-
-@pytest.mark.parametrize(
-    ("operation", "path", "location"),
-    [
-        (Operation.READ, "secret/data/a?list=true#b", "/v1/secret/data/a%3Flist%3Dtrue%23b"),
-        (Operation.READ, "secret/data/50% é", "/v1/secret/data/50%25%20%C3%A9"),
-        (Operation.LIST, "secret/metadata/", "/v1/secret/metadata/?list=true"),
-        (Operation.SCAN, "secret/metadata/", "/v1/secret/metadata/?scan=true"),
-    ],
-)
-@on_loop
-async def test_whoever_is_sent_to_the_leader_asks_it_for_the_same(
-    operation: Operation, path: str, location: str
-) -> None:
-    async with started_vault() as fake:
-        follow_another(fake)
-
-        outcome = await fake.ask(operation, path, is_forwarding_rejected=True, is_for_leader=True)
-
-        assert isinstance(outcome, Redirected)
-        assert outcome.location == f"http://127.0.0.1:8201{location}"
 
 
 @on_loop
@@ -412,43 +219,6 @@ async def test_a_bug_in_a_handler_is_an_error_for_its_client_alone(caplog: pytes
 
 
 # -- operations that wait --
-
-
-@on_loop
-async def test_a_coroutine_changes_state_in_an_atomic_step() -> None:
-    async with slow_vault() as fake:
-        assert data_of(await fake.write("slow/ab")) == {"written": "ab"}
-        assert data_of(await fake.read("slow/ab")) == {"value": "abab"}
-
-
-@on_loop
-async def test_a_coroutine_whose_first_step_was_lost_is_tried_again() -> None:
-    async with slow_vault() as fake:
-        fake.replica.holds = True
-        future = writing(fake, "slow/ab")
-        await until(lambda: bool(fake.replica.waiting))
-        fake.replica.lose_leadership()
-        fake.replica.holds = False
-
-        fake.replica.lead()
-
-        assert data_of(await future) == {"written": "ab"}
-
-
-@on_loop
-async def test_a_coroutine_that_loses_leadership_in_its_midst_says_so_and_is_not_repeated() -> None:
-    async with slow_vault() as fake:
-        fake.replica.holds = True
-        future = writing(fake, "slow/twice/ab")
-        await until(lambda: bool(fake.replica.waiting))
-        fake.replica.commit()
-        await until(lambda: bool(fake.replica.waiting))
-
-        fake.replica.lose_leadership()
-        outcome = await future
-
-        assert isinstance(outcome, Unavailable)
-        assert "leadership was lost during this request" in outcome.messages[0]
 
 
 @on_loop

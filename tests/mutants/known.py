@@ -19,6 +19,56 @@ KNOWN = [
     ),
     # A guard at another route is missed in a child namespace.
     ("conclave/core/policy/targets.py", "None if others is None else lambda", "None if prefix else lambda"),
+    # A lost write is acknowledged.
+    (
+        "conclave/core/node/execution.py",
+        "LOST:\n            done(Reply.NOT_HAPPENED)",
+        "LOST:\n            done(outcome)",
+    ),
+    # A write with an unknown outcome is acknowledged, or repeated.
+    ("conclave/core/node/execution.py", "elif result is ProposalResult.UNKNOWN:", "elif result is None:"),
+    (
+        "conclave/core/node/execution.py",
+        "if result is ProposalResult.LOST:\n            done",
+        "if result in (ProposalResult.LOST, ProposalResult.UNKNOWN):\n            done",
+    ),
+    ("conclave/core/node/writes.py", "elif outcome is Reply.NOT_HAPPENED:", "elif outcome in Reply:"),
+    (
+        "conclave/core/node/execution.py",
+        "attempt.is_uncertain = attempt.has_committed = True",
+        "attempt.is_uncertain = True",
+    ),
+    # A response is sent without confirmed leadership.
+    ("conclave/core/node/execution.py", "elif has_entry or self", "elif result is ProposalResult.COMMITTED or self"),
+    (
+        "conclave/core/node/execution.py",
+        "if not has_changes and not self._node.replica.has_read_lease():",
+        "if result is ProposalResult.NOTHING and not self._node.replica.has_read_lease():",
+    ),
+    # A request or a step runs after its term, or a lost step is acknowledged.
+    ("conclave/core/node/execution.py", "not attempt.leadership.is_open or", "not node.leads or"),
+    (
+        "conclave/core/node/execution.py",
+        "try:\n            attempt.leadership.require_open()",
+        "try:\n            pass",
+    ),
+    ("conclave/core/node/execution.py", "LOST:\n            raise NotLeader", "LOST:\n            return"),
+    # A refused prepared write is acknowledged.
+    ("conclave/core/node/writes.py", "self._hand_over(prepared.plan, request, done)", "done(prepared.response)"),
+    # The use of a token is not counted, or not awaited.
+    (
+        "conclave/core/node/execution.py",
+        "pipeline.authorizer.count_use(plan, request, node.view(keys, transaction))",
+        "pass",
+    ),
+    (
+        "conclave/core/node/execution.py",
+        "await self._settle(use, attempt, has_changes=True)",
+        "attempt.has_committed = True",
+    ),
+    # A response has no audit record.
+    ("conclave/core/node/execution.py", "self._runner.record(audit, done, outcome, Reply.UNKNOWN)", "done(outcome)"),
+    ("conclave/core/node/writes.py", "broker.styles if broker.has_devices else None", "None"),
     # The others attack the guarantees of docs/internals/core.md, in about their order.
     ("cluster/raft/follower.py", "raft.vote == message.source", "raft.vote == message.source or message.forced"),
     (

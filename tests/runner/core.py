@@ -47,6 +47,10 @@ PARTS = {
         + _in("tests/core/request", "test_namespace_routing test_read_batches test_reading test_remembered")
         + _in("tests/core/request", "test_wrapping"),
     ),
+    "writes": Part(
+        _in("conclave/core/node", "execution response_cache writes"),
+        _in("tests/core/node", "test_bursts test_execution test_response_cache test_writes"),
+    ),
 }
 FILES = [file for part in PARTS.values() for file in part.files]
 TESTS = [path for part in PARTS.values() for path in part.tests.split()]

@@ -51,6 +51,12 @@ PARTS = {
         _in("conclave/core/node", "execution response_cache writes"),
         _in("tests/core/node", "test_bursts test_execution test_response_cache test_writes"),
     ),
+    "prepared": Part(
+        "conclave/core/prepared " + _in("conclave/core", "node/submissions node/validation state/derived"),
+        "tests/core/prepared "
+        + _in("tests", "core/node/test_submissions core/node/test_validation core/state/test_derived")
+        + _in("tests/workers/pool", "test_validation"),
+    ),
 }
 FILES = [file for part in PARTS.values() for file in part.files]
 TESTS = [path for part in PARTS.values() for path in part.tests.split()]

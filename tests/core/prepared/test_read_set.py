@@ -3,9 +3,10 @@
 import pytest
 
 from conclave.core.prepared.read_set import AREAS_MAX, ReadSet, ReadSetCheck, WatchedOverlay
+from conclave.core.request.authorization import NeedsLeader
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.overlay import Overlay
-from conclave.storage.state.transaction import Transaction
+from conclave.storage.state.transaction import TAG_BYTES, Transaction
 from conclave.storage.state.writeset import Stage, WriteSet
 
 AREA, EMPTY, OTHER = b"a" * 16, b"e" * 16, b"o" * 16
@@ -129,3 +130,84 @@ def test_one_refused_check_is_enough_to_watch_all_its_areas():
     apply(overlay, put(OTHER * 2))
 
     assert holds(check, ReadSet(1, areas=areas))
+
+
+@pytest.mark.parametrize(("read", "_", "conflicting"), CASES.values(), ids=CASES)
+@pytest.mark.parametrize("position", range(3))
+def test_each_read_counts_among_others_of_its_kind(read, _, conflicting, position):
+    def read_others(local, number):
+        prefix = bytes([number]) * 16
+        local.get(prefix * 2), local.keys(prefix), local.has_records(prefix), local.unsettled_keys(prefix)
+        assert local.has_marker(OTHER + prefix)
+
+    overlay = filled(Overlay)
+    apply(overlay, WriteSet(0, [(OTHER + bytes([number]) * 16, b"marker") for number in range(3)]))
+    watched, check = WatchedOverlay(overlay), ReadSetCheck(overlay)
+    for number in range(3):
+        local = Transaction(watched, uncommitted=True)
+        read(local) if number == position else read_others(local, number)
+    assert holds(check, watched.read_set)
+
+    apply(overlay, conflicting)
+
+    assert not holds(check, watched.read_set)
+
+
+@pytest.mark.parametrize(("read", "_", "conflicting"), CASES.values(), ids=CASES)
+def test_a_preparation_sees_no_proposal(read, _, conflicting):
+    overlay = filled(Overlay)
+    propose(overlay, conflicting)
+    watched = WatchedOverlay(overlay)
+
+    result = read(Transaction(watched, uncommitted=True))
+
+    assert result == read(Transaction(filled(Overlay), uncommitted=True))
+    assert watched.read_set == premises_of(read)
+
+
+def test_a_record_is_known_by_its_whole_tag():
+    overlay, tag = filled(Overlay), bytes(TAG_BYTES)
+    apply(overlay, put(PRESENT, b"ciphertext" + tag))
+    watched = WatchedOverlay(overlay)
+
+    Transaction(watched, uncommitted=True).get(PRESENT)
+
+    assert watched.read_set.tags == {PRESENT: tag}
+    assert holds(ReadSetCheck(overlay), watched.read_set)
+
+
+def test_a_caller_that_changes_its_listing_changes_no_premise():
+    assert premises_of(lambda local: local.keys(AREA).clear()) == premises_of(lambda local: local.keys(AREA))
+
+
+def test_reads_of_the_committed_state_are_no_premises():
+    assert premises_of(lambda local: (local.is_committed(PRESENT), local.committed().keys(AREA))) == ReadSet(1)
+
+
+def test_only_the_leader_reads_the_end_of_a_table():
+    with pytest.raises(NeedsLeader):
+        premises_of(lambda local: local.last_key(AREA))
+
+
+@pytest.mark.parametrize("changed", [AREA, EMPTY])
+def test_a_change_in_any_area_counts_even_if_it_precedes_the_first_check(changed):
+    overlay = filled(Overlay)
+    watching, late = ReadSetCheck(overlay), ReadSetCheck(overlay)
+    assert holds(watching, ReadSet(1, areas={AREA, EMPTY}))
+
+    apply(overlay, put(changed * 2))
+
+    for check in (watching, late):
+        assert [holds(check, ReadSet(index, areas={AREA, EMPTY})) for index in (1, 2)] == [False, True]
+
+
+def test_a_forgotten_area_is_not_followed():
+    overlay = filled(Overlay)
+    check = ReadSetCheck(overlay)
+    assert holds(check, ReadSet(1, areas={AREA, EMPTY}))
+
+    check.forget()
+    apply(overlay, WriteSet(0, [(LAST, b"new"), (EMPTY * 2, b"new")]))
+    apply(overlay, put(OTHER * 2))
+
+    assert [holds(check, ReadSet(2, areas={area})) for area in (AREA, EMPTY)] == [False, False]

@@ -4,7 +4,7 @@ import pytest
 
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest
-from tests.core.prepared.test_standbys import PREPARED, REDONE, pair
+from tests.core.prepared.nodes import PREPARED, REDONE, pair
 from tests.core.request.test_approved_changes import CA, PATCH, TRANSIT, USER, WRITE, call, prepare, stops, team, write
 from tests.support.approval_team import SECRET, ask
 from tests.support.database_servers import running

@@ -1,82 +1,53 @@
 """A standby prepares writes, and the leader commits them: once, and only if it would have done the same."""
 
 import asyncio
-import pickle
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
 import msgspec
 import pytest
 
-from conclave.cluster.features import PROTOCOL
+from conclave.cluster.features import PROTOCOL, Feature
+from conclave.core.audit.broker import NOT_RECORDED
 from conclave.core.audit.devices import DeviceFailed
-from conclave.core.node.forwarding import RpcKind, RpcRequest
-from conclave.core.node.submissions import BATCH_WRITES_MAX
-from conclave.core.prepared.messages import Verdicts, decode_copy, encode_copy
+from conclave.core.node.forwarding import HOLD_SECONDS_MAX, NO_LEADER, UNKNOWN_OUTCOME, RpcKind, RpcRequest
+from conclave.core.node.runner import STOPPING
+from conclave.core.node.submissions import BATCH_SECONDS_MAX, BATCH_WRITES_MAX
+from conclave.core.prepared.messages import Verdicts, decode_copy
 from conclave.core.request import outcomes
+from conclave.core.state.shared_entry import ENTRY_BYTES_FULL
+from conclave.core.state.state_machine import SETTLE_SECONDS_MAX
 from conclave.core.state.view import Limits
 from conclave.core.uses.notes import Notes
 from conclave.sdk.auth import identity_provider
-from conclave.sdk.connectors.resources import Copy
-from conclave.sdk.engine import Operation, Response
+from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, NotFound, Redirected, Sealed, Unavailable
 from conclave.testing.events import Recorder
 from tests.clients import auth_of, rejection
-from tests.support.fakes import data_of, on_loop, on_real_loop, request_for, started_standby, started_vault, until
+from tests.core.prepared.nodes import (
+    FORWARDED,
+    LOGIN,
+    PATH,
+    PREPARED,
+    REDONE,
+    VALUE,
+    Address,
+    Names,
+    approle,
+    pair,
+    started_leader,
+)
+from tests.support.fakes import data_of, on_loop, on_real_loop, started_standby, until
 from tests.support.identity_provider import CURVE, IdentityProvider
 from tests.support.outside import outside_server
+from tests.support.scripted import raising
 from tests.workers.harness import recorded
-
-PATH, VALUE, LOGIN = "secret/data/a", {"data": {"v": 1}}, "auth/approle/login"
-PREPARED, FORWARDED = [RpcKind.PREPARED], [RpcKind.EXECUTE]
-REDONE = PREPARED + FORWARDED
-
-
-class Pair:
-    """A leader and a standby. The test sees the standby's RPCs, and can act before the next one arrives."""
-
-    def __init__(self, leader, standby):
-        self.leader, self.standby = leader, standby
-        self.sent = []
-        self.meanwhile = None
-        serve = leader.replica.handler
-
-        async def served(body, sender):
-            self.sent.append(msgspec.msgpack.decode(body, type=RpcRequest).kind)
-            meanwhile, self.meanwhile = self.meanwhile, None
-            if meanwhile is not None:
-                await meanwhile()
-            return await serve(body, sender)
-
-        leader.replica.handler = served
-
-    def start(self, path=PATH, fields=VALUE, **more):
-        self.sent.clear()
-        return self.standby.start(request_for(Operation.UPDATE, path, fields, **{"token": self.leader.root} | more))
-
-    async def approle(self, **role):
-        """Create a role, and return the fields of a login."""
-        await self.leader.write("sys/auth/approle", {"type": "approle"})
-        await self.leader.write("auth/approle/role/r", {"role_id": "r", **role})
-        made = await self.leader.write("auth/approle/role/r/secret-id")
-        return {"role_id": "r", "secret_id": data_of(made)["secret_id"]}
-
-    async def audit(self, file):
-        await self.leader.write("sys/audit/file", {"type": "file", "options": {"file_path": str(file)}})
-
-
-@asynccontextmanager
-async def pair():
-    async with started_vault() as leader, started_standby(leader) as standby:
-        nodes = Pair(leader, standby)
-        data_of(await nodes.start("secret/data/first"))
-        yield nodes
 
 
 @on_loop
 async def test_the_leader_runs_no_handler_for_kv_tokens_logins_and_certificates():
     async with pair() as nodes:
-        login = await nodes.approle()
+        login = await approle(nodes.leader)
         await nodes.leader.write("sys/mounts/pki", {"type": "pki"})
         await nodes.leader.write("pki/root/generate/internal", {"common_name": "root", "key_type": "ec", "ttl": "9h"})
         await nodes.leader.write("pki/roles/r", {"allow_any_name": True, "key_type": "ec", "ttl": "1h"})
@@ -111,19 +82,6 @@ async def test_a_burst_is_one_rpc_and_one_entry_with_its_events():
         assert [each.path for each in recorder.take()] == paths
 
 
-@pytest.mark.parametrize(("count", "value"), [(BATCH_WRITES_MAX + 1, "v"), (3, "v" * 500_000)], ids=["many", "large"])
-@on_loop
-async def test_a_batch_is_bounded(count, value):
-    async with pair() as nodes:
-        written = await asyncio.gather(
-            *(nodes.start(f"secret/data/k{n}", {"data": {"v": value}}) for n in range(count))
-        )
-
-        assert {data_of(each)["version"] for each in written} == {1}
-        assert len(nodes.sent) > 1
-        assert set(nodes.sent) == {RpcKind.PREPARED}
-
-
 @on_loop
 async def test_writes_of_one_batch_to_one_secret_all_happen():
     async with pair() as nodes:
@@ -137,7 +95,7 @@ async def test_writes_of_one_batch_to_one_secret_all_happen():
 @on_loop
 async def test_a_secret_id_and_a_quota_are_counted_once():
     async with pair() as nodes:
-        login = await nodes.approle(secret_id_num_uses=3)
+        login = await approle(nodes.leader, secret_id_num_uses=3)
         await nodes.leader.write("sys/quotas/lease-count/q", {"path": "auth/token/", "max_leases": 2})
         for _ in range(50):  # The leader counts the existing leases.
             await asyncio.sleep(0)
@@ -151,7 +109,7 @@ async def test_a_secret_id_and_a_quota_are_counted_once():
 @on_loop
 async def test_only_the_leader_counts_failed_logins_and_a_locked_role_gets_no_token():
     async with pair() as nodes:
-        login = await nodes.approle()
+        login = await approle(nodes.leader)
         for failures, is_locked in ((4, False), (5, True)):
             for _ in range(failures):
                 await nodes.start(LOGIN, login | {"secret_id": "wrong"})
@@ -163,7 +121,7 @@ async def test_only_the_leader_counts_failed_logins_and_a_locked_role_gets_no_to
 @on_loop
 async def test_a_stored_lockout_stops_logins_that_were_prepared_before_or_after_it():
     async with pair() as nodes:
-        login = await nodes.approle()
+        login = await approle(nodes.leader)
         for _ in range(3):
             auth_of(await nodes.start(LOGIN, login))
         assert nodes.sent == PREPARED
@@ -183,7 +141,7 @@ async def test_a_stored_lockout_stops_logins_that_were_prepared_before_or_after_
 @on_loop
 async def test_only_a_login_that_gets_its_token_is_a_use_of_the_role(is_disabled, used):
     async with pair() as nodes:
-        login = await nodes.approle()
+        login = await approle(nodes.leader)
         entity = f"identity/entity/id/{auth_of(await nodes.leader.write(LOGIN, login)).entity_id}"
         for _ in range(4):  # The leader starts to follow the identities.
             await nodes.start(LOGIN, login)
@@ -386,14 +344,6 @@ async def test_the_leader_serves_the_logins_of_a_resource_without_a_substitute(m
             assert nodes.sent != PREPARED
 
 
-def test_only_a_substitute_is_decoded_from_a_copy():
-    copy = Copy(identity_provider.ProviderSettings("a"), b"1", identity_provider.PublishedKeys([]))
-    sent = encode_copy(copy)
-    messages = (sent, sent.replace(b"PublishedKeys", b"Provider"), sent[:-1], pickle.dumps(copy), b"")
-
-    assert [decode_copy(each, type(copy.settings)) for each in messages] == [copy, None, None, None, None]
-
-
 @on_loop
 async def test_a_copy_that_is_not_encrypted_for_its_request_is_not_used():
     async with pair() as nodes:
@@ -406,3 +356,315 @@ async def test_a_copy_that_is_not_encrypted_for_its_request_is_not_used():
             await until(lambda count=count: len(kept) > count)
 
         assert kept == [b"a copy", b"", b""]
+
+
+# -- single batches, from a worker of the leader or from a standby --
+
+ON_BOTH = pytest.mark.parametrize("on_standby", [False, True], ids=["leader", "standby"])
+
+
+class Sender:
+    """A node that submits writes.
+
+    Attributes:
+        batches: the number of writes in each batch that the leader has checked.
+    """
+
+    def __init__(self, leader, fake):
+        self.leader, self.fake, self.submissions = leader, fake, fake.vault.writes.submissions
+        self.batches = []
+        self._results = []
+        commit = leader.validation.commit
+        leader.validation.commit = lambda writes, *more: (self.batches.append(len(writes)), commit(writes, *more))
+
+    def submit(self, *writes):
+        for write in writes:
+            self._results.append([])
+            self.submissions.submit(write, self._results[-1].append)
+
+    @property
+    def has_results(self):
+        return any(self._results)
+
+    async def results(self):
+        """Wait for the only result of each write; an error becomes its text."""
+        await until(lambda: all(self._results))
+        await asyncio.sleep(0.1)
+        errors = [id(each) for (each,) in self._results if not isinstance(each, bool)]
+        assert len(set(errors)) == len(errors), "each client has its own error"
+        results, self._results = self._results, []
+        return [each if isinstance(each, bool) else rejection(each) for (each,) in results]
+
+    async def borrowed(self, name):
+        kept = []
+        self.submissions.borrow(self.leader.mount.uuid, name, kept.append)
+        await asyncio.sleep(0.1)
+        (message,) = kept
+        copy = decode_copy(message, Address)
+        return copy.thing if copy else message
+
+
+@asynccontextmanager
+async def sender(*, on_standby=True):
+    async with started_leader() as leader, started_standby(leader.fake) as standby:
+        yield Sender(leader, standby if on_standby else leader.fake)
+
+
+@ON_BOTH
+@on_loop
+async def test_each_write_of_a_batch_gets_its_own_result(on_standby):
+    async with sender(on_standby=on_standby) as node:
+        write = node.leader.write
+        (await node.leader.audit()).reject("response", "c")
+
+        node.submit(write("a", time_ns=0), write("b"), write("c"), write("b"), write("d"), write("e"))
+
+        assert await node.results() == [False, True, f"InternalError: {NOT_RECORDED}", False, True, True]
+        assert (node.leader.stored, node.batches) == (dict.fromkeys("bcde", 1), [6])
+
+
+@ON_BOTH
+@on_loop
+async def test_a_write_has_no_result_before_its_entry_is_committed(on_standby):
+    async with sender(on_standby=on_standby) as node:
+        replica = node.leader.fake.replica
+        replica.holds = True
+        node.submit(node.leader.write())
+        await asyncio.sleep(1)
+        assert (node.batches, node.has_results) == ([1], False)
+
+        replica.commit()
+
+        assert await node.results() == [True]
+
+
+@ON_BOTH
+@on_loop
+async def test_a_write_whose_entry_is_lost_is_sent_again_or_given_back(on_standby):
+    async with sender(on_standby=on_standby) as node:
+        replica = node.leader.fake.replica
+        replica.holds = True
+        node.submit(node.leader.write("a"), node.leader.write("b"))
+        await until(lambda: node.batches)
+
+        replica.holds = False
+        replica.lose()
+
+        assert await node.results() == [on_standby] * 2
+        assert node.leader.stored == ({"a": 1, "b": 1} if on_standby else {})
+
+
+@ON_BOTH
+@on_loop
+async def test_a_write_with_an_unknown_outcome_is_neither_acknowledged_nor_given_back(on_standby):
+    async with sender(on_standby=on_standby) as node:
+        node.leader.fake.replica.holds = True
+        node.submit(node.leader.write("a"), node.leader.write("b"))
+        await until(lambda: node.batches)
+
+        node.leader.fake.clock.advance(SETTLE_SECONDS_MAX + 1)
+        node.leader.fake.store.start()
+        await asyncio.sleep(1)
+        node.fake.clock.advance(HOLD_SECONDS_MAX)
+
+        assert (await node.results(), node.batches) == ([f"Unavailable: {UNKNOWN_OUTCOME}"] * 2, [2])
+
+
+@pytest.mark.parametrize(
+    ("on_standby", "error"), [(False, RuntimeError()), (False, SystemExit()), (True, RuntimeError())]
+)
+@on_loop
+async def test_a_write_is_not_given_back_after_a_failure_that_may_follow_its_proposal(on_standby, error):
+    async with sender(on_standby=on_standby) as node:
+        node.leader.validation.commit = raising(error)
+
+        node.submit(node.leader.write("a"), node.leader.write("b"))
+
+        assert await node.results() == ["InternalError: internal error"] * 2
+
+
+@on_loop
+async def test_a_failure_after_the_results_gives_no_second_ones():
+    async with sender(on_standby=False) as node:
+        commit = node.leader.validation.commit
+        node.leader.validation.commit = lambda *arguments: raising(RuntimeError())(commit(*arguments))
+
+        node.submit(node.leader.write())
+
+        assert await node.results() == ["InternalError: internal error"]
+
+
+@on_loop
+async def test_a_standby_without_a_leader_rejects_its_writes_at_last():
+    async with sender() as node:
+        node.submit(node.leader.write())
+        node.leader.fake.replica.follow()
+        await asyncio.sleep(1)
+
+        node.fake.clock.advance(HOLD_SECONDS_MAX)
+
+        assert await node.results() == [f"Unavailable: {NO_LEADER}"]
+
+
+@on_loop
+async def test_a_standby_that_becomes_the_leader_gives_its_waiting_writes_back():
+    async with sender() as node:
+        node.submit(node.leader.write())
+        node.leader.fake.replica.follow()
+        await asyncio.sleep(1)
+
+        node.fake.replica.term = node.leader.fake.replica.term
+        node.fake.replica.lead()
+
+        assert (await node.results(), node.leader.stored) == ([False], {})
+
+
+@on_loop
+async def test_a_standby_that_stops_does_not_give_back_the_writes_that_it_has_sent():
+    async with sender() as node:
+        node.leader.fake.replica.holds = True
+        node.submit(node.leader.write())
+        await until(lambda: node.batches)
+
+        await node.fake.vault.stop()
+
+        assert await node.results() == [f"Unavailable: {STOPPING}"]
+        node.leader.fake.replica.commit()
+
+
+@ON_BOTH
+@on_loop
+async def test_a_node_that_stops_gives_back_its_open_batch(on_standby):
+    async with sender(on_standby=on_standby) as node:
+        node.submit(node.leader.write())
+
+        await node.fake.vault.stop()
+
+        assert (await node.results(), node.batches) == ([False], [])
+
+
+@on_loop
+async def test_the_writes_of_a_batch_that_the_leader_cannot_read_are_given_back():
+    async with sender() as node:
+        node.submit(node.leader.write("a"), node.leader.write("b", time_ns="of another version"))
+
+        assert (await node.results(), node.leader.stored) == ([False, False], {})
+
+
+@pytest.mark.parametrize(
+    ("version", "leader_protocol", "is_possible"),
+    [
+        (PROTOCOL, PROTOCOL, True),
+        (PROTOCOL, None, True),
+        (Feature.PREPARED_WRITES.version, PROTOCOL, True),
+        (Feature.PREPARED_WRITES.version - 1, PROTOCOL, False),
+        (Feature.PREPARED_WRITES.version, PROTOCOL - 1, False),
+        (Feature.PREPARED_WRITES.version, None, False),
+    ],
+)
+@on_loop
+async def test_a_batch_needs_the_cluster_version_and_a_leader_that_cannot_be_older(
+    version, leader_protocol, is_possible
+):
+    async with sender() as node:
+        node.fake.replica.recorded_version, node.leader.fake.replica.protocol = version, leader_protocol
+        if leader_protocol is None:
+            node.leader.fake.replica.follow()
+
+        assert node.submissions.is_possible == is_possible
+
+
+@pytest.mark.parametrize(
+    ("sizes", "batches"),
+    [
+        ([0] * (BATCH_WRITES_MAX + 2), [BATCH_WRITES_MAX, 2]),
+        ([ENTRY_BYTES_FULL - 2, 1, 1, 1], [3, 1]),
+        ([1, 2 * ENTRY_BYTES_FULL, 1], [1, 1, 1]),
+    ],
+    ids=["many", "full", "oversized"],
+)
+@on_loop
+async def test_a_full_batch_is_sent_and_the_next_write_begins_another(sizes, batches):
+    async with sender() as node:
+        refused = node.leader.write(puts=[], time_ns=0)
+
+        node.submit(*(msgspec.structs.replace(refused, events=[bytes(size)]) for size in sizes))
+
+        assert (await node.results(), node.batches) == ([False] * len(sizes), batches)
+
+
+@pytest.mark.parametrize(
+    ("on_standby", "seconds", "batches"),
+    [(True, 0, [8]), (True, 0.6 * BATCH_SECONDS_MAX, [4, 4]), (False, 0, [2, 2, 2, 2])],
+)
+@on_loop
+async def test_only_a_standby_keeps_a_young_batch_open_while_each_iteration_adds_to_it(on_standby, seconds, batches):
+    async with sender(on_standby=on_standby) as node:
+        refused = node.leader.write(time_ns=0)
+        for _ in range(4):
+            node.submit(refused, refused)
+            node.fake.clock.advance(seconds)
+            await asyncio.sleep(0)
+
+        assert (await node.results(), node.batches) == ([False] * 8, batches)
+
+
+@on_loop
+async def test_a_lone_write_is_sent_in_the_next_iteration():
+    async with sender() as node:
+        for _ in range(2):
+            node.submit(node.leader.write(time_ns=0))
+            await asyncio.sleep(0)
+
+        assert (await node.results(), node.batches) == ([False, False], [1, 1])
+
+
+@on_loop
+async def test_only_a_standby_uses_and_changes_its_estimate_of_the_leaders_time():
+    async with sender() as node:
+        assert node.submissions.clock_shift_ns == 0
+        node.fake.clock.advance(5)
+        node.submit(node.leader.write())
+        await node.results()
+        assert node.submissions.clock_shift_ns == -5 * 10**9
+        write, replica = node.leader.write(), node.fake.replica
+
+        node.leader.fake.replica.follow()
+        replica.term = node.leader.fake.replica.term
+        replica.lead()
+        node.submit(write)
+        await node.results()
+
+        assert node.submissions.clock_shift_ns == 0
+        replica.follow()
+        assert node.submissions.clock_shift_ns == -5 * 10**9
+
+
+@ON_BOTH
+@on_loop
+async def test_a_node_borrows_the_open_resources_of_the_leader(on_standby):
+    async with sender(on_standby=on_standby) as node:
+        node.leader.open("open")
+
+        assert [await node.borrowed(name) for name in ("open", "closed")] == [Names(["ann"]), b""]
+
+
+HINDRANCES = {
+    "no leader": lambda node: node.leader.fake.replica.follow(),
+    "sealed leader": lambda node: node.leader.fake.vault.seal(),
+    "sealed standby": lambda node: node.fake.vault.seal(),
+    "standby sealed meanwhile": lambda node: asyncio.get_running_loop().call_soon(node.fake.vault.seal),
+    "other rules": lambda node: setattr(node.fake.pipeline, "limits", Limits(60, 60)),
+    "older cluster": lambda node: setattr(node.fake.replica, "recorded_version", Feature.PREPARED_WRITES.version - 1),
+}
+
+
+@pytest.mark.parametrize("hinder", HINDRANCES.values(), ids=HINDRANCES)
+@on_loop
+async def test_a_standby_that_cannot_borrow_gets_no_copy(hinder):
+    async with sender() as node:
+        node.leader.open("open")
+
+        hinder(node)
+
+        assert await node.borrowed("open") == b""

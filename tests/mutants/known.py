@@ -137,6 +137,20 @@ KNOWN = [
     ("conclave/core/node/validation.py", "done(outcome)\n", "done(_response_with(verdicts))\n"),
     ("conclave/core/node/validation.py", "final = [Verdict.REDO] * len(writes)", "final = verdicts.verdicts"),
     ("conclave/core/node/validation.py", "Attempt(request_id,", 'Attempt(b"",'),
+    # A prepared login skips its second factor, or the rate limit of its role.
+    ("conclave/core/request/pipeline.py", "if is_enforced(view):", "if is_enforced(view) and not preparation:"),
+    (
+        "conclave/core/request/pipeline.py",
+        "self._has_uncounted_limit(login, context)",
+        "not preparation and self._has_uncounted_limit(login, context)",
+    ),
+    # A prepared login passes a stored lockout, or one that the leader has in memory.
+    ("conclave/core/login/lockout.py", " or is_stored(names[0], context)", ""),
+    ("conclave/core/login/lockout.py", "self.checked = (context.mount.accessor, names[0])", "pass"),
+    # A new leader ignores the stored lockouts.
+    ("conclave/core/login/lockout.py", "(not self.is_empty or has_stored_lockouts(context))", "not self.is_empty"),
+    # A wrong guess that began before the lockout is told apart from a right one.
+    ("conclave/core/login/lockout.py", "if locked:", "if False:"),
     # The others attack the guarantees of docs/internals/core.md, in about their order.
     ("cluster/raft/follower.py", "raft.vote == message.source", "raft.vote == message.source or message.forced"),
     (

@@ -45,7 +45,8 @@ PARTS = {
         + _in("conclave/core/request/approvals", "approvers holding"),
         _in("tests/core/request", "test_approvals test_approvers test_handlers test_holding test_logins test_pipeline")
         + _in("tests/core/request", "test_namespace_routing test_read_batches test_reading test_remembered")
-        + _in("tests/core/request", "test_wrapping"),
+        + _in("tests/core/request", "test_wrapping")
+        + _in("tests/core", "test_preparable_routes"),
     ),
     "writes": Part(
         _in("conclave/core/node", "execution response_cache writes"),
@@ -57,6 +58,7 @@ PARTS = {
         + _in("tests", "core/node/test_submissions core/node/test_validation core/state/test_derived")
         + _in("tests/workers/pool", "test_validation"),
     ),
+    "lockout": Part(_in("conclave/core/login", "lockout"), _in("tests/core/login", "test_lockout test_lockout_steps")),
 }
 FILES = [file for part in PARTS.values() for file in part.files]
 TESTS = [path for part in PARTS.values() for path in part.tests.split()]

@@ -6,10 +6,10 @@ from typing import Annotated
 
 from msgspec import Struct
 
-from conclave.core.context.request_context import RequestContext
+from conclave.cluster.features import PROTOCOL
+from conclave.core.prepared.preparer import Basis
 from conclave.core.request.pipeline import call_handler
-from conclave.core.request.request_audit import DeferredAudit
-from conclave.sdk.engine import Engine, Response, operation
+from conclave.sdk.engine import Engine, Operation, Response, operation
 from conclave.sdk.fields.marks import ignored
 from tests.clients import client
 from tests.support.fakes import request_for
@@ -25,6 +25,7 @@ class Scripted(Engine):
     """Each handler returns `script(ctx)`, and adds its context to `calls`."""
 
     type = "scripted"
+    preparable = frozenset({"prepared"})
 
     def __init__(self):
         self.script = lambda _: Response({"a": 1})
@@ -39,6 +40,12 @@ class Scripted(Engine):
         """Run it in an ordinary function."""
         self.calls.append(ctx)
         return self.script(ctx)
+
+    @operation("prepared", update=True)
+    @operation("open-prepared", update=True, authenticated=False)
+    def prepared(self, ctx):
+        """Run it in a function that may be prepared."""
+        return self.now(ctx)
 
     @operation("later", update=True)
     @operation("open-later", update=True, authenticated=False)
@@ -84,11 +91,12 @@ def routed(vault, kind, path, fields=None, **more):
     return vault.fake.pipeline.planner.route(request, vault.fake.view())
 
 
-def prepared(vault, route):
-    """Run a handler as the node's `Preparer` would. Return the response, and the login that the leader must check."""
-    preparer, pipeline = vault.fake.vault.writes.preparer, vault.fake.pipeline
-    context = RequestContext(*route, pipeline.authorize(*route, DeferredAudit()), preparer._runtime)
-    return pipeline.run_handler(context, preparer._preparation), preparer._preparation.lockouts.checked
+def prepared(vault, path="s/prepared", fields=None, **more):
+    """Return a write as the node's `Preparer` prepares it, without committing it."""
+    fake = vault.fake
+    request = request_for(Operation.UPDATE, path, fields, **({"token": fake.root} | more))
+    basis = Basis(fake.overlay, fake.view().barrier, fake.store.now_ns(), b"", None, PROTOCOL)
+    return fake.vault.writes.preparer.prepare(request, basis)
 
 
 class Onlooker:

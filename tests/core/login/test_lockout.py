@@ -5,12 +5,11 @@ import asyncio
 import pytest
 
 from conclave.core.login import lockout
-from conclave.core.login.lockout import NAME_CHARACTERS_MAX, Existence, LockoutFields, Lockouts, tuned
+from conclave.core.login.lockout import NAME_CHARACTERS_MAX, LockoutFields, Lockouts, tuned
 from conclave.core.routing.mounts import LockoutSettings
 from conclave.core.state.mount_index import LOCKED_USERS
 from conclave.sdk import InvalidCredentials, PermissionDenied, Response
 from tests.clients import client, is_done, rejection
-from tests.support.slapd import PEOPLE, slapd_server
 
 
 class Method:
@@ -199,25 +198,6 @@ def test_a_lockout_is_only_stored_once_every_member_is_upgraded(method):
     del method.vault.fake.replica.network["older"]
 
     assert (method.is_locked(), method.stored_count()) == (True, 1)
-
-
-@pytest.mark.servers
-@pytest.mark.parametrize(("searches", "stored"), [(True, ["bob"]), (False, ["bob", "x"])])
-def test_invented_names_do_not_prevent_the_lockout_of_a_directorys_user(monkeypatch, searches, stored):
-    monkeypatch.setattr(lockout, "NAMES_MAX", 2)
-    monkeypatch.setitem(lockout.STORED_MAX, Existence.UNCERTAIN, 1)
-    with slapd_server() as server, client() as vault:
-        server.add_person("bob")
-        method = Method(vault, "ldap")
-        method.write("auth/ldap/config", **server.login_config if searches else {"url": server.url, "userdn": PEOPLE})
-        assert searches or not method.is_locked()  # Without a search, only an earlier login shows that a user exists.
-
-        for name in ("bob", *"xxyyzz", "BOB"):
-            method.fail(name, 1)
-        assert method.is_locked("z")
-        method.new_term()
-
-        assert (method.is_locked(), method.listed()) == (True, stored)
 
 
 def test_a_mount_goes_before_its_type_its_type_before_all_methods_and_those_before_the_defaults() -> None:

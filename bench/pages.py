@@ -28,6 +28,7 @@ ROOT: Final = Path(__file__).parents[1]
 PAGES: Final = (ROOT / "docs/reference/performance.md", ROOT / "README.md")
 FOLDER: Final = "page"
 PARTS: Final = {
+    "latency": "bench.fleet.latency",
     "fleet": "bench.fleet",
     "fleet-variants": "bench.fleet.variants",
     "headline": "bench.comparisons.headline --operations read read-root encrypt write-64 approle",
@@ -37,7 +38,7 @@ PARTS: Final = {
     "sweep": "bench.sweep",
 }
 """The command for each result, by the result's name."""
-OWN_ORIGIN: Final = ("sweep",)
+OWN_ORIGIN: Final = ("latency", "sweep")
 """Parts whose section names its own commit and machine. They can be recorded without the others."""
 NOT_MEASURED: Final = "Not measured: run `make bench NAME=page`.\n"
 _BLOCK: Final = re.compile(r"(<!-- figures: (.+?) -->\n).*?(<!-- end -->)", re.DOTALL)
@@ -51,6 +52,12 @@ def main(words: Sequence[str]) -> int:
     arguments = parser.parse_args(words)
     failed = [name for name in arguments.parts if not _measure(name, is_noisy=arguments.noisy)]
     return write(failed)
+
+
+def publish(name: str) -> int:
+    """Write the pages with a part of `OWN_ORIGIN` that was just recorded alone. Return the exit code."""
+    _save(name, RESULTS / f"{name}.json")
+    return write()
 
 
 def write(failed: Sequence[str] = ()) -> int:
@@ -71,11 +78,11 @@ def _measure(name: str, *, is_noisy: bool) -> bool:
     status = subprocess.call([sys.executable, "-m", *PARTS[name].split(), *(["--noisy"] if is_noisy else [])])
     say(f"{name}: {'failed' if status else 'done'} after {time.monotonic() - began:.0f} s")
     if status == 0:
-        save(name, RESULTS / f"local-{name}.json")
+        _save(name, RESULTS / f"local-{name}.json")
     return status == 0
 
 
-def save(name: str, file: Path) -> None:
+def _save(name: str, file: Path) -> None:
     """Move the file of a result to its place as a part of the page."""
     (RESULTS / FOLDER).mkdir(exist_ok=True)
     moved = file.replace(RESULTS / FOLDER / f"{name}.json")
@@ -96,7 +103,7 @@ def filled(text: str, results: Mapping[str, Result]) -> str:
 
 
 def _block(name: str, results: Mapping[str, Result]) -> str:
-    """`name` is "origin", "summary", "encryption", or a part and either "origin" or the number of one of its tables."""
+    """`name` is "origin", "summary", "encryption", "typical", or a part and either "origin" or a table's number."""
     if not results:
         return NOT_MEASURED
     if name == "origin":
@@ -107,6 +114,9 @@ def _block(name: str, results: Mapping[str, Result]) -> str:
         )
     if name == "encryption":
         return _encryption(results["barrier"])
+    if name == "typical":
+        families = msgspec.convert(results["sweep"].figures["tables"][0], Table)
+        return Table(families.heads, families.rows[:1]).as_markdown()
     part, number = name.split()
     if number == "origin":
         return _origin(results[part])
@@ -117,9 +127,12 @@ def _block(name: str, results: Mapping[str, Result]) -> str:
 def _origin(result: Result) -> str:
     machine = result.machine
     peers = ", ".join(machine[each.name].partition(" (")[0] for each in PEERS)
+    warning = (
+        " · **with `--noisy`: other programs may have distorted these figures**" if result.settings.get("noisy") else ""
+    )
     return (
         f"> {machine['cpu']}, {machine['cores']} cores · Python {machine['python']}, {peers} · "
-        f"{machine['time'][:10]}, commit {machine['commit'] or 'unknown'}\n"
+        f"{machine['time'][:10]}, commit {machine['commit'] or 'unknown'}{warning}\n"
     )
 
 

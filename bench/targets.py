@@ -63,6 +63,9 @@ BENCHMARKS: Final = {
         (*_PEERS, "kube-apiserver"),
         is_recorded=False,
     ),
+    "latency": Benchmark(
+        "the latency at quiet and ordinary rates, beside Vault and OpenBao", ["bench.fleet.latency"], ("vault",), _SOME
+    ),
     "fleet": Benchmark(
         "500 applications with TLS and audit, beside Vault and OpenBao", ["bench.fleet"], ("vault", "kube-apiserver")
     ),

@@ -5,24 +5,17 @@ reads       a random token reads a random secret of its application
 mix         reads, token lookups, renewals, logins and writes
 starts      a new pod: TLS handshake, jwt login, mount lookup and three reads
 kubernetes  the same with the `kubernetes` method and a real API server
-
-Idle nodes are measured before these workloads, and a single client after them.
 """
 
 import argparse
-from typing import Any, Final
-
-import uvloop
+from typing import Any
 
 from bench.comparisons import running
-from bench.fleet import quiet, report, rounds
+from bench.fleet import report, rounds
 from bench.fleet.applications import Variant, temporary_fleets
 from bench.harness.clusters import DEFAULT, OPENBAO, PEERS
 from bench.reporting import results
 from bench.reporting.peers import TITLES
-
-REQUESTS_PER_ROUND: Final = 10
-"""Of the single client, for each operation and node."""
 
 
 def main() -> None:
@@ -47,11 +40,9 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     with temporary_fleets(
         [Variant(TITLES.get(each.name, each.name), each, arguments.apps, arguments.namespaces) for each in programs]
     ) as fleets:
-        idle = quiet.idle(fleets, arguments.rounds * arguments.seconds)
         measured = rounds.measure(fleets, arguments)
         tables = [report.rates(measured), report.costs(measured), report.sizes(fleets)]
-        one_client = uvloop.run(quiet.one_client(fleets, arguments.rounds * REQUESTS_PER_ROUND))
-        return {"tables": [*tables, report.rates_on_all_nodes(measured), one_client, idle], "series": measured}
+        return {"tables": [*tables, report.rates_on_all_nodes(measured)], "series": measured}
 
 
 if __name__ == "__main__":

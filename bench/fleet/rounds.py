@@ -13,8 +13,8 @@ import shutil
 import statistics
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import AsyncExitStack, closing, nullcontext
-from typing import Final, NamedTuple
+from contextlib import AsyncExitStack, closing, contextmanager, nullcontext
+from typing import Final, NamedTuple, Protocol
 
 import uvloop
 from msgspec import Struct
@@ -63,6 +63,12 @@ class Series(Struct):
         return (max(rates) - min(rates)) / self.median.rate
 
 
+class Fallible(Protocol):
+    """Figures that a peer's error makes invalid."""
+
+    error: str
+
+
 def new_parser(module: str, description: str | None) -> argparse.ArgumentParser:
     """Return a parser with the arguments that `measure` reads."""
     parser = results.new_parser(module, description)
@@ -96,14 +102,14 @@ def measure(fleets: Sequence[Fleet], arguments: argparse.Namespace) -> list[Seri
     measured = _measure_workload(COLD, fleets, arguments) if COLD in arguments.workloads else []
     warm = [each for each in arguments.workloads if each != COLD]
     for fleet in fleets if warm else ():
-        _warm_up(fleet, arguments.clients, arguments.warm_up * len(fleet.applications))
+        warm_up(fleet, arguments.clients, arguments.warm_up * len(fleet.applications))
     for workload in warm:
         with kubernetes_logins(fleets) if workload == KUBERNETES else nullcontext():
             measured += _measure_workload(workload, fleets, arguments)
     return measured
 
 
-def _warm_up(fleet: Fleet, clients: int, reads: int) -> None:
+def warm_up(fleet: Fleet, clients: int, reads: int) -> None:
     """Fill the caches. A fixed time would compare the steady state of a small fleet with the start of a large one."""
     series = Series("reads", fleet.variant.name, "all")
     while not series.error and 2 * sum(each.rate for each in series.turns) < reads:
@@ -128,12 +134,23 @@ def _measure_workload(workload: str, fleets: Sequence[Fleet], arguments: argpars
 def add_turn(series: Series, fleet: Fleet, clients: int, seconds: float) -> None:
     """Measure one more turn of a series, or record a peer's error."""
     fleet.load_state()
-    try:
+    with noting_errors(series, fleet, series.workload):
         series.turns.append(uvloop.run(_measure_turn(series, fleet, clients, seconds)))
+
+
+@contextmanager
+def noting_errors(figures: Fallible, fleet: Fleet, workload: str) -> Iterator[None]:
+    """Keep a peer's wrong or missing response in `figures`.
+
+    Raises:
+        LoadFailed: the fleet is Conclave's.
+    """
+    try:
+        yield
     except (LoadFailed, OSError) as error:
-        series.error = str(error) or repr(error)
+        figures.error = str(error) or repr(error)
         if fleet.variant.program not in PEERS:
-            raise LoadFailed(f"{series.fleet}, {series.workload}: {series.error}") from error
+            raise LoadFailed(f"{fleet.variant.name}, {workload}: {figures.error}") from error
 
 
 async def _measure_turn(series: Series, fleet: Fleet, client_count: int, seconds: float) -> Turn:

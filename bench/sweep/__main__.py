@@ -35,10 +35,7 @@ def main() -> int:
         parser.error(f"no such operation; there are: {'; '.join(each.name for each in OPERATIONS)}")
     running.require_peers(parser)
     results.run("sweep", arguments, _measure, DEFAULT.workers)
-    if not arguments.record:
-        return 0
-    pages.save("sweep", results.RESULTS / "sweep.json")
-    return pages.write()
+    return pages.publish("sweep") if arguments.record else 0
 
 
 def _chosen(arguments: argparse.Namespace) -> list[Operation]:

@@ -4,7 +4,6 @@ import json
 from dataclasses import replace
 
 import pytest
-import uvloop
 
 from bench.fleet import quiet, report, rounds
 from bench.fleet.applications import AUDIT_FILE, SECRETS, Variant, temporary_fleets
@@ -75,7 +74,6 @@ def test_the_workloads_run_on_real_nodes_and_notice_wrong_responses():
         assert len(reads) == len(set(dict(reads).values())) == SECRETS
 
         assert quiet.idle([fleet], 0.01).rows
-        assert uvloop.run(quiet.one_client([fleet], 1)).rows
         assert run("mix", fleet).turns
         assert run("starts", fleet).turns
         assert fleet.audit_bytes()

@@ -56,10 +56,26 @@ def test_a_part_that_names_its_own_origin_may_be_from_another_commit(run, monkey
     assert run("--parts", "b", commit="another", time="2027")[0] == 0
 
 
+def test_a_part_that_was_recorded_alone_replaces_its_tables(run, tmp_path):
+    run()
+    result = results.Result("", {}, "1", MACHINE, {"tables": [TABLE | {"rows": [["new", 1, 2]]}]})
+    (tmp_path / "b.json").write_bytes(msgspec.json.encode(result))
+
+    assert pages.publish("b") == 0
+    assert "| new | 1 | 2 |" in (tmp_path / "page.md").read_text()
+
+
 def test_the_origin_of_a_part_is_that_of_its_own_result():
     saved = {name: results.Result("", {}, "1", MACHINE | {"commit": name * 3}, {}) for name in ("fleet", "b")}
 
     assert "commit bbb" in pages.filled("<!-- figures: b origin -->\n<!-- end -->", saved)
+
+
+@pytest.mark.parametrize("is_noisy", [False, True])
+def test_the_origin_warns_of_a_run_without_the_checks_for_noise(is_noisy):
+    saved = {"b": results.Result("", {"noisy": is_noisy}, "1", MACHINE, {})}
+
+    assert ("--noisy" in pages.filled("<!-- figures: b origin -->\n<!-- end -->", saved)) == is_noisy
 
 
 @pytest.mark.parametrize("page", pages.PAGES, ids=lambda page: page.name)

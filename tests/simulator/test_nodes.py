@@ -13,7 +13,7 @@ from conclave.cluster.replica import NodeState
 from tests.simulator.nodes.faults import Faults
 from tests.simulator.nodes.loop import Process, Stuck, VirtualLoop
 from tests.simulator.nodes.mutations import MUTATIONS, seeds_until_noticed
-from tests.simulator.nodes.play import DAMAGE_SEEDS, outcome_of, play
+from tests.simulator.nodes.play import DAMAGE_SEEDS, must_live, outcome_of, play
 from tests.simulator.nodes.server import Server
 from tests.simulator.nodes.world import World, faults_of
 
@@ -38,6 +38,20 @@ def test_whole_nodes_break_no_stickiness_in_any_seed(first: int) -> None:
     failures = [outcome.line for seed in range(first, first + PORTION_SEEDS) if (outcome := play(seed)).failure]
 
     assert not failures, "\n".join(failures)
+
+
+def test_a_second_probe_of_a_healed_cluster_is_a_new_write() -> None:
+    world = World(SEED)
+
+    async def probe_twice() -> None:
+        await world.found(3, Faults())
+        await must_live(world)
+        await must_live(world)
+
+    outcome = outcome_of(SEED, world, probe_twice())
+
+    assert not outcome.failure, outcome.line
+    assert len(world.checkers._executed) == len(world.checkers.history) == 2
 
 
 def test_some_seeds_of_whole_nodes_repair_a_state() -> None:

@@ -4,10 +4,9 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
 from tests.simulator.linearizability import NotLinearizable, SearchTooLong, check
-from tests.simulator.nodes.clients import Client
 from tests.simulator.nodes.disturbances import damage_states, disturb
 from tests.simulator.nodes.loop import Stuck
-from tests.simulator.nodes.world import CLIENTS, Broken, World
+from tests.simulator.nodes.world import Broken, World
 from tests.simulator.play import Outcome
 
 PLAY_SECONDS: Final = 10.0
@@ -71,12 +70,12 @@ async def _story(world: World, play_seconds: float, *, has_damage: bool) -> None
 async def must_live(world: World) -> None:
     """Raise `Broken` unless a write commits soon, and all members hold the same."""
     deadline = world.loop.time() + LIVE_SECONDS_MAX
-    probe, has_written = Client(CLIENTS + 1, world), False
+    has_written = False
     while world.loop.time() < deadline:
         await world.wait(0.1)
         await world.settle()
         world.operations["probe"] = 0
-        has_written = has_written or await probe.operate("probe", is_write=True)
+        has_written = has_written or await world.probe.operate("probe", is_write=True)
         if has_written and world.has_converged():
             return
     state = "; ".join(

@@ -51,6 +51,7 @@ class World:
         happened: how often, by kind.
         operations: of clients, by key.
         is_operated: whether an operator changes the membership; there is one operator.
+        probe: the client that tests the healed cluster. A second one with its number would seem to repeat its requests.
     """
 
     machines: type[Server] = Server
@@ -70,6 +71,7 @@ class World:
         self.servers: list[Server] = []
         self.is_healing = False
         self.is_operated = False
+        self.probe = Client(CLIENTS + 1, self)
         self._trace = trace
         self._authority_key: bytes | None = None
         self.watch: logging.Handler = LogWatch(self.checkers, self.note)

@@ -30,7 +30,7 @@ _EVERY = [
     # Whole clusters in one process, often with a bucket.
     (0, "cluster/membership/test_authority_over_tls core/context/test_cache_agreement"),
     (0, "core/node/test_leadership_at_random simulator/test_determinism simulator/test_nodes"),
-    (0, "simulator/test_standbys simulator/test_stores system/replication/test_rewinds system/test_transitions"),
+    (0, "simulator/test_prepared simulator/test_stores system/replication/test_rewinds system/test_transitions"),
     (12, "cli/test_kv_trees cli/test_replication simulator/ system/backup/ system/keys/ system/replication/"),
     (6, "cluster/external/ cluster/membership/test_renewal cluster/node/ cluster/test_replica.py"),
     (6, "core/background/test_comparison storage/archive/ system/test_clock_steps system/importing/"),

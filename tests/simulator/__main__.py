@@ -21,15 +21,14 @@ from tests.simulator.disasters.play import play as play_disasters
 from tests.simulator.gate import judge_all
 from tests.simulator.nodes.mutations import judge_all as judge_nodes
 from tests.simulator.nodes.play import play as play_nodes
-from tests.simulator.nodes.with_workers import play as play_workers
-from tests.simulator.nodes.worker_mutations import judge_all as judge_workers
 from tests.simulator.nodes.world import faults_of as faults_of_nodes
 from tests.simulator.play import Outcome, play, summary
+from tests.simulator.prepared.mutations import judge_standbys, judge_workers
+from tests.simulator.prepared.standbys import play as play_standbys
+from tests.simulator.prepared.workers import play as play_workers
 from tests.simulator.rotations.mutations import judge_all as judge_rotations
 from tests.simulator.rotations.play import coverage
 from tests.simulator.rotations.play import play as play_rotations
-from tests.simulator.standby_mutations import judge_all as judge_standbys
-from tests.simulator.standbys import play as play_standbys
 from tests.simulator.stores.mutations import judge_all as judge_stores
 from tests.simulator.stores.play import play as play_stores
 from tests.simulator.vaults import play as play_vaults
@@ -59,7 +58,9 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--seed", type=int, metavar="S", help="only this seed")
     parser.add_argument("--trace", action="store_true", help="with --seed: print everything that happens")
     parser.add_argument("--nodes", action="store_true", help="play whole nodes instead of cores")
-    parser.add_argument("--workers", action="store_true", help="play whole nodes with lagging workers")
+    parser.add_argument(
+        "--workers", action="store_true", help="play whole nodes whose workers read, and prepare writes"
+    )
     parser.add_argument("--stores", action="store_true", help="play whole nodes on an external store")
     parser.add_argument("--vaults", action="store_true", help="play whole vaults whose key shares are changed")
     parser.add_argument("--accounts", action="store_true", help="play whole vaults that manage accounts elsewhere")

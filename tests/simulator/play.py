@@ -133,4 +133,12 @@ _TOLD = (
     "interruption",
     "override",
     "fetch",
+    "committed for a worker",
+    "refused for a worker",
+    "committed for a standby",
+    "refused for a standby",
+    "deferred by a leader",
+    "deferred by a standby",
+    "deferred by a worker",
+    "lost worker",
 )

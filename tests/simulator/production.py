@@ -16,7 +16,7 @@ from conclave.cluster.replica import ClusterNode, StateMachine
 from conclave.core.events.demand import want_events
 from conclave.core.levels import Level
 from conclave.core.local_node import Event
-from conclave.core.request.outcomes import Outcome
+from conclave.core.request.outcomes import Done, Outcome
 from conclave.core.state.state_machine import result_of
 from conclave.core.state.view import StateView
 from conclave.engines import REGISTRY as ENGINES
@@ -88,6 +88,10 @@ class VaultServer(Server):
     async def _begin(self) -> None:
         await self.whole.start()
 
+    def take(self, request: Request, done: Done) -> None:
+        """Take in a client's request."""
+        self.process.post(self.vault.handle, request, done)
+
     def view(self) -> StateView:
         """Return the committed state of its unsealed vault."""
         return self.vault.view(self.vault.serving_keys(), self.store.reading())
@@ -154,9 +158,7 @@ class ProductionWorld(World):
             if not response.done():
                 response.set_result(outcome)
 
-        server.process.post(
-            server.vault.handle, request, lambda outcome: self.loop.in_world(0.001, lambda: arrived(outcome))
-        )
+        server.take(request, lambda outcome: self.loop.in_world(0.001, lambda: arrived(outcome)))
         try:
             async with asyncio.timeout(PATIENCE_SECONDS):
                 outcome = await response

@@ -55,6 +55,20 @@ class Wire:
         self._receiver.data_received(b"".join(frames))
 
 
+def local_state_of(vault, mirror, boot_ns, newest_rules, slots):
+    """Return the state of a worker that has the engines of a vault, and gets each configuration at once."""
+    runtime = WorkerRuntime()
+    pipeline = Pipeline(vault.pipeline.engines, vault.pipeline.methods, runtime)
+    pipeline.install_system(WorkerSystem())
+
+    def use(generation):
+        local.use(generation, newest_rules())
+        runtime.use(newest_rules())
+
+    local = LocalState(mirror, pipeline, boot_ns, use, AuditFiles(slots))
+    return local
+
+
 class Worker(Client):
     """A client whose requests arrive at a worker. It must be created on the event loop, after a flush.
 
@@ -70,17 +84,9 @@ class Worker(Client):
         memory = mmap.mmap(-1, MEMORY_BYTES)
         self.feed = Feed(memory, fake.overlay, lambda: (0, 0))
         self.channel, theirs = Channel(), Channel()
-        runtime = WorkerRuntime()
-        pipeline = Pipeline(fake.pipeline.engines, fake.pipeline.methods, runtime)
-        pipeline.install_system(WorkerSystem())
         mirror = Mirror(memory, lambda: fake.overlay._state)
-        self.local = LocalState(
-            mirror,
-            pipeline,
-            fake.clock.wall_ns,
-            lambda number: (self.local.use(number, self._rules), runtime.use(self._rules)),
-            AuditFiles(Slots(fake.vault.audit_broker.share())),
-        )
+        slots = Slots(fake.vault.audit_broker.share())
+        self.local = local_state_of(fake.vault, mirror, fake.clock.wall_ns, lambda: self._rules, slots)
         self.wire = Wire(theirs)
         self.channel.connection_made(self.wire)
         theirs.connection_made(Wire(self.channel))

@@ -1,4 +1,4 @@
-"""Whole nodes with lagging workers: `python -m tests.simulator --workers`.
+"""Whole nodes with lagging workers: the reads of `python -m tests.simulator --workers`; `prepared/` has the writes.
 
 Workers keep running while their main process is frozen, and it may freeze in the middle of an iteration. That cannot be
 suspended here. Instead, its remaining frames, responses and writes to shared memory are held back until the process

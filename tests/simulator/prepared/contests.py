@@ -1,27 +1,33 @@
 """Requests whose result is wrong if the leader commits a prepared write that it should have refused.
 
-A contest judges only what a client sees. Requests that are sent to one standby at once travel in one batch.
+A contest judges only what a client sees. Of the requests that it sends to one node at once, the `Pacer` defers some, and
+several travel in one batch. In the end, each client looks for all that was acknowledged to it.
 """
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, TypeAlias
 
 from conclave.cluster.replica import NodeState
 from conclave.core.node.validation import AGE_NS_MAX
 from conclave.core.request.outcomes import Outcome
+from conclave.core.request.pacing import FIRST_WRITES, SLICE_WRITES
 from conclave.core.state.derived import REPEATED_READS_MAX
 from conclave.sdk.engine import Operation, Response
-from conclave.sdk.errors import Sealed, Unavailable
+from conclave.sdk.errors import InvalidRequest, NotFound, Sealed, Unavailable
 from conclave.sdk.importing.record import time_ns_of
 from tests.clients import auth_of
 from tests.simulator.production import VaultServer
 from tests.simulator.vaults import VaultWorld
 from tests.support.fakes import data_of
 
-BURST: Final = 4
+BURST: Final = FIRST_WRITES + 3
+FLOOD: Final = BURST + SLICE_WRITES
+"""Enough for a third slice."""
 LIMIT: Final = 2
 """The uses of a token or a secret id, the room in a quota, and the failed logins that lock a role."""
+LOGIN: Final = "auth/guarded/login"
 VALUE: Final = {"data": {"v": 1}}
 MAY_WRITE: Final = {"policy": 'path "secret/*" { capabilities = ["create", "update"] }'}
 MAY_READ: Final = {"policy": 'path "secret/*" { capabilities = ["read"] }'}
@@ -53,12 +59,15 @@ class Client:
         self.world = world
         self.rounds = self.granted = 0
         self.name = self._contest = contest
-        self._standby = world.any_server()
+        self._server = world.any_server()
+        self._written: defaultdict[str, list[Outcome | None]] = defaultdict(list)
+        self._tokens: list[str] = []
 
-    def begin_round(self) -> None:
-        """Take a new name, and choose a standby."""
-        standbys = [each for each in self.world.servers if each.node_state is NodeState.FOLLOWER]
-        self._standby = self.world.random.choice(standbys or self.world.servers)
+    def begin_round(self, leader_share: float) -> None:
+        """Take a new name, and choose a node."""
+        state = NodeState.LEADER if self.world.random.random() < leader_share else NodeState.FOLLOWER
+        fitting = [each for each in self.world.servers if each.node_state is state]
+        self._server = self.world.random.choice(fitting or self.world.servers)
         self.rounds += 1
         self.name = f"{self._contest}-{self.rounds}"
 
@@ -87,10 +96,15 @@ class Client:
         return str(auth_of(made).client_token)
 
     async def send(self, path: str, fields: Any, token: str = "", server: VaultServer | None = None) -> Outcome | None:
-        """Write, by default through the standby. A secret must get the leader's time, whatever other clocks show."""
+        """Write, by default through the round's node. A secret must get the leader's time, whatever other clocks show."""
         reign, began_ns = self.reign(), self._leader_ns()
         offsets = [(each.offsets_ns, len(each.offsets_ns) - 1) for each in self.world.servers]
-        outcome = await self.world.ask(server or self._standby, Operation.UPDATE, path, fields, token)
+        outcome = await self.world.ask(server or self._server, Operation.UPDATE, path, fields, token)
+        self.world.checkers.writes += isinstance(outcome, Response)
+        if path.startswith("secret/"):
+            self._written[path].append(outcome)
+        elif isinstance(outcome, Response):
+            self._tokens.append(auth_of(outcome).client_token)
         if isinstance(outcome, Response) and path.startswith("secret/") and reign and reign == self.reign():
             written_ns = time_ns_of(data_of(outcome)["created_time"])
             # The response has a date, by the wall clock of the node that has run the handler.
@@ -103,9 +117,29 @@ class Client:
         return next((each.store.now_ns() for each in self.world.servers if each is self.world.leader), 0)
 
     async def burst(self, paths: Sequence[str], fields: Any, token: str = "") -> list[Outcome | None]:
-        """Write at once: most through the standby, and the last through any node."""
+        """Write at once: most through the round's node, and the last through any node."""
         most = (self.send(path, fields, token) for path in paths[:-1])
         return await asyncio.gather(*most, self.send(paths[-1], fields, token, self.world.any_server()))
+
+    async def look_back(self) -> None:
+        """Check that each acknowledged write has made one version, no rejected one has, and each token works."""
+        for path, outcomes in self._written.items():
+            given = [data_of(each)["version"] for each in _responses(outcomes)]
+            found = await self._read(path)
+            newest = 0 if isinstance(found, NotFound) else data_of(found)["metadata"]["version"]
+            self.expect(len(set(given)) == len(given), f"a version of {path} was acknowledged twice: {given}")
+            self.expect(max(given, default=0) <= newest, f"{path} has lost a write: it has {newest} of {given}")
+            self.expect_successes(outcomes, newest, f"writes to {path}")
+        for token in self._tokens:
+            self.expect(isinstance(await self._read("auth/token/lookup-self", token), Response), "a token is lost")
+
+    async def _read(self, path: str, token: str = "") -> Outcome:
+        while True:
+            outcome = await self.world.ask(self.world.any_server(), Operation.READ, path, None, token)
+            if outcome is not None and not _is_unknown(outcome):
+                self.world.checkers.reads += 1
+                return outcome
+            await asyncio.sleep(0.1)
 
     def expect(self, holds: bool, otherwise: str) -> None:
         """Fail the seed unless something holds."""
@@ -130,12 +164,15 @@ def _responses(outcomes: Sequence[Outcome | None]) -> list[Response]:
 async def versions(client: Client) -> None:
     """Each write to a secret makes exactly one version."""
     path = f"secret/data/{client.name}"
-    outcomes = [*await client.burst([path] * BURST, VALUE), await client.send(path, VALUE)]
-    given = [data_of(each)["version"] for each in _responses(outcomes)]
-    client.expect(len(set(given)) == len(given), f"a version was acknowledged twice: {given}")
-    if given:
-        newest = data_of(await client.arrange(path, None, Operation.READ))["metadata"]["version"]
-        client.expect(len(given) <= newest <= len(outcomes), f"{len(outcomes)} writes made {newest} versions")
+    await client.burst([path] * BURST, VALUE)
+    await client.send(path, VALUE)
+
+
+async def flood(client: Client) -> None:
+    """Each write of a long burst happens once. Most have no rival."""
+    await asyncio.sleep(client.world.random.uniform(0.0, 1.5))
+    if not client.world.is_healing:
+        await client.burst([f"secret/data/{client.name}-{number % SLICE_WRITES}" for number in range(FLOOD)], VALUE)
 
 
 async def check_and_set(client: Client) -> None:
@@ -189,17 +226,38 @@ async def quota(client: Client) -> None:
     client.expect(client.granted <= leases_max, f"{client.granted} leases exceed a quota of {leases_max}")
 
 
-async def lockout(client: Client) -> None:
-    """A locked role gets no token from any leader, if one leader has counted all its failures."""
-    role, reign = f"auth/guarded/role/{client.name}", client.reign()
+async def _new_role(client: Client) -> tuple[dict[str, str], dict[str, str]]:
+    """Create a role that failed logins lock; return the fields of a right login, and of a wrong one."""
+    role = f"auth/guarded/role/{client.name}"
     await client.arrange(role, {"role_id": client.name})
     login = {"role_id": client.name, "secret_id": data_of(await client.arrange(f"{role}/secret-id"))["secret_id"]}
-    if any(map(_is_unknown, await client.burst(["auth/guarded/login"] * LIMIT, login | {"secret_id": "wrong"}))):
+    return login, login | {"secret_id": "wrong"}
+
+
+def _require_one_count(client: Client, reign: object, outcomes: Sequence[Outcome | None]) -> None:
+    """Raise `Unsettled` unless one leader has counted all these logins."""
+    if any(map(_is_unknown, outcomes)) or reign is None or reign != client.reign():
         raise Unsettled
-    if reign is None or reign != client.reign():
-        raise Unsettled
-    outcome = await client.send("auth/guarded/login", login)
-    client.expect_successes([outcome], 0, "locked logins")
+
+
+async def lockout(client: Client) -> None:
+    """A burst of guesses locks a role at its threshold. It then gets no token from any leader."""
+    reign, (right, wrong) = client.reign(), await _new_role(client)
+    guesses = await client.burst([LOGIN] * client.world.random.choice([LIMIT, BURST]), wrong)
+    _require_one_count(client, reign, guesses)
+    judged = sum(isinstance(each, InvalidRequest) for each in guesses)
+    client.expect(judged <= LIMIT, f"{judged} guesses were judged")
+    client.expect_successes([await client.send(LOGIN, right)], 0, "locked logins")
+
+
+async def forgiveness(client: Client) -> None:
+    """A login resets the count of failures, although only the leader knows of them."""
+    reign, (right, wrong) = client.reign(), await _new_role(client)
+    for _ in range(LIMIT):
+        failed = await client.send(LOGIN, wrong, server=client.world.any_server())
+        outcome = await client.send(LOGIN, right)
+        _require_one_count(client, reign, [failed, outcome])
+        client.expect_successes([outcome], 1, "logins after one failure")
 
 
 async def single_write(client: Client) -> None:
@@ -213,6 +271,7 @@ async def single_write(client: Client) -> None:
 Contest: TypeAlias = Callable[[Client], Awaitable[None]]
 CONTESTS: Final[tuple[Contest, ...]] = (
     versions,
+    flood,
     check_and_set,
     token_uses,
     secret_id_uses,
@@ -220,5 +279,6 @@ CONTESTS: Final[tuple[Contest, ...]] = (
     policy_change,
     quota,
     lockout,
+    forgiveness,
     single_write,
 )

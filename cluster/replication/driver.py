@@ -457,14 +457,13 @@ class Driver:
         self.schedule()
 
     def _ticks_until_due(self) -> int:
-        """Return how long the ticker may sleep. An election, a read or the disk is watched at each tick."""
+        """Return how long the ticker may sleep. An election or a read is watched at each tick.
+
+        A pending write is not, because the longest sleep is short against `fence_seconds`.
+        """
         if self.is_halted:
             return SLEEP_TICKS_MAX
-        if (
-            self._raft.leader == NO_NODE
-            or self._rounds.is_waiting
-            or self._writer.oldest_pending_seconds(self._clock())
-        ):
+        if self._raft.leader == NO_NODE or self._rounds.is_waiting:
             return 1
         return min(self._raft.ticks_until_due, SLEEP_TICKS_MAX)
 

@@ -97,7 +97,7 @@ def main() -> None:
     parser = results.new_parser("bench.comparisons.secrets_operator", __doc__)
     parser.add_argument("--secrets", type=int, default=1000, help="the larger number; the smaller is a tenth (1000)")
     parser.add_argument("--changes", type=int, default=60, help="single changes in each measurement (60)")
-    parser.add_argument("--rounds", type=int, default=3, help="restarts, of which the median counts (3)")
+    parser.add_argument("--rounds", type=int, default=5, help="restarts, of which the median counts (5)")
     arguments = parser.parse_args()
     if not shutil.which(COMMAND[0]) or not os.environ.get("CRDS"):
         parser.error(f"this needs {COMMAND[0]} on PATH, and the variable CRDS; see docs/internals/testing.md")
@@ -107,15 +107,16 @@ def main() -> None:
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     with temporary_clusters([DEFAULT, VAULT], has_tls=True) as clusters, ExitStack() as stack:
         ours, theirs = (stack.enter_context(_connected(each, arguments.secrets)) for each in clusters)
-        changes: list[Row] = []
-        for count in (arguments.secrets // 10, arguments.secrets):
-            ours.grow(count)
-            changes.append((count, *_single_changes(ours, arguments.changes)))
-        theirs.grow(arguments.secrets)
+        ours.grow(arguments.secrets // 10)
+        changes: list[Row] = [(len(ours.names), *_single_changes(ours, arguments.changes))]
+        for setup in (ours, theirs):
+            setup.grow(arguments.secrets)
         seconds: dict[Setup, list[float]] = {ours: [], theirs: []}
         for number in range(arguments.rounds + 1):
             for setup in (ours, theirs)[:: -1 if number % 2 else 1]:
                 seconds[setup].append(_restart(setup))
+        # This comes last, so that both control planes have about the same history at the restarts.
+        changes.append((len(ours.names), *_single_changes(ours, arguments.changes)))
     own, other = (statistics.median(each[1:]) for each in seconds.values())  # The first round creates Secrets.
     return {
         "tables": [

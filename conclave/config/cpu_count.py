@@ -17,6 +17,8 @@ from conclave.config.schema import WORKERS_MAX, ServerConfig
 PROCESS_BYTES: Final = 512 << 20
 """The default has one process for this much memory. A worker takes about 30 MB, but a limit that was chosen for
 one process may have little room left."""
+UNLIMITED_WORKERS_MAX: Final = 8
+"""The default without a CPU limit. Such a node often shares a large machine, and each idle worker takes memory."""
 PREPARING_CORES_MIN: Final = 3
 """A write that a worker prepares relieves the main process, but takes about a third more processor time in all."""
 CACHE_SHARE: Final = 8
@@ -36,8 +38,9 @@ def worker_count(config: ServerConfig) -> int:
         return 1
     if config.workers == "auto":
         return min(WORKERS_MAX, usable_cores())
+    count_max = WORKERS_MAX if any(cpu_limits(Path("/"))) else UNLIMITED_WORKERS_MAX
     # Two processes need more processor time than one, so a fraction of a core is no reason for another.
-    return max(1, min(WORKERS_MAX, usable_cores(math.floor), _memory_bytes() // PROCESS_BYTES))
+    return max(1, min(count_max, usable_cores(math.floor), _memory_bytes() // PROCESS_BYTES))
 
 
 def workers_prepare_writes(config: ServerConfig) -> bool:

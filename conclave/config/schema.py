@@ -655,7 +655,7 @@ class ServerConfig(Struct, frozen=True):
         str,
         Meta(
             description='Processes that serve clients: 1 to 32, or "auto" for one per usable core. Default: one per usable '
-            "core, but at most one per 512 MiB of memory."
+            "core, but at most one per 512 MiB of memory, and at most 8 without a CPU limit."
         ),
     ] = ""
     cache_bytes: Annotated[

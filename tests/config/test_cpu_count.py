@@ -64,8 +64,9 @@ def test_auto_takes_the_lowest_limit(count, monkeypatch, usable, limits, expecte
     ("usable", "files", "expected"),
     [
         (2, {}, 2),
-        (12, {"memory.max": "max"}, 12),
-        (64, {"memory.max": "max"}, 20),
+        (12, {"memory.max": "max", "cpu.max": "max 100000"}, 8),
+        (64, {"cpu.max": "1200000 100000"}, 12),
+        (64, {"cpu.max": "4000000 100000"}, 20),
         (64, {"cpu.max": "250000 100000"}, 2),
         (64, {"cpu.max": "50000 100000"}, 1),
         (64, {"memory.max": 256 << 20}, 1),

@@ -162,7 +162,7 @@ server:
   extraPorts: []
   extraLabels: {}
   annotations: {}
-  # The server runs one process per core of its CPU limit and per 512Mi of its memory limit. Without limits, the machine counts.
+  # The server runs one process per core of its CPU limit and per 512Mi of its memory limit. Without a CPU limit, at most eight.
   # Its caches take up to an eighth of the memory limit.
   # VAULT_WORKERS in extraEnvironmentVars sets another number.
   resources: {}

@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 
 from msgspec import Struct
 from starlette.requests import Request as HttpRequest
-from starlette.responses import HTMLResponse, RedirectResponse, Response
+from starlette.responses import RedirectResponse, Response
 
 from conclave.api.listener_context import Caller, ListenerContext
 from conclave.api.ui import csrf, navigation, rendering, session
@@ -190,7 +190,7 @@ class PageContext:
             "current_entry": navigation.current(self.sidebar, self.path),
             "current_tab": next((tab.label for tab in self.tabs if tab.is_at(self.path, view)), ""),
         }
-        return HTMLResponse(rendering.render(template, common | values), status)
+        return rendering.Page(template, common | values, status)
 
     def redirect(self, address: str, notice: str = "", warnings: Iterable[str] = ()) -> Response:
         """Send the browser to another address, where it shows the result of an action."""

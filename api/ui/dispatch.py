@@ -11,7 +11,7 @@ from starlette.responses import RedirectResponse, Response
 
 from conclave.api.listener_context import ListenerContext
 from conclave.api.protocol import envelope, translate
-from conclave.api.ui import assets, csrf, held_requests, pages, routing, session, submission
+from conclave.api.ui import assets, csrf, held_requests, pages, rendering, routing, session, submission
 from conclave.api.ui.addresses import LOGIN_PATH, ROOT, UNSEAL_PATH, VAULT_PREFIX, address_of
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.failures import NoMount, SignedOut, failure_page
@@ -78,16 +78,17 @@ async def _catch_up(ctx: PageContext) -> None:
 async def _page_or_failure(ctx: PageContext) -> Response:
     ctx.api.find_offer = partial(held_requests.offer_for, ctx)
     try:
-        return await _page(ctx)
+        return await rendering.rendered(await _page(ctx))
     except Redirected as unclean:
         return ctx.redirect(ROOT + unclean.location.removeprefix("/v1").lstrip("/"))
     except RequestError as error:
-        return await failure_page(ctx, error)
+        return await rendering.rendered(await failure_page(ctx, error))
     except ClientDisconnect:
         raise
     except Exception:  # our own fault: the traceback belongs in the log, not on the page
         log.exception("a page failed")
-        return await failure_page(ctx, InternalError("this page has a fault; the server's log has the details"))
+        fault = InternalError("this page has a fault; the server's log has the details")
+        return await rendering.rendered(await failure_page(ctx, fault))
     finally:
         ctx.api.find_offer = None  # It refers to the context: leave no cycle.
 

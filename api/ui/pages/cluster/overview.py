@@ -12,7 +12,7 @@ import time
 from contextlib import suppress
 from typing import Any, Final
 
-from starlette.responses import HTMLResponse, Response
+from starlette.responses import Response
 
 from conclave.api.ui import navigation, rendering, session
 from conclave.api.ui.addresses import address_of
@@ -82,7 +82,7 @@ async def live_part(ctx: PageContext) -> Response:
         status = await with_details(api, status, rights)
     except (PermissionDenied, Sealed):
         return ctx.redirect(whole_page)
-    return HTMLResponse(rendering.render("cluster/live.html", {"ctx": ctx, **_values(ctx, status, rights)}))
+    return rendering.Page("cluster/live.html", {"ctx": ctx, **_values(ctx, status, rights)})
 
 
 def _values(ctx: PageContext, status: Status, rights: set[str]) -> dict[str, Any]:

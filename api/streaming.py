@@ -5,12 +5,11 @@ is disconnected. The connection serves no further request.
 """
 
 import asyncio
-import importlib
 import logging
 import socket
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from msgspec import structs
 from typing_extensions import override
@@ -20,6 +19,7 @@ from conclave.api.protocol.envelope import HttpResponse
 from conclave.api.protocol.head import Headers
 from conclave.sdk.engine import Download, Response
 from conclave.sdk.errors import RequestError, Unavailable, forget_frames
+from conclave.sdk.registry import Registry
 
 log = logging.getLogger(__name__)
 
@@ -29,6 +29,7 @@ CLOSING_SECONDS_MAX: Final = 2
 """How long a WebSocket's client has to confirm the end."""
 SEND_BUFFER_BYTES: Final = 64 * 1024
 """The kernel would otherwise hold megabytes for each slow subscriber."""
+_FRAMINGS: Final = Registry[Any]({"websocket": "conclave.api.websocket:WebSocket"})
 
 
 class Framing(Protocol):
@@ -115,7 +116,9 @@ class Streaming:
         self, response: Response, headers: Headers, head_of: Callable[[HttpResponse], bytes], *, is_websocket: bool
     ) -> None:
         try:
-            framing = await _websocket(headers) if is_websocket else _EventStream(response.content_type, headers)
+            if is_websocket:
+                await _FRAMINGS.load("websocket")  # A thread imports its library, at the first one.
+            framing = _FRAMINGS["websocket"](headers) if is_websocket else _EventStream(response.content_type, headers)
             added = (*envelope.encoded(response.headers), *envelope.warning_headers(response.warnings))
             head = structs.replace(framing.head, headers=(*framing.head.headers, *added))
             self._framing = framing
@@ -195,10 +198,3 @@ class Streaming:
             self._task.cancel()
             del self._task  # Its traceback will refer to this object.
             download.close()
-
-
-async def _websocket(headers: Headers) -> Framing:
-    """Return the framing of a WebSocket. Its library is imported in a thread, at the first one."""
-    module = await asyncio.to_thread(importlib.import_module, "conclave.api.websocket")
-    framing: Framing = module.WebSocket(headers)
-    return framing

@@ -30,6 +30,7 @@ LOAD_SECONDS_MAX: Final = 10.0
 RETRY_SECONDS: Final = 10.0
 """Pause after a failed import."""
 REASON_CHARACTERS_MAX: Final = 500
+_MODULES: Final[dict[str, "Registry[object]"]] = {}
 
 
 class NotLoaded(Unavailable):
@@ -194,6 +195,12 @@ class Registry(MutableMapping[str, type[T]]):
     @override
     def __len__(self) -> int:
         return len(self._entries)
+
+
+async def load_modules(*names: str) -> None:
+    """Import modules as `Registry.load` does. A failure is only logged; the code that needs the module reports it."""
+    for name in names:
+        await _MODULES.setdefault(name, Registry({name: name})).load(name)
 
 
 def cause_of(error: BaseException) -> str:

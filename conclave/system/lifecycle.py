@@ -487,6 +487,7 @@ class Lifecycle:
         if self._is_initializing:
             raise Unavailable(BEING_INITIALIZED)
         await self._unsealer.enter(key, is_migration=is_migration)
+        await self.vault.rules.await_engines(seconds_max=1)  # Clients send their requests as soon as this returns.
 
     async def _await_opening(self) -> None:
         await self._opening.wait()

@@ -1,15 +1,17 @@
-"""Keeps the stored rules of an unsealed node in memory: audit devices, rate limits, and the settings of HTTP."""
+"""Keeps the stored rules of an unsealed node in memory: audit devices, rate limits, settings of HTTP, and engines."""
 
+import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 
 from conclave.core.audit.broker import AuditBroker, AuditTable
 from conclave.core.core_node import CoreNode
 from conclave.core.local_node import Event
 from conclave.core.quotas.rate_limits import RateLimiter, RateLimitTable
-from conclave.core.routing.mounts import Mount
+from conclave.core.request.namespace_routing import open_namespaces
+from conclave.core.routing.engines import ON_DEMAND
 from conclave.core.scope import ENDED, Scope
 from conclave.core.state.cluster_settings import Settings
 from conclave.core.state.http_settings import OWN_HEADERS, HttpRules
@@ -23,6 +25,7 @@ from conclave.core.state.view import (
     StateView,
     area_id,
 )
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.registry import NotLoaded
 from conclave.storage.errors import StorageError
 
@@ -34,10 +37,13 @@ class Rules:
 
     Attributes:
         own_headers: the request headers that the core reads.
+        engine_ids: `is_auth` and `engine_key` of the mounts since the last unseal. Workers import these engines, too.
     """
 
     def __init__(self, node: CoreNode, broker: AuditBroker, rate_limiter: RateLimiter, http_rules: HttpRules) -> None:
         self.own_headers = OWN_HEADERS
+        self.engine_ids: frozenset[tuple[bool, str]] = frozenset()
+        self._loading: asyncio.Task[None] | None = None
         self._node = node
         self._broker = broker
         self._rate_limiter = rate_limiter
@@ -47,11 +53,16 @@ class Rules:
 
     def follow(self, scope: Scope) -> None:
         """Read all rules now, and each again when it changes."""
-        self._scope = scope
+        self._scope, self.engine_ids = scope, frozenset()
         self._follow(self._use_audit_devices, AREA_AUDIT)
         self._follow(self._use_rate_limits, AREA_QUOTAS, use_key=self._use_rate_limit)
         self._follow(self._use_settings, AREA_SETTINGS)
         self._follow(self._use_mounts, AREA_MOUNTS, AREA_NAMESPACES)
+
+    async def await_engines(self, seconds_max: float | None) -> None:
+        """Wait until the mounted engines and their libraries are imported."""
+        if self._loading is not None:
+            await asyncio.wait([self._loading], timeout=seconds_max)
 
     def _follow(
         self, use: Callable[[StateView], None], *areas: str, use_key: Callable[[bytes, StateView], None] | None = None
@@ -98,24 +109,27 @@ class Rules:
         router, below = view.router, view.namespaces
         self._http_rules.passed_headers = self.own_headers | router.passed_headers() | below.passed_headers()
         self._http_rules.wants_certificates = _wants_certificates(view)
-        mounts = router.one_of_each_engine()
-        if unloaded := [mount for mount in mounts if view.engines_of(mount).is_wanted(mount.engine_key)]:
-            self._scope.spawn(self._load_engines(view, unloaded))
+        engine_ids = {(mount.is_auth, mount.engine_key) for mount in router.one_of_each_engine()}
+        if view.engines.is_lazy and not engine_ids <= self.engine_ids:
+            self.engine_ids |= engine_ids
+            self._loading = self._scope.spawn(self._load_engines(view))
 
-    async def _load_engines(self, view: StateView, mounts: Sequence[Mount]) -> None:
-        """Import the engines of the root namespace before their first requests; those of others are imported then."""
-        for mount in mounts:
-            await view.load_engines([mount])
-            try:
-                view.engines_of(mount).require(mount.engine_key)
-            except NotLoaded as error:
-                if str(error) not in self._logged_faults:
-                    self._logged_faults.add(str(error))
-                    log.warning("cannot serve a mount", extra={"mount": mount.path, "reason": str(error)})
-        if latest := self._node.reading_if_unsealed():
-            with contextlib.suppress(StorageError):  # `_follow` has reported it
-                self._http_rules.wants_certificates = _wants_certificates(latest)
-            self._node.publish(Event.RULES_CHANGED)
+    async def _load_engines(self, root: StateView) -> None:
+        """Import what all mounts need before their first requests; also on a standby, which may become the leader."""
+        mounts = ((ns, it) for ns in open_namespaces(root) for it in ns.router.mounts if it.engine_key != ON_DEMAND)
+        with contextlib.suppress(StorageError):  # Requests for those records report it.
+            async for view, mount in cooperatively(mounts, at_once=16):
+                self.engine_ids |= {(mount.is_auth, mount.engine_key)}
+                await view.load_engines([mount])
+                try:
+                    engine = view.engines_of(mount).require(mount.engine_key)
+                    await engine.load_libraries(view.mount_storage(mount.uuid))
+                except NotLoaded as error:
+                    if str(error) not in self._logged_faults:
+                        self._logged_faults.add(str(error))
+                        log.warning("cannot serve a mount", extra={"mount": mount.path, "reason": str(error)})
+            self._http_rules.wants_certificates = _wants_certificates(self._node.reading())
+        self._node.publish(Event.RULES_CHANGED)
 
 
 def _wants_certificates(view: StateView) -> bool:

@@ -25,17 +25,15 @@ class Engines(MutableMapping[str, Engine]):
 
     Attributes:
         loaded: the objects that exist so far.
+        is_lazy: whether it imports them.
     """
 
     def __init__(self, source: Registry[Engine] | Mapping[str, Engine]) -> None:
         self._registry = source if isinstance(source, Registry) else Registry[Engine]({})
         self.loaded: dict[str, Engine] = {} if isinstance(source, Registry) else dict(source)
+        self.is_lazy = isinstance(source, Registry)
         for name in BUILT_IN_TYPES - {ON_DEMAND}:  # always mounted
             self.find(name)
-
-    def is_wanted(self, name: str) -> bool:
-        """Tell whether a mounted engine should be imported now, before its first request."""
-        return name not in self.loaded and name != ON_DEMAND
 
     def is_loading(self, name: str) -> bool:
         """Start the import of an engine if it needs one, and tell whether `load` would wait for it."""

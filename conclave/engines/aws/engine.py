@@ -38,6 +38,7 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
     importer = "conclave.engines.aws.importing:AwsImporter"
     feature = Feature.PROVIDERS
     calls_outside = True
+    libraries = ("conclave.sdk.connectors.http_pool", "botocore.auth", "botocore.credentials", "encodings.utf_8_sig")
     compared = (
         ROOT_KEY.compared(Config, lambda it: (it.iam_endpoint, it.sts_endpoint, *it.sts_fallback_endpoints)),
         Compared(

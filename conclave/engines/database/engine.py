@@ -22,7 +22,7 @@ from conclave.engines.database.fields import (
     has_password_in_address,
     is_allowed,
 )
-from conclave.engines.database.plugins import check_name, open_plugin, plugin_class
+from conclave.engines.database.plugins import check_name, load_plugin, open_plugin, plugin_class, plugins_in
 from conclave.engines.database.records import (
     CONNECTIONS,
     ROLES,
@@ -56,6 +56,7 @@ from conclave.sdk import (
     or_not_found,
     read_page,
 )
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.databases import NotReached, Purpose
 from conclave.sdk.databases.pool import OPEN_MAX
 from conclave.sdk.databases.statements import has_statements
@@ -100,6 +101,11 @@ class Database(Engine):
     swept = "spared/"
     plugins = DATABASES
 
+    @override
+    async def load_libraries(self, storage: Storage) -> None:
+        async for name in cooperatively(plugins_in(storage), VISITED_AT_ONCE):
+            await load_plugin(name)
+
     # -- connections --
 
     @operation("config/{name}", update=WriteConnection)
@@ -111,7 +117,8 @@ class Database(Engine):
 
     async def _configure(self, ctx: MountContext, name: str, body: WriteConnection) -> Response:
         before = CONNECTIONS.get(ctx, name)
-        await DATABASES.load(body.plugin_name or (before.plugin if before else ""))
+        if (plugin := body.plugin_name or (before.plugin if before else "")) in DATABASES:
+            await load_plugin(plugin)
         if not (0 <= (body.max_open_connections or 0) <= OPEN_MAX or ctx.supports(Feature.VAULT_FIELDS)):
             ctx.warn(f"max_open_connections is stored as {OPEN_MAX}, because older nodes accept no more.")
             body.max_open_connections = OPEN_MAX

@@ -96,6 +96,7 @@ class MongoDb(Plugin):
         "creation_statements": '{"db": "admin", "roles": [{"role": "read", "db": "app"}]}',
     }
     library = ("pymongo", "mongodb")
+    libraries = ("pymongo.asynchronous.auth",)
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._address = settings, address_of(settings)

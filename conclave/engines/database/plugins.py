@@ -1,6 +1,6 @@
 """Finds the plugin of a connection in `conclave.engines.DATABASES`. `conclave.sdk.databases` has their interface.
 
-Drivers are optional: each is imported when a connection is first opened.
+Drivers are optional: each is imported with its plugin.
 """
 
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ from conclave.engines import DATABASES
 from conclave.engines.database.records import Connection
 from conclave.sdk import InvalidRequest, Storage, all_paths
 from conclave.sdk.databases import Plugin, Settings, driver
-from conclave.sdk.registry import NotLoaded
+from conclave.sdk.registry import NotLoaded, load_modules
 
 
 def check_name(name: str) -> None:
@@ -34,9 +34,11 @@ def plugin_class(name: str) -> type[Plugin]:
 
 
 async def load_plugin(name: str) -> type[Plugin]:
-    """Return `plugin_class`; the first call waits for its import in a thread."""
+    """Return `plugin_class`; the first call waits while a thread imports it and its driver."""
     await DATABASES.load(name)
-    return plugin_class(name)
+    plugin = plugin_class(name)
+    await load_modules(*(plugin.library or ())[:1], *plugin.libraries)
+    return plugin
 
 
 def check_driver(plugin: str) -> None:

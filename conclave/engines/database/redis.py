@@ -50,6 +50,7 @@ class Redis(Plugin):
     connection_fields = ("host", "port", *POOL_FIELDS)
     samples: ClassVar = {"host": "localhost", "port": "6379", "creation_statements": default_creation[0]}
     library = ("redis", "redis")
+    libraries = ("email.parser",)
     feature = None
 
     def __init__(self, settings: Settings) -> None:

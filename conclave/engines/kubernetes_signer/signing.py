@@ -6,6 +6,7 @@ hashed as usual, so the log never contains a token.
 
 from typing import Annotated, Any, Final
 
+import jwt  # noqa: F401  (workers need it at their first request)
 from msgspec import Meta, Struct
 
 from conclave.engines.kubernetes_signer.claims import CLAIMS_CHARACTERS_MAX, Claims, check_claims, read_claims

@@ -42,6 +42,7 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
     reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, REPORTED_LIBRARIES, *CHECKED)
     importer = "conclave.engines.ldap.importing:LdapImporter"
     calls_outside = True
+    libraries = ("ldap3", "encodings.idna")
     compared = (
         compared_bind(Config, "upndomain"),
         Compared(

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 
+import nacl.bindings  # noqa: F401  (workers need it at their first request)
 from typing_extensions import override
 
 from conclave.engines.ssh.issuers import DEFAULT, ISSUERS_PATH, IssuerOperations, Issuers, issuers_of

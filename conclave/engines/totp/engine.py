@@ -85,6 +85,7 @@ class Totp(Engine):
     """Time-based one-time passwords (RFC 6238)."""
 
     type = "totp"
+    libraries = ("segno.writers",)
     transient_writes = ("code/*",)
     snapshot_reads = ("keys*",)
     importer = "conclave.engines.totp.importing:TotpImporter"

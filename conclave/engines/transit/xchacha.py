@@ -1,14 +1,14 @@
 """XChaCha20-Poly1305 from libsodium, with the interface of the ciphers of `cryptography`, which lacks it."""
 
 from cryptography.exceptions import InvalidTag
+from nacl.exceptions import CryptoError
+from nacl.secret import Aead
 
 
 class XChaCha20Poly1305:
     """A cipher with nonces of 24 bytes, long enough to be generated at random without a limit on their number."""
 
     def __init__(self, key: bytes) -> None:
-        from nacl.secret import Aead  # noqa: PLC0415  (an idle node does not need it)
-
         self._cipher = Aead(key)
 
     def encrypt(self, nonce: bytes, data: bytes, associated_data: bytes | None) -> bytes:
@@ -21,8 +21,6 @@ class XChaCha20Poly1305:
         Raises:
             InvalidTag: the data is not authentic.
         """
-        from nacl.exceptions import CryptoError  # noqa: PLC0415  (as above)
-
         try:
             return self._cipher.decrypt(data, associated_data or b"", nonce)
         except CryptoError:

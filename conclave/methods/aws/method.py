@@ -53,6 +53,7 @@ class Aws(SettingsOperations, AliasOperations, RoleMethod):
     importer = "conclave.methods.aws.importing:AwsImporter"
     feature = Feature.PROVIDERS
     calls_outside = True
+    libraries = ("conclave.sdk.connectors.http_pool", "botocore.auth", "botocore.credentials", "encodings.utf_8_sig")
     compared = (ROOT_KEY.compared(Config, lambda config: (config.iam_endpoint, config.sts_endpoint)),)
     role_type = Role
     role_fields = staticmethod(described)

@@ -104,6 +104,7 @@ class Azure(RoleMethod):
     importer = "conclave.methods.azure.importing:AzureImporter"
     feature = Feature.PROVIDERS
     calls_outside = True
+    libraries = ("conclave.sdk.connectors.http_pool", "jwt")
     compared = (COMPARED_ACCOUNT,)
     reported = (*RoleMethod.reported, CHECKED_SCHEDULE)
     role_type = Role

@@ -7,14 +7,16 @@ no certificate may have an unknown critical extension.
 Source: RFC 5280, section 6.
 """
 
+import encodings.charmap  # noqa: F401  (pyOpenSSL needs it at the first login)
 import hashlib
 from collections.abc import Generator, Iterable, Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509.oid import NameOID
+from OpenSSL import crypto
 
 from conclave.caching import Memo
 from conclave.methods.cert.certificates import (
@@ -33,9 +35,6 @@ from conclave.sdk import InvalidRequest
 from conclave.sdk.auth.patterns import glob_steps
 from conclave.sdk.formats import matches_glob
 from conclave.sdk.x509 import Certificate, unknown_critical
-
-if TYPE_CHECKING:
-    from OpenSSL.crypto import X509
 
 CHAIN_MAX: Final = 10
 """Limit of the certificates that a client presents."""
@@ -65,8 +64,6 @@ def presented(encoded: Sequence[bytes], now: datetime) -> list[Certificate]:
 
 def trusted_chain(chain: Sequence[Certificate], role: Role, now: datetime) -> list[Certificate]:
     """Return the path from a client's certificate to one that the role trusts; empty if there is none."""
-    from OpenSSL import crypto  # noqa: PLC0415  # Only nodes with a TLS listener load it.
-
     trusted = read_bundle(role.certificate)
     if not is_authority(trusted[0]):
         return [chain[0]] if chain[0] == trusted[0] and not unknown_critical(chain[0].extensions) else []
@@ -98,10 +95,8 @@ def _may_sign(certificate: Certificate) -> bool:
     return is_authority(certificate) or certificate.view.version is x509.Version.v1
 
 
-def _for_openssl(certificate: Certificate) -> "X509":
-    from OpenSSL.crypto import FILETYPE_ASN1, load_certificate  # noqa: PLC0415  # as above
-
-    return load_certificate(FILETYPE_ASN1, certificate.der)
+def _for_openssl(certificate: Certificate) -> crypto.X509:
+    return crypto.load_certificate(crypto.FILETYPE_ASN1, certificate.der)
 
 
 _FOR_OPENSSL: Final = Memo(_for_openssl, lambda certificate, _: 2 * parsed_bytes(certificate))

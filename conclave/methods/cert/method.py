@@ -110,6 +110,7 @@ class Cert(RevocationListOperations):
     reported = (roles_in("cert/", area="certs/", is_lower_case=True),)
     importer = "conclave.methods.cert.importing:CertImporter"
     calls_outside = True
+    libraries = ()  # Few mounts fetch revocations.
     only_reads_outside = True
     reads_certificates = True
     has_roles = True

@@ -2,6 +2,7 @@
 
 from typing import Annotated, Final
 
+import jwt  # noqa: F401  (workers need it at their first request)
 from msgspec import Meta, Struct, structs
 from typing_extensions import override
 

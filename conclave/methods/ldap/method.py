@@ -54,6 +54,7 @@ class Ldap(MappingOperations, RotationOperations):
     names_ignore_case = True
     importer = "conclave.methods.ldap.importing:LdapImporter"
     calls_outside = True
+    libraries = ("ldap3", "encodings.idna")
 
     @operation("login/{username...}", update=Credentials, authenticated=False)
     async def login(self, ctx: MountContext, username: str, body: Credentials) -> Response:

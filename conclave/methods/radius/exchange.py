@@ -1,16 +1,16 @@
 """An Access-Request to a RADIUS server, with the password in the User-Password attribute (PAP).
 
 Each request has a socket of its own and a Message-Authenticator, and is repeated until a response arrives. Datagrams that do
-not prove the shared secret are ignored. pyrad encodes and verifies the packets; it is imported at the first login.
+not prove the shared secret are ignored. pyrad encodes and verifies the packets.
 
 Source: RFC 2865; RFC 3579, section 3.2 (Message-Authenticator).
 """
 
 import asyncio
-import importlib
 from typing import Any, Final
 
 from msgspec import Struct
+from pyrad import packet
 
 from conclave.sdk import TokenParameters, Unavailable
 from conclave.sdk.connectors.deadlines import seconds_left
@@ -49,7 +49,6 @@ class RadiusClient:
     def __init__(self, config: Config) -> None:
         self._config = config
         self._slots = asyncio.Semaphore(REQUESTS_MAX)
-        self._packets: Any = None
 
     @external_call("radius", "authenticate")
     async def accepted_name(self, name: str, password: str) -> str | None:
@@ -58,8 +57,6 @@ class RadiusClient:
         Raises:
             Unavailable: no valid response arrived in time.
         """
-        if self._packets is None:
-            self._packets = await asyncio.to_thread(importlib.import_module, "pyrad.packet")
         config = self._config
         receiver = _Receiver(self._request(name, password), is_strict=config.require_message_authenticator)
         try:
@@ -70,7 +67,7 @@ class RadiusClient:
             raise Unavailable(f"{config.host}:{config.port}: {cause}; check the address and the secret") from None
         except (OSError, UnicodeError) as error:
             raise Unavailable(f"{config.host}:{config.port}: {cause_of(error)}") from None
-        if reply.code != self._packets.AccessAccept:
+        if reply.code != packet.AccessAccept:
             return None
         return next((bytes(each).decode(errors="replace") for each in dict.get(reply, _USER_NAME, ()) if each), name)
 
@@ -78,7 +75,7 @@ class RadiusClient:
         """Do nothing: each request closes its own socket."""
 
     def _request(self, name: str, password: str) -> Any:
-        request = self._packets.AuthPacket(secret=self._config.secret.encode())
+        request = packet.AuthPacket(secret=self._config.secret.encode())
         request[_USER_NAME] = [name.encode()]
         request[_USER_PASSWORD] = [request.PwCrypt(password)]
         request[_NAS_PORT] = [self._config.nas_port.to_bytes(4)]

@@ -106,6 +106,7 @@ class Radius(Engine):
     names_ignore_case = True
     importer = "conclave.methods.radius.importing:RadiusImporter"
     calls_outside = True
+    libraries = ()
 
     @operation("login", update=Credentials, authenticated=False)
     @operation("login/{urlusername}", update=Credentials, authenticated=False)

@@ -139,6 +139,7 @@ class GoogleMount(Engine):
     """An engine or auth method that calls Google."""
 
     calls_outside = True
+    libraries = ("conclave.sdk.connectors.http_pool", "jwt")
     compared: ClassVar[tuple[Compared, ...]] = (
         Compared(
             Loss.ROOT_CREDENTIALS,

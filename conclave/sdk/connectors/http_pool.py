@@ -7,6 +7,7 @@ It is slow to import, so do that in a thread.
 
 import asyncio
 import base64
+import encodings.idna  # noqa: F401  (the first connection would import it)
 import io
 import math
 import re
@@ -32,8 +33,8 @@ from yarl import URL
 from conclave.formats.network.proxies import with_quoted_login
 from conclave.formats.network.responses import InvalidResponse, ResponseParser
 
-SPARE_SECONDS: Final = 5.0
-"""A connection is closed once it has not been needed for this long."""
+SPARE_SECONDS: Final = 55.0
+"""An idle connection is closed after this time. Many servers close theirs after 60 s, and a request sent just then fails."""
 HEADER_BYTES_MAX: Final = 64 * 1024
 PIECE_BYTES: Final = 256 * 1024
 """A longer body is encrypted and sent in pieces."""

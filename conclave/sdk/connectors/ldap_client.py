@@ -72,6 +72,8 @@ _CERTIFICATE_ERROR: Final = re.compile(r"certificate verify failed: (.+?)(?: \(_
 
 T = TypeVar("T")
 Scope = Literal["base", "one", "subtree"]
+# ldap3 uses older names of pyasn1, and its import would fail under `python -W error`.
+warnings.filterwarnings("ignore", "(tagMap|typeMap) is deprecated", DeprecationWarning)
 
 
 class DirectorySettings(Struct, frozen=True):
@@ -423,13 +425,11 @@ def hidden(text: str, secrets: Sequence[str]) -> str:
 
 @cache
 def library() -> Any:
-    """Import the library, at the first use: it takes a third of a second.
+    """Return the library; its import takes a third of a second.
 
     Raises:
         InvalidRequest: it is not installed.
     """
-    # ldap3 uses older names of pyasn1, and the import would fail under `python -W error`.
-    warnings.filterwarnings("ignore", "(tagMap|typeMap) is deprecated", DeprecationWarning)
     try:
         return importlib.import_module("ldap3")
     except ImportError:

@@ -123,6 +123,8 @@ class Plugin(ABC):
     """Texts that the forms of a new connection and role propose, by field."""
     library: ClassVar[tuple[str, str] | None] = None
     """The module of an optional driver, and the extra that brings it."""
+    libraries: ClassVar[tuple[str, ...]] = ()
+    """Further modules to import with the driver, which would import them at its first connection."""
     feature: ClassVar[Feature | None] = Feature.PROVIDERS
     """What every member of the cluster needs before a connection can use it."""
     needs_upgrade: bool = False

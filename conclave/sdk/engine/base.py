@@ -31,6 +31,7 @@ from conclave.sdk.engine.storage import Storage
 from conclave.sdk.errors import InvalidRequest, unsupported_operation
 from conclave.sdk.jwt import PublicKey
 from conclave.sdk.messages import Lease, Operation
+from conclave.sdk.registry import load_modules
 from conclave.sdk.search import Searchable, Summary
 
 _Route = tuple[str, str, dict[Operation, Declaration]]
@@ -70,6 +71,9 @@ class Engine:
     only_reads_outside: ClassVar[bool] = False
     """With `calls_outside`: whether it changes nothing there. Its coroutines then always run, and only `pause_jobs` stops
     its jobs."""
+    libraries: ClassVar[tuple[str, ...] | None] = None
+    """The modules that its writes and jobs import late; with `calls_outside`, `connectors.http_pool` by default. Only a
+    main process imports them with the mount; so import at the top what reads and `preparable` handlers need."""
     has_roles: ClassVar[bool] = False
     """Whether its logins have roles, which quotas can name. It then implements `login_role` and sets `Login.role`."""
     reads_certificates: ClassVar[bool] = False
@@ -213,6 +217,12 @@ class Engine:
             if path.startswith(start) and (fits := compile_pattern(pattern).fullmatch(path)):
                 return pattern, fits.groupdict(), group
         return None
+
+    async def load_libraries(self, storage: Storage) -> None:
+        """Import the `libraries` of a mount, off the event loop. Override it if they depend on the mount's records."""
+        del storage
+        usual = ("conclave.sdk.connectors.http_pool",) if self.calls_outside else ()
+        await load_modules(*(usual if self.libraries is None else self.libraries))
 
     def other_names(self, ctx: MountContext, path: str, values: Mapping[str, str]) -> Iterable[Mapping[str, str]]:
         """Return other values of the placeholders that mean the same object, such as the id for a name.

@@ -43,6 +43,7 @@ class VaultRules(Struct, frozen=True):
     records_uses: bool = False
     cluster_version: int = 0  # It can become outdated, unless it is `PROTOCOL`.
     leader_address: str = ""
+    engine_ids: frozenset[tuple[bool, str]] = frozenset()
 
     def __repr__(self) -> str:
         return "VaultRules()"
@@ -80,6 +81,7 @@ def rules_of(vault: Vault, known_revision: int | None = None) -> VaultRules:
         records_uses=pipeline.runtime.uses is not None,
         cluster_version=vault.membership.cluster_version() if may_serve else 0,
         leader_address="" if leader is None else leader.api_address.rstrip("/"),
+        engine_ids=vault.rules.engine_ids,
     )
 
 

@@ -56,9 +56,9 @@ class Descriptors(NamedTuple):
 
 
 def preload() -> None:
-    """Import the engines that every worker needs. Before a fork, that lets the workers share their memory."""
-    for registry in (ENGINES, METHODS):
-        Engines(registry).find(ON_DEMAND)
+    """Import the usual engines. Before a fork, they take 5 MB once, instead of that much in each process."""
+    for name in (ON_DEMAND, "kv", "kv-v2", "pki", "transit", "approle"):
+        Engines(ENGINES if name in ENGINES else METHODS).find(name)
 
 
 async def run(descriptors: Descriptors) -> None:
@@ -176,6 +176,12 @@ class Worker:
         self._listeners.use(given.listeners)
         logging.getLogger().setLevel(given.log_level)
         BUDGET.resize(given.cache_bytes)
+        self._serving.spawn(self._load_engines(given.rules))
+
+    async def _load_engines(self, rules: config_sync.VaultRules) -> None:
+        """Import the mounted engines without their `libraries`. Their declarations also route the relayed requests."""
+        for is_auth, name in sorted(rules.engine_ids):
+            await (METHODS if is_auth else ENGINES).load(name)
 
     def _report(self, _message: messages.Poll, reply: Replied) -> None:
         if used := self._runtime.take_uses():

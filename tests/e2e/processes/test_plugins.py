@@ -10,6 +10,7 @@ import pytest
 
 from tests.plugins.packages import PACKAGE, SEAL, install
 from tests.support.harness import Cluster, ask, conclave, environment, wait_until
+from tests.workers.processes import children
 
 LIBRARIES = {
     "aiohttp",
@@ -97,10 +98,10 @@ def test_a_node_that_serves_secrets_imports_nothing_that_waits_for_its_first_use
     assert ON_DEMAND & set(listed.read_text().split()) == set()
 
 
-def test_an_idle_node_imports_no_unmounted_engine_and_no_library_of_a_provider(nodes, site):
+def test_an_idle_node_imports_only_the_engines_that_workers_share_and_no_library_of_a_provider(nodes, site):
     node, listed = nodes.nodes[0], site / "modules"
     (site / "sitecustomize.py").write_text(TRACER)
-    node.more_environment |= {"MODULES": str(listed)}
+    node.more_environment |= {"MODULES": str(listed), "VAULT_WORKERS": "2"}
     configure(node, "ui = true\n")
     node.start()
     nodes.initialize()
@@ -113,8 +114,29 @@ def test_an_idle_node_imports_no_unmounted_engine_and_no_library_of_a_provider(n
 
     modules = listed.read_text().split()
     loaded = {name.split(".")[2] for name in modules if name.startswith(("conclave.engines.", "conclave.methods."))}
-    assert loaded == {"cubbyhole", "identity", "tokens"}
+    assert loaded == {"approle", "cubbyhole", "identity", "kv", "pki", "tokens", "transit"}
     assert {name.partition(".")[0] for name in modules} & {*LIBRARIES, "conclave_sample"} == set()
+
+
+def test_each_process_imports_an_engine_without_a_request_and_only_the_main_one_its_libraries(nodes, site):
+    def importers(name):
+        return {int(each.suffix[1:]) for each in site.glob(f"{name}.[0-9]*")}
+
+    note = "import os; open(f'{os.environ[\"PYTHONPATH\"]}/{__name__}.{os.getpid()}', 'w').close()\n"
+    install(site, f"{note}Tickets.libraries = ('sample_library',)")
+    (site / "sample_library.py").write_text(note)
+    node = nodes.nodes[0]
+    node.more_environment |= {"VAULT_WORKERS": "2"}
+    node.start()
+    nodes.initialize()
+    node.request("POST", "sys/namespaces/team", {}, nodes.token)
+    assert node.request("POST", "team/sys/mounts/t", {"type": "tickets"}, nodes.token)[0] == 204
+
+    restart(nodes, node)
+
+    (worker,) = children(node.process.pid)
+    wait_until(lambda: {node.process.pid, worker} <= importers("conclave_sample"), "both have the engine")
+    assert {node.process.pid, worker} & importers("sample_library") == {node.process.pid}
 
 
 @pytest.mark.long

@@ -1,19 +1,26 @@
-"""In a cluster with the last release, standbys serve jwt logins, although their copies of keys have different forms."""
+"""Logins in a cluster that has the last release beside this one."""
 
+import itertools
 import signal
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.upgrade.released import ask, cluster_in, packs, unpacked
+from tests.e2e.upgrade.released import ask, cluster_in, packs, program_of, unpacked
 from tests.e2e.upgrade.test_upgrade import let_lead
+from tests.e2e.upgrade.trials import NEW, roll
+from tests.support import kubernetes_cluster
+from tests.support.harness import Cluster, wait_until
 from tests.support.identity_provider import IdentityProvider
 from tests.support.outside import outside_server
 
 
 @pytest.mark.slow
 def test_every_node_serves_jwt_logins_whichever_version_leads(tmp_path: Path) -> None:
+    """Their copies of keys have different forms."""
     pack, cluster, idp = unpacked(packs()[-1], tmp_path), cluster_in(tmp_path), IdentityProvider()
     cluster.key, cluster.token = pack.key, pack.tokens["root"]
     token = idp.token(iat=1, nbf=1, exp=int(time.time()) + 3600)
@@ -42,3 +49,57 @@ def test_every_node_serves_jwt_logins_whichever_version_leads(tmp_path: Path) ->
                 assert ask(standby, "POST", "auth/mixed/login", {"jwt": token[:-8] + "A" * 8})[0] == 400
         finally:
             cluster.stop()
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_no_login_is_denied_or_lost_during_an_upgrade_and_the_way_back(tmp_path: Path) -> None:
+    unpacked(packs()[-1], tmp_path / "release")
+    old, pods, is_over, tokens = program_of(tmp_path / "release"), kubernetes_cluster.Cluster(), threading.Event(), []
+    pod = {"role": "r", "jwt": pods.token(iat=1, nbf=1, exp=int(time.time()) + 3600)}
+    logins = {"approle": {"role_id": "r", "secret_id": "s"}, "kubernetes": pod}
+
+    def log_in(method):
+        for node in itertools.takewhile(lambda _: not is_over.wait(0.01), itertools.cycle(cluster.nodes)):
+            status, response = node.request("POST", f"auth/{method}/login", logins[method])
+            assert status in (0, 200, 307, 503), response
+            if status == 200:
+                tokens.append(response["auth"]["client_token"])
+
+    def let_log_in():
+        count = len(tokens)
+        wait_until(lambda: len(tokens) > count + 100 or any(each.done() for each in clients), "clients have logged in")
+
+    with (
+        outside_server(pods.respond) as server,
+        Cluster(tmp_path, "abc", workers="2", more_environment=old) as cluster,
+        ThreadPoolExecutor(6) as threads,
+    ):
+        cluster.form()
+        reviewer = {"kubernetes_ca_cert": kubernetes_cluster.AUTHORITY, "token_reviewer_jwt": "reviewer"}
+        settings = {
+            **{f"sys/auth/{method}": {"type": method} for method in logins},
+            "auth/approle/role/r": {"role_id": "r"},
+            "auth/approle/role/r/custom-secret-id": {"secret_id": "s"},
+            "auth/kubernetes/config": {"kubernetes_host": server.address, **reviewer},
+            "auth/kubernetes/role/r": {"bound_service_account_names": "*", "bound_service_account_namespaces": "*"},
+        }
+        for path, fields in settings.items():
+            assert ask(cluster.leader(), "POST", path, fields, cluster.token)[0] in (200, 204)
+        clients = [threads.submit(log_in, method) for method in [*logins] * 3]
+        try:
+            for program in (NEW, old):
+                standbys, leader = cluster.standbys(), cluster.leader()
+                for node in (*standbys, leader):
+                    roll(cluster, program, [node])
+                    let_log_in()
+                    if node is standbys[0]:  # The other two then prepare for a leader of another version.
+                        let_lead(cluster, node)
+                        let_log_in()
+        finally:
+            is_over.set()
+        for each in clients:
+            each.result()
+
+        asked = zip(tokens, itertools.cycle(cluster.nodes))
+        assert {node.request("GET", "auth/token/lookup-self", token=token)[0] for token, node in asked} == {200}

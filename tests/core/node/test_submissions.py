@@ -655,7 +655,6 @@ HINDRANCES = {
     "sealed standby": lambda node: node.fake.vault.seal(),
     "standby sealed meanwhile": lambda node: asyncio.get_running_loop().call_soon(node.fake.vault.seal),
     "other rules": lambda node: setattr(node.fake.pipeline, "limits", Limits(60, 60)),
-    "older cluster": lambda node: setattr(node.fake.replica, "recorded_version", Feature.PREPARED_WRITES.version - 1),
 }
 
 
@@ -668,3 +667,13 @@ async def test_a_standby_that_cannot_borrow_gets_no_copy(hinder):
         hinder(node)
 
         assert await node.borrowed("open") == b""
+
+
+@on_loop
+async def test_an_older_leader_is_not_asked_for_a_copy():
+    async with sender() as node:
+        replica = node.leader.fake.replica
+        node.fake.replica.recorded_version = replica.protocol = PROTOCOL - 1
+        replica.asked.clear()
+
+        assert (await node.borrowed("open"), replica.asked) == (b"", [])

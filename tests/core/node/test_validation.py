@@ -73,6 +73,7 @@ async def test_a_write_is_refused_after_a_change_of_a_record_that_it_has_read(is
 async def test_a_write_is_neither_from_the_future_nor_older_than_a_quarter_of_a_second(age_ns, verdict):
     async with started_leader() as leader:
         leader.fake.clock.advance(5)
+        leader.fake.store.ahead_ns = 10**9  # The wall clock does not count.
 
         assert await leader.verdicts(leader.write(time_ns=leader.fake.store.now_ns() - age_ns)) == [verdict]
 
@@ -228,6 +229,24 @@ async def test_a_lease_quota_counts_the_committed_writes_and_refuses_those_beyon
         tokens = [each.response.auth.client_token for each in (first, *others)]
         found = [await fake.read("auth/token/lookup-self", token=each) for each in tokens]
         assert [isinstance(each, Response) for each in found] == [True, True, False]
+
+
+@pytest.mark.parametrize(("before", "after"), [(None, 1), (5, 1), (5, None)], ids=["new", "lowered", "deleted"])
+@on_loop
+async def test_a_write_is_refused_after_a_change_of_its_lease_quota(before, after):
+    async def limit(count):
+        path, fields = "sys/quotas/lease-count/q", {"path": "auth/token/", "max_leases": count}
+        data_of(await (leader.fake.write(path, fields) if count else leader.fake.delete(path)))
+        await asyncio.sleep(1)
+
+    async with started_leader() as leader:
+        await limit(before)
+        assert await leader.verdicts(leader.write(*TOKEN)) == [COMMITTED]
+        write = leader.write(*TOKEN)
+
+        await limit(after)
+
+        assert await leader.verdicts(write) == [REDO]
 
 
 # -- the entry --

@@ -233,6 +233,7 @@ async def test_a_write_has_both_records_for_each_device_with_its_hashes_and_thei
         assert leader.write().records is None
         for path in ("first", "second"):
             await leader.audit(path)
+        leader.fake.pipeline.ahead_ns = 10**9  # Records have the time of the wall clock.
         ticks = itertools.count(100, 2)
         monkeypatch.setattr(preparer, "time", SimpleNamespace(perf_counter=lambda: next(ticks)))
 
@@ -244,7 +245,7 @@ async def test_a_write_has_both_records_for_each_device_with_its_hashes_and_thei
             assert (request["type"], request["request"]["data"]) == ("request", {"password": style.hide("hunter2")})
             assert (response["type"], response["response"]["data"]) == ("response", {"name": style.hide("a")})
             times = [dt.datetime.fromisoformat(each["time"]).timestamp() for each in (request, response)]
-            assert times == [START_NS / 1e9, START_NS / 1e9 + 2]
+            assert times == [START_NS / 1e9 - 1, START_NS / 1e9 + 1]
         assert (list(pair.request), prepared.milliseconds) == (["first/", "second/"], 2000)
 
 

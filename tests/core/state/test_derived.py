@@ -3,6 +3,7 @@
 from random import Random
 
 import pytest
+from msgspec import structs
 
 from conclave.core.prepared.read_set import ReadSetCheck, WatchedOverlay
 from conclave.core.state.derived import REPEATED_READS_MAX, Derived
@@ -152,16 +153,17 @@ def test_a_prepared_write_depends_on_the_records_behind_a_cached_result(node, fi
         ((), MANY, False),
         ((AREA,), (*FEW[3:], ""), False),
         ((AREA,), (*FEW[2:], ""), True),
+        ((AREA, OTHER_AREA), MANY, True),
     ],
 )
-def test_a_prepared_write_depends_on_a_named_area_instead_of_many_reads(node, names, depends_on_area):
+def test_a_prepared_write_depends_on_a_named_area_instead_of_many_reads(node, areas, names, depends_on_area):
     node.put("listed")
     node.get(node.reader(), names)
 
     node.get(node.preparer(), names)
 
     read_set = node.watched.read_set
-    assert (bool(read_set.areas), bool(read_set.tags)) == (depends_on_area, not depends_on_area)
+    assert (len(read_set.areas), bool(read_set.tags)) == ((len(areas), False) if depends_on_area else (0, True))
 
 
 @WITH_AND_WITHOUT_AREAS
@@ -173,6 +175,19 @@ def test_a_result_depends_on_the_records_behind_the_cached_results_that_it_uses(
     node.put("n0")
 
     assert outer.get(node.shared_reader(), FEW) == look_up(node.reader(), FEW)
+
+
+@pytest.mark.parametrize("areas", [(AREA, OTHER_AREA), ()], ids=["named", "found"])
+@pytest.mark.parametrize("view_of", VIEWS)
+def test_a_change_in_any_of_its_areas_outdates_a_result(node, areas, view_of):
+    def read(view, _):
+        return [view.area(area).get(name) for area in (AREA, OTHER_AREA) for name in FEW]
+
+    derived = Derived(read, areas, len)
+    for area in (AREA, OTHER_AREA, AREA):
+        node.put("n0", area)
+
+        assert [derived.get(view_of(node), "key") for _ in range(2)] == [read(node.reader(), "key")] * 2
 
 
 def test_a_function_that_writes_runs_each_time():
@@ -197,6 +212,10 @@ def test_a_result_is_found_only_by_its_function_in_its_namespace_and_while_that_
 
         path.get(vault.fake.view().of(made["id"]), "key")
         assert (found(path), found(other)) == ([None, "team/"], [None, None])
+        root = vault.fake.view()
+        assert (
+            path.find(root.within(structs.replace(root.of(made["id"]).namespace, uuid="its successor")), "key") is None
+        )
 
         vault.fake.pipeline.namespace_keys.clear()
 

@@ -327,6 +327,16 @@ def test_a_read_is_locked_too_but_stores_nothing(mount):
     assert (mount.is_locked(kind="open-read"), mount.stored()) == (True, [])
 
 
+def test_a_login_in_a_read_leaves_the_record_of_an_ended_lockout_to_the_sweeper(mount):
+    mount.fail()
+    mount.wait(900)
+    batch = Login("", "bob", TokenParameters(type="batch"))
+    mount.send(lambda _: Response(login=batch), "eve")  # The first batch token stores the bound of its key.
+
+    assert mount.send(lambda _: Response(login=batch), kind="open-read") is Response
+    assert (mount.lockouts.is_empty, mount.state()[2].exists(LOCKED_USERS)) == (True, True)
+
+
 def test_a_read_that_waits_counts_its_failures_but_stores_nothing(mount):
     async def later(ctx):
         wrong()(ctx)

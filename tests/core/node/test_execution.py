@@ -403,16 +403,16 @@ async def test_a_route_for_an_unchecked_state_waits_neither_for_the_check_nor_fo
 
 
 @pytest.mark.parametrize("path", ["now", "step"])
-@pytest.mark.parametrize(
-    ("error", "kind"), [(InvalidRequest(), InvalidRequest), (KeyError(), InternalError), (SystemExit(), InternalError)]
-)
+@pytest.mark.parametrize("error", [InvalidRequest, PermissionDenied, KeyError, SystemExit])
 @on_loop
-async def test_a_failure_drops_the_changes_and_counts_one_use_of_the_token(path, error, kind):
+async def test_a_failure_drops_the_changes_and_counts_one_use_of_the_token(path, error):
     async with started_leader() as fake:
         token = await limited_token(fake, 3)
         fake.engine.script = lambda ctx: raising(error)(count(ctx))
 
-        assert type(await only(execute(fake, path, token=token))) is kind
+        assert type(await only(execute(fake, path, token=token))) is (
+            error if issubclass(error, RequestError) else InternalError
+        )
         assert (await stored(fake), await uses_left(fake, token)) == (0, 2)
 
 
@@ -733,15 +733,17 @@ async def test_a_change_that_is_too_long_for_the_log_is_rejected(request_id):
         assert (type(await only(execute(fake, "now", request_id))), await stored(fake)) == (TooLarge, 0)
 
 
+@each_write
 @on_loop
-async def test_the_log_has_no_content_of_a_response_from_a_namespace_with_a_seal():
+async def test_the_log_has_no_content_of_a_response_from_a_namespace_with_a_seal(path):
     async with started_leader() as fake:
         made = await fake.write("sys/namespaces/team", {"seal": 'seal "shamir" { shares = 1 threshold = 1 }'})
         await fake.write("sys/namespaces/team/unseal", {"key": data_of(made)["key_shares"][0]})
         await fake.write("team/sys/mounts/c", {"type": "counter"})
         token = await limited_token(fake, 2)
 
-        assert data_of(await only(execute(fake, "team/c/now"))) == {"count": 1}
+        assert data_of(await only(execute(fake, f"team/c/{path}"))) == {"count": 1}
+        fake.vault.execution.forget_responses()
         assert rejection(recalled(fake)) == f"Unavailable: {RESPONSE_LOST}"
         fake.engine.script = rejecting
         await only(execute(fake, "team/c/now", bytes(16), token=token))

@@ -1,17 +1,18 @@
 """Answers that only the leader's memory has: how many, how long, how large."""
 
+from conclave.core.node.forwarding import HOLD_SECONDS_MAX
 from conclave.core.node.response_cache import KEPT_SECONDS, RESPONSE_BYTES_MAX, RESPONSES_MAX, ResponseCache
 from tests.support.fakes import Clock
 
 
-def test_a_response_is_kept_for_a_while() -> None:
+def test_a_response_is_kept_while_a_standby_may_ask_for_it() -> None:
     clock = Clock()
     responses = ResponseCache(clock.monotonic_seconds)
     responses.add(b"a", b"answer")
 
-    clock.advance(KEPT_SECONDS - 1)
+    clock.advance(HOLD_SECONDS_MAX)
     early = responses.get(b"a")
-    clock.advance(2)
+    clock.advance(KEPT_SECONDS - HOLD_SECONDS_MAX + 1)
 
     assert (early, responses.get(b"a")) == (b"answer", None)
 

@@ -7,6 +7,7 @@ from msgspec import structs
 
 from conclave.cluster.errors import NoQuorum, NotLeader
 from conclave.cluster.features import PROTOCOL, Feature
+from conclave.core.audit.large_records import LARGE_BODY_BYTES
 from conclave.core.node.forwarding import HOLD_SECONDS_MAX, NO_LEADER, UNKNOWN_OUTCOME
 from conclave.core.node.runner import STOPPING
 from conclave.core.node.writes import OLDER_LEADER, OLDER_MEMBER
@@ -29,7 +30,7 @@ from tests.core.node.writers import (
     started_pair,
     stored,
 )
-from tests.support.fakes import data_of, on_loop
+from tests.support.fakes import data_of, on_loop, started_standby
 from tests.support.scripted import raising
 
 LEADER = "http://127.0.0.1:8200"
@@ -129,6 +130,17 @@ async def test_a_stopping_node_starts_no_write(path, at):
 
         assert rejection(await only(send(nodes[at], path))) == STOPPED
         assert nodes[0].engine.calls == nodes[1].engine.calls == []
+
+
+@on_loop
+async def test_a_stopping_node_rejects_a_large_write_without_hashing_it(monkeypatch):
+    async with started_leader() as fake:
+        await AuditLog(monkeypatch).enable(fake)
+        fake.vault.is_stopping, outcomes = True, []
+
+        fake.vault.writes.start(None, request_to(fake, "now", {"a": "x" * LARGE_BODY_BYTES}), outcomes.append)
+
+        assert [rejection(each) for each in outcomes] == [STOPPED]
 
 
 @on_loop
@@ -344,6 +356,22 @@ async def test_a_standby_with_a_checked_state_rejects_a_long_body_itself(is_chec
         outcome = await only(send(standby, "sys/policies/acl/a", {"policy": "x" * FIELDS_BYTES_MAX}))
 
         assert (type(outcome), len(leader.replica.asked)) == (TooLarge, sent)
+
+
+@on_loop
+async def test_a_body_of_an_ordinary_length_is_rejected_and_recorded_by_the_leader(monkeypatch):
+    async with started_pair() as (leader, standby):
+        log = await AuditLog(monkeypatch).enable(leader)
+
+        outcome = await standby.start(structs.replace(request_to(standby, "small"), body=b"{}".ljust(FIELDS_BYTES_MAX)))
+
+        assert (type(outcome), log.types) == (TooLarge, ["request", "response"])
+
+
+@on_loop
+async def test_a_standby_without_the_engine_passes_on_the_leaders_response():
+    async with started_leader() as leader, started_standby(leader) as standby:
+        assert data_of(await only(send(standby, is_for_leader=True))) == {"count": 1}
 
 
 # -- older leaders --

@@ -32,6 +32,7 @@ class Counter(Engine):
 
     @operation("now", read=True, list=True, update=True, writes=True)
     @operation("applied", update=True, applies_locally=True)
+    @operation("small", update=True, body_bytes_max=10)
     @operation("asked", update=True, calls_outside=True)
     def now(self, ctx):
         """Run it in an ordinary function."""

@@ -17,7 +17,7 @@ import ssl
 import weakref
 import zlib
 from collections.abc import AsyncIterable, AsyncIterator, Mapping
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from typing import Any, Final
 from urllib.parse import quote
@@ -35,6 +35,8 @@ from conclave.formats.network.responses import InvalidResponse, ResponseParser
 
 SPARE_SECONDS: Final = 55.0
 """An idle connection is closed after this time. Many servers close theirs after 60 s, and a request sent just then fails."""
+KEEPALIVE: Final = {"TCP_KEEPIDLE": 5, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
+"""TCP's probes keep the entry of a NAT alive, and end a connection that the server has lost before a request takes it."""
 HEADER_BYTES_MAX: Final = 64 * 1024
 PIECE_BYTES: Final = 256 * 1024
 """A longer body is encrypted and sent in pieces."""
@@ -194,6 +196,11 @@ class _Connector(aiohttp.TCPConnector):
     @override
     async def _create_connection(self, *more: Any, **named: Any) -> ResponseHandler:
         protocol = await super()._create_connection(*more, **named)
+        if protocol.transport is not None and (sock := protocol.transport.get_extra_info("socket")) is not None:
+            with suppress(OSError):  # It may have ended already.
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+                for name in KEEPALIVE.keys() & vars(socket):
+                    sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), KEEPALIVE[name])
         return protocol if isinstance(protocol, _Handler) else _Handler(asyncio.get_running_loop(), protocol)
 
     @override

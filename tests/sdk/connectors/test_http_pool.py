@@ -1,6 +1,7 @@
 """The connections of an HTTP client are reused, and closed when they are not needed."""
 
 import asyncio
+import socket
 from contextlib import aclosing, asynccontextmanager, closing, suppress
 
 import pytest
@@ -50,6 +51,25 @@ async def test_the_connections_of_a_burst_are_closed_later(monkeypatch):
         await burst()
 
         await asyncio.wait(tasks)
+
+
+@on_real_loop
+async def test_tcp_probes_a_connection_long_before_it_is_closed_as_idle():
+    async def serve(reader, writer):
+        with closing(writer):
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n")
+            await reader.read()
+
+    async with (
+        await asyncio.start_server(serve, "127.0.0.1", 0) as server,
+        aclosing(HttpClient(HttpSettings(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"))) as client,
+        client.stream("GET", "/", b"", {}) as reply,
+    ):
+        sock = reply.connection.transport.get_extra_info("socket")
+
+        assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+        assert sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) < http_pool.SPARE_SECONDS / 10
 
 
 @on_real_loop

@@ -162,7 +162,8 @@ class Registry(MutableMapping[str, type[T]]):
                     check(name, found)
         except BaseException as error:  # noqa: BLE001  # the edge of a plugin, which may also call sys.exit
             reason = cause_of(error)
-            if last is None or last.ended.result() != reason:
+            is_optional = name in _MODULES and found == name and isinstance(error, ModuleNotFoundError)
+            if not is_optional and (last is None or last.ended.result() != reason):
                 log.error("cannot load a plugin", extra={"plugin": name, "reason": reason})  # noqa: TRY400  (one line)
         with self._lock:
             if self._attempts.get(name) is attempt:  # otherwise, the name was removed or replaced meanwhile
@@ -198,7 +199,7 @@ class Registry(MutableMapping[str, type[T]]):
 
 
 async def load_modules(*names: str) -> None:
-    """Import modules as `Registry.load` does. A failure is only logged; the code that needs the module reports it."""
+    """Import modules as `Registry.load` does. The code that needs a module reports that it is missing."""
     for name in names:
         await _MODULES.setdefault(name, Registry({name: name})).load(name)
 

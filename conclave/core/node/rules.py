@@ -3,18 +3,20 @@
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from itertools import chain
 
 from conclave.core.audit.broker import AuditBroker, AuditTable
 from conclave.core.core_node import CoreNode
 from conclave.core.local_node import Event
 from conclave.core.quotas.rate_limits import RateLimiter, RateLimitTable
-from conclave.core.request.namespace_routing import open_namespaces
 from conclave.core.routing.engines import ON_DEMAND
+from conclave.core.routing.mounts import Mount
 from conclave.core.scope import ENDED, Scope
 from conclave.core.state.cluster_settings import Settings
 from conclave.core.state.http_settings import OWN_HEADERS, HttpRules
+from conclave.core.state.mount_index import AREA_MOUNT_INDEX, SWEPT, view_of_mount
 from conclave.core.state.role import read_role
 from conclave.core.state.view import (
     AREA_AUDIT,
@@ -26,7 +28,8 @@ from conclave.core.state.view import (
     area_id,
 )
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.registry import NotLoaded
+from conclave.sdk.errors import RequestError, Sealed
+from conclave.sdk.registry import NotLoaded, cause_of
 from conclave.storage.errors import StorageError
 
 log = logging.getLogger(__name__)
@@ -43,7 +46,8 @@ class Rules:
     def __init__(self, node: CoreNode, broker: AuditBroker, rate_limiter: RateLimiter, http_rules: HttpRules) -> None:
         self.own_headers = OWN_HEADERS
         self.engine_ids: frozenset[tuple[bool, str]] = frozenset()
-        self._loading: asyncio.Task[None] | None = None
+        self._loading: set[asyncio.Task[None]] = set()
+        self._indexed: set[bytes] = set()  # storage keys of new mounts in namespaces
         self._node = node
         self._broker = broker
         self._rate_limiter = rate_limiter
@@ -53,16 +57,20 @@ class Rules:
 
     def follow(self, scope: Scope) -> None:
         """Read all rules now, and each again when it changes."""
-        self._scope, self.engine_ids = scope, frozenset()
+        self._scope, self.engine_ids, self._indexed = scope, frozenset(), set()
         self._follow(self._use_audit_devices, AREA_AUDIT)
         self._follow(self._use_rate_limits, AREA_QUOTAS, use_key=self._use_rate_limit)
         self._follow(self._use_settings, AREA_SETTINGS)
         self._follow(self._use_mounts, AREA_MOUNTS, AREA_NAMESPACES)
+        if (root := self._node.reading_if_unsealed()) and root.engines.is_lazy:
+            self._load(_all_mounts(root))
+            index_id = area_id(root.barrier, AREA_MOUNT_INDEX)
+            scope.defer(self._node.store.overlay.subscribe(index_id, self._mount_indexed))
 
     async def await_engines(self, seconds_max: float | None) -> None:
         """Wait until the mounted engines and their libraries are imported."""
-        if self._loading is not None:
-            await asyncio.wait([self._loading], timeout=seconds_max)
+        if self._loading:
+            await asyncio.wait(self._loading, timeout=seconds_max)
 
     def _follow(
         self, use: Callable[[StateView], None], *areas: str, use_key: Callable[[bytes, StateView], None] | None = None
@@ -109,27 +117,56 @@ class Rules:
         router, below = view.router, view.namespaces
         self._http_rules.passed_headers = self.own_headers | router.passed_headers() | below.passed_headers()
         self._http_rules.wants_certificates = _wants_certificates(view)
-        engine_ids = {(mount.is_auth, mount.engine_key) for mount in router.one_of_each_engine()}
-        if view.engines.is_lazy and not engine_ids <= self.engine_ids:
-            self.engine_ids |= engine_ids
-            self._loading = self._scope.spawn(self._load_engines(view))
+        new = [
+            mount for mount in router.one_of_each_engine() if (mount.is_auth, mount.engine_key) not in self.engine_ids
+        ]
+        if new and view.engines.is_lazy:
+            self.engine_ids |= {(mount.is_auth, mount.engine_key) for mount in new}
+            self._load((view, mount) for mount in new)
 
-    async def _load_engines(self, root: StateView) -> None:
-        """Import what all mounts need before their first requests; also on a standby, which may become the leader."""
-        mounts = ((ns, it) for ns in open_namespaces(root) for it in ns.router.mounts if it.engine_key != ON_DEMAND)
-        with contextlib.suppress(StorageError):  # Requests for those records report it.
+    def _mount_indexed(self, _index: int, key: bytes) -> None:
+        if not (self._indexed and self._loading):
+            self._load(self._indexed_mounts())
+        self._indexed.add(key)
+
+    def _indexed_mounts(self) -> Iterator[tuple[StateView, Mount]]:
+        while self._indexed:
+            key, root = self._indexed.pop(), self._node.reading()
+            uuid = root.area(AREA_MOUNT_INDEX).directory.name_under(key)
+            if uuid and uuid != SWEPT and (mount := (view := view_of_mount(root, uuid)).router.by_uuid.get(uuid)):
+                yield view, mount
+
+    def _load(self, mounts: Iterable[tuple[StateView, Mount]]) -> None:
+        self._loading.add(task := self._scope.spawn(self._load_engines(mounts)))
+        task.add_done_callback(self._loading.discard)  # The traceback of a cancelled task refers to the keys.
+
+    async def _load_engines(self, mounts: Iterable[tuple[StateView, Mount]]) -> None:
+        """Import what mounts need before their first requests; also on a standby, which may become the leader."""
+        with contextlib.suppress(StorageError, RequestError):  # Requests report damaged records, and a node's removal.
             async for view, mount in cooperatively(mounts, at_once=16):
-                self.engine_ids |= {(mount.is_auth, mount.engine_key)}
-                await view.load_engines([mount])
-                try:
-                    engine = view.engines_of(mount).require(mount.engine_key)
-                    await engine.load_libraries(view.mount_storage(mount.uuid))
-                except NotLoaded as error:
-                    if str(error) not in self._logged_faults:
-                        self._logged_faults.add(str(error))
-                        log.warning("cannot serve a mount", extra={"mount": mount.path, "reason": str(error)})
+                if mount.engine_key != ON_DEMAND:
+                    await self._load_engine(view, mount)
             self._http_rules.wants_certificates = _wants_certificates(self._node.reading())
         self._node.publish(Event.RULES_CHANGED)
+
+    async def _load_engine(self, view: StateView, mount: Mount) -> None:
+        self.engine_ids |= {(mount.is_auth, mount.engine_key)}
+        try:
+            await view.load_engines([mount])
+            with contextlib.suppress(Sealed):  # its namespace
+                await view.engines_of(mount).require(mount.engine_key).load_libraries(view.mount_storage(mount.uuid))
+        except Exception as error:  # noqa: BLE001  # the edge of a plugin; the other mounts do not depend on it
+            reason = str(error) if isinstance(error, NotLoaded) else cause_of(error)
+            if reason not in self._logged_faults:
+                self._logged_faults.add(reason)
+                log.warning("cannot serve a mount", extra={"mount": view.namespace.path + mount.path, "reason": reason})
+
+
+def _all_mounts(root: StateView) -> Iterator[tuple[StateView, Mount]]:
+    """Yield the mounts of all namespaces, also of sealed ones. No router is built, and nothing is cached."""
+    for view in chain([root], map(root.within, root.namespaces.descendants(root.namespace))):
+        area = view.area(AREA_MOUNTS)
+        yield from ((view, mount) for name in area.directory.list() if (mount := area.get(name, Mount)))
 
 
 def _wants_certificates(view: StateView) -> bool:

@@ -1,5 +1,6 @@
 """The operations of the database engine."""
 
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -66,6 +67,7 @@ from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.cron import is_new_form
 from conclave.sdk.fields.password_policies import advise_if_missing
 from conclave.sdk.listing import VISITED_AT_ONCE, names_in
+from conclave.sdk.registry import NotLoaded
 from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES, RootSchedule
 from conclave.sdk.rotation import UNVERIFIED
 
@@ -104,7 +106,8 @@ class Database(Engine):
     @override
     async def load_libraries(self, storage: Storage) -> None:
         async for name in cooperatively(plugins_in(storage), VISITED_AT_ONCE):
-            await load_plugin(name)
+            with suppress(NotLoaded):  # The requests of that connection report it.
+                await load_plugin(name)
 
     # -- connections --
 

@@ -231,6 +231,45 @@ async def test_an_outcome_without_changes_is_not_sent_without_unbroken_leadershi
         assert await only(execute(fake, path)) is recalled(fake) is Reply.NOT_HAPPENED
 
 
+@on_loop
+async def test_a_coroutine_that_finds_nothing_to_do_is_not_acknowledged_by_a_deposed_leader():
+    async with started_leader() as fake:
+        fake.engine.script = lambda _: Response()
+        assert await only(execute(fake, "later", OTHER_ID)) == Response()
+
+        fake.replica.is_leased = fake.replica.has_quorum = False
+
+        assert await only(execute(fake, "later")) is Reply.NOT_HAPPENED
+
+
+@on_loop
+async def test_a_coroutine_that_finds_nothing_to_do_waits_for_the_writes_that_it_has_seen():
+    async with started_leader() as fake:
+        await held(fake, "now", OTHER_ID)
+        fake.engine.script = lambda _: Response()
+        outcomes = await held(fake, "later")
+
+        lead_again(fake)
+
+        assert await only(outcomes) is Reply.NOT_HAPPENED
+
+
+@pytest.mark.parametrize(
+    ("path", "told"), [("later", Reply.NOT_HAPPENED), ("sys/storage/raft/remove-peer", Response())]
+)
+@on_loop
+async def test_only_a_route_of_sys_succeeds_although_its_term_has_ended(path, told, monkeypatch):
+    async def end_term(*_arguments, **_named):
+        lead_again(fake)
+        return Response()
+
+    async with started_leader() as fake:
+        fake.engine.script = end_term
+        monkeypatch.setattr(fake.vault.membership, "remove", end_term)
+
+        assert await only(execute(fake, path, fields={"server_id": "a"})) == told
+
+
 @pytest.mark.parametrize(("path", "script"), [("now", unchanging), ("now", rejecting), ("step", unchanging)])
 @pytest.mark.parametrize(("end", "reply"), [(lead_again, Reply.NOT_HAPPENED), (give_up, Reply.UNKNOWN)])
 @on_loop

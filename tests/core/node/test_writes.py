@@ -402,6 +402,22 @@ async def test_only_a_leader_that_knows_a_kind_of_request_gets_it(feature, path,
 
 
 @on_loop
+async def test_an_older_leader_that_is_elected_while_a_request_waits_is_not_asked(monkeypatch):
+    async def elect_older(*_arguments, **_named):
+        calls.append(leader.replica.protocol)
+        leader.replica.protocol = 3
+        raise NotLeader
+
+    async with started_pair() as (leader, standby):
+        calls = []
+        monkeypatch.setattr(standby.replica, "call_leader", elect_older)
+
+        outcome = await only(send(standby, "sys/generate-root/attempt", needs_token=True))
+
+        assert (rejection(outcome), calls) == (OLDER, [PROTOCOL])
+
+
+@on_loop
 async def test_the_oldest_leader_gets_an_ordinary_write():
     async with started_pair() as (leader, standby):
         leader.replica.protocol = 0

@@ -12,6 +12,7 @@ from contextlib import ExitStack
 from random import Random
 from typing import Any, Final
 
+from conclave.caching import BUDGET
 from conclave.cluster.replica import ClusterNode, StateMachine
 from conclave.core.events.demand import want_events
 from conclave.core.levels import Level
@@ -140,6 +141,9 @@ class ProductionWorld(World):
             ):
                 super().run(story)
         finally:
+            limit_bytes = BUDGET.limit_bytes
+            BUDGET.resize(0)  # Cached plans keep the whole world alive, in cycles that the collector cannot see.
+            BUDGET.resize(limit_bytes)
             random.setstate(before)
 
     async def ask(

@@ -14,4 +14,4 @@ jobs:
     uses: ./.github/workflows/make.yml
     with:
       python: ${{ matrix.python }}
-      command: make test && make suite NAME="checks core-branches slow"
+      command: .ci/run

@@ -30,6 +30,7 @@ def main():
     parser.add_argument("parts", nargs="*", help=f"only these parts, with their own tests: {', '.join(PARTS)}")
     parser.add_argument("--seed", type=int, default=Random().randrange(10**6))
     parser.add_argument("--count", type=int, default=200, help="0 for all")
+    parser.add_argument("--known", action="store_true", help="only the known faults")
     parser.add_argument("--only", default="", help="a regular expression for the mutants' names")
     parser.add_argument("--again", action="store_true", help="only the mutants that earlier runs have missed")
     parser.add_argument("--seconds", type=float, help="for a quick survey: the time for the tests of one mutant")
@@ -74,15 +75,17 @@ class Run:
         warnings.simplefilter("ignore", SyntaxWarning)
         tests = Tests(session.items, list(self._parts))
         known = [replacement(*each) for each in KNOWN if each[0] in self._parts]
-        drawn = self._draw(tests)
+        drawn = [] if self._options.known else self._draw(tests)
         missed_known, missed = ([each for each in some if not self._is_noticed(tests, each)] for some in (known, drawn))
         names = _missed_before() - {each.name for each in drawn} | {each.name for each in missed}
         MISSED.parent.mkdir(exist_ok=True)
         MISSED.write_text("\n".join(sorted(names)), "utf-8")
         noticed = len(drawn) - len(missed)
         _say(f"known faults: {len(known) - len(missed_known)} of {len(known)} noticed")
-        _say(f"seed {self._options.seed}: {noticed} of {len(drawn)} noticed")
-        session.testsfailed = int(bool(missed_known) or not drawn or noticed < SHARE_MIN * len(drawn))
+        session.testsfailed = len(missed_known)
+        if not self._options.known:
+            _say(f"seed {self._options.seed}: {noticed} of {len(drawn)} noticed")
+            session.testsfailed += not drawn or noticed < SHARE_MIN * len(drawn)
         return True
 
     def _draw(self, tests):

@@ -1,4 +1,4 @@
-"""`python -m tests.runner suite|fault NAME...`, or `all`. ARGS has further arguments for each command."""
+"""`python -m tests.runner suite|fault NAME...`, `all`, or `ci COMMIT`. ARGS has further arguments for each command."""
 
 import os
 import shutil
@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
+from tests.runner import ci
 from tests.runner.steps import FAULTS, INCLUDED, LAST, SUITES, TIMED, WAITING
 from tests.support.programs import FOR_MAKE_TEST, Missing, path_with, program
 
@@ -22,6 +23,8 @@ def main(kind="suite", *names):
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # Each process of pytest would rewrite all assertions again.
     if kind == "all":
         return summarize(run_everything())
+    if kind == "ci":
+        return summarize(run_ci(*names))
     table = FAULTS if kind == "fault" else SUITES
     if not names or not table.keys() >= set(names):
         _say(
@@ -33,27 +36,44 @@ def main(kind="suite", *names):
 
 def run_everything():
     """Run each step, also after a failure, and return the lines of the summary."""
-    lines = [run_step(name, is_short=True) for name in TIMED]
+    steps = SUITES | FAULTS
+    others = [name for name in steps if name not in (*INCLUDED, *TIMED, *WAITING, *LAST)]
+    timed, others, waiting, last = (
+        {name: steps[name].short for name in each} for each in (TIMED, others, WAITING, LAST)
+    )
+    return _run_steps(timed) + _run_steps(others, beside=waiting) + _run_steps(last)
+
+
+def run_ci(commit):
+    """Run the steps for each commit and this one's turns, also after a failure, and return the lines of the summary."""
+    turns = {}
+    for turn in ci.turns_of(commit):
+        missing = _missing(turn.name)
+        _say(f"in turn: {turn.name} {turn.variables}" + (f"; left out, without {missing}" if missing else ""))
+        if not missing:
+            turns[turn.name] = f"{ci.SEED} {turn.variables}"
+    return _run_steps(dict.fromkeys(ci.FIRST, "")) + _run_steps(turns | dict.fromkeys(ci.THEN, ""), beside=ci.BESIDE)
+
+
+def _run_steps(steps, beside=None):
+    """Both arguments have the variables of each step. Those `beside` run in the background, one after the other."""
     background = ThreadPoolExecutor(1)
     try:
-        later = background.map(_run_logged, WAITING)
-        others = [name for name in SUITES | FAULTS if name not in (*INCLUDED, *TIMED, *WAITING, *LAST)]
-        lines += [run_step(name, is_short=True) for name in others]
-        lines += later  # Waits for the background.
+        later = [background.submit(_run_logged, *each) for each in (beside or {}).items()]
+        return [run_step(*each) for each in steps.items()] + [each.result() for each in later]
     finally:
         background.shutdown(cancel_futures=True)
-    return lines + [run_step(name, is_short=True) for name in LAST]
 
 
-def run_step(name, output=None, *, is_short=False):
-    """Return the step's line of the summary."""
+def run_step(name, defaults="", output=None):
+    """Return the step's line of the summary. `defaults` has words like `ROUNDS=2`."""
     step, report, began = (SUITES | FAULTS)[name], REPORTS / f"{name}.xml", time.monotonic()
     _say(f"\n=== {name}: {step.summary}" + (f" (see {output.name})" if output else ""))
     report.unlink(missing_ok=True)
-    variables = dict(each.split("=") for each in step.short.split() if is_short)
+    variables = dict(each.split("=", 1) for each in defaults.split())
     if name in TIMED:
         os.sync()  # While the kernel writes back the files of the set-up, a node's sync can take 0.3 s.
-    code = _run(step, variables | os.environ | {"REPORT": str(report)}, output)
+    code = _run(name, variables | os.environ | {"REPORT": str(report)}, output)
     is_skipped = code == CANNOT_RUN and os.environ.get("CI") != "true"
     verdict = "skipped" if is_skipped else "FAILED" if code else "passed"
     _say(f"=== {name}: {verdict}")  # The summary can be more than an hour away.
@@ -66,19 +86,25 @@ def summarize(lines):
     return int(any(line.startswith("FAILED") for line in lines))
 
 
-def _run_logged(name):
+def _run_logged(name, defaults):
     REPORTS.mkdir(parents=True, exist_ok=True)
     with (log := REPORTS / f"{name}.log").open("w") as output:
-        line = run_step(name, output, is_short=True)
+        line = run_step(name, defaults, output)
     if not line.startswith("passed"):
         _say(log.read_text(errors="replace"), line)
     return line
 
 
-def _run(step, variables, output):
+def _missing(name):
+    """Return the programs that a step needs on PATH, and does not find."""
+    return ", ".join(each for each in (SUITES | FAULTS)[name].needs.split() if not shutil.which(each))
+
+
+def _run(step_name, variables, output):
+    step = (SUITES | FAULTS)[step_name]
     programs, command, prefix = step.programs.split(), f"{step.command} {variables.get('ARGS', '')}", []
-    if missing := [name for name in step.needs.split() if not shutil.which(name)]:
-        _say(f"these tests need {', '.join(missing)} on PATH; see docs/internals/testing.md")
+    if missing := _missing(step_name):
+        _say(f"these tests need {missing} on PATH; see docs/internals/testing.md")
         return CANNOT_RUN
     if step.is_isolated:
         if subprocess.call([*ISOLATE, "true"]):

@@ -30,7 +30,8 @@ class Step:
 
 def _pytest(markers, more="", processes=CORES + 1):
     """By default, there are more processes than cores, because tests also wait."""
-    return f'pytest -q --junitxml="$REPORT" -n {processes} --dist worksteal -m "{markers}" {more}'
+    reports = '--junitxml="$REPORT" --ledger="$CI_LEDGER"'
+    return f'pytest -q {reports} -n {processes} --dist worksteal -m "{markers}" {more}'
 
 
 def _suite(name, more="", processes=CORES, seconds_max=300):

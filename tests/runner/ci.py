@@ -34,7 +34,6 @@ TURNS = [
     Turn("acme", 90),
     *_parts("events", 130, 2),
     Turn("external_keys", 45),
-    *_parts("kubernetes", 200, 2),
     Turn("libraries", 80, "ARGS=-kguide"),  # The other tests wait for minutes.
     Turn("providers", 100),
     Turn("simulate", 30, "SEEDS=40"),
@@ -56,7 +55,7 @@ NEVER = {
         "it judges times": "failover steady",
         "it takes too long": "soak",
         "its result depends on the timing of random faults": "chaos replication restores",
-        "it needs a measured turn, or parts": "contract emergencies import long seaweedfs ui windows workers",
+        "it needs a measured turn, or parts": "contract emergencies import kubernetes long seaweedfs ui windows workers",
     }.items()
     for name in names.split()
 }

@@ -27,8 +27,16 @@ from tests.workers.harness import Worker
 WAYS = ("leader", "worker", "standby")
 REHEARSALS_MAX = 8
 """A leader refuses the first write that reads a cached area, and the preparer then leaves the next ones to it."""
-RANDOM = ("client_token", "accessor", "mfa_request_id", "secret_id", "secret_id_accessor")
-RANDOM += ("certificate", "private_key", "serial_number")
+RANDOM = (
+    "client_token",
+    "accessor",
+    "mfa_request_id",
+    "secret_id",
+    "secret_id_accessor",
+    "certificate",
+    "private_key",
+    "serial_number",
+)
 """The fields of responses whose values are new each time."""
 
 ROOT = issue("CN=Root", None, CA)

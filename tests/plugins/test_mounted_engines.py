@@ -16,7 +16,7 @@ from conclave.testing.vault import FakeVault
 from tests.support.fakes import data_of, on_real_loop
 from tests.support.teams import SEAL
 
-TEAM = ("sys/namespaces/team", {})
+TEAM: tuple[str, dict[str, object]] = ("sys/namespaces/team", {})
 SAFE = ("sys/namespaces/team", {"seal": SEAL})
 
 

@@ -162,7 +162,7 @@ def test_the_field_for_contributors_is_dropped_with_a_warning_until_the_upgrade(
         type = "described"
 
         @operation("key", update=fields)
-        def write(self, ctx: Context, body: fields) -> Response:
+        def write(self, ctx, body):
             del ctx
             return Response({"description": body.description})
 

@@ -23,7 +23,7 @@ class Versions(Engine):
     @operation("note", update=True)
     def write(self, ctx: Context) -> Response:
         self.seen.append(ctx.cluster_version)
-        ctx.storage.put("version", ctx.cluster_version)
+        ctx.storage.put("version", str(ctx.cluster_version).encode())
         return Response({"version": ctx.cluster_version})
 
 

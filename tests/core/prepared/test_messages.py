@@ -65,6 +65,6 @@ def test_only_a_substitute_is_decoded_from_a_copy():
     assert [decode_copy(each, Address) for each in others] == [None] * len(others)
 
 
-@pytest.mark.parametrize("copy", [None, COPY._replace(thing=Names([object()]))])
+@pytest.mark.parametrize("copy", [None, COPY._replace(thing=Names([object()]))])  # type: ignore[list-item]  # The wrong type is the point.
 def test_a_missing_copy_and_one_that_json_cannot_hold_are_empty(copy):
     assert encode_copy(copy) == b""

@@ -3,6 +3,7 @@
 import pickle
 import subprocess
 import sys
+from collections.abc import Iterable
 from contextlib import ExitStack
 
 import pytest
@@ -11,7 +12,11 @@ from conclave import engines, methods
 from tests.e2e.first_requests.cases import CASES, Mount
 from tests.support.source import ROOT
 
-REGISTRIES = {"engine": engines.REGISTRY, "method": methods.REGISTRY, "database": engines.DATABASES}
+REGISTRIES: dict[str, Iterable[str]] = {
+    "engine": engines.REGISTRY,
+    "method": methods.REGISTRY,
+    "database": engines.DATABASES,
+}
 SAME_CODE = {"mysql-aurora", "mysql-rds", "mysql-legacy", "valkey"}
 BUILT_IN = [
     (group, kind)

@@ -12,6 +12,9 @@ ROOT_NAME: Final = "root"
 """The name and id of the root namespace in responses."""
 AUTH_PREFIX: Final = "auth/"
 """The start of each auth method's path."""
+GRANT_POLICIES: Final = "grant-"
+GRANT_GROUPS: Final = "grants-"
+"""The starts of the names that `access grant` gives to its policies, and to the groups that assign them."""
 GENERATED_NAME: Final = re.compile(r"entity[_-][0-9a-f]{8}(?:[0-9a-f-]{28})?(?:\.\w+)?")
 """The name of an entity that a login has created: here, in Vault or in OpenBao."""
 

@@ -11,6 +11,7 @@ from conclave.engines.aws.roles import IAM_USER, ROLES, RoleOperations, as_writt
 from conclave.engines.aws.sessions import Issue, Session, issue_session, warn_of_unused
 from conclave.providers.aws import ROOT_TASK
 from conclave.sdk import Feature, HeldLease, InvalidRequest, Lease, MountContext, Step, exists_in, hints, operation
+from conclave.sdk.engine.levels import usable
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.reports import roles_in
@@ -24,6 +25,10 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
     """Credentials for AWS: IAM users, assumed roles, federation and session tokens, and static roles."""
 
     type = "aws"
+    grantable = (
+        usable("roles/{name}", dict.fromkeys(("creds/{name}", "sts/{name}"), "read update")),
+        usable("static-roles/{name}", {"static-creds/{name}": "read"}),
+    )
     subjects = (
         Subject("creds/{name}", role="roles/"),
         Subject("sts/{name}", role="roles/"),

@@ -39,6 +39,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.connectors.locks import latest
 from conclave.sdk.crypto import new_uuid
+from conclave.sdk.engine.levels import usable
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
@@ -83,6 +84,7 @@ class Azure(Engine):
     """Service principals of Azure."""
 
     type = "azure"
+    grantable = (usable("roles/{name}", {"creds/{name}": "read"}),)
     subjects = (Subject("creds/{name}", role="roles/"),)
     recoverable = (Recoverable("roles/{name}", fields=as_written),)
     spellings = (Spelling("creds/{name}", str.lower),)

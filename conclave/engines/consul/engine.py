@@ -37,6 +37,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine import Match
+from conclave.sdk.engine.levels import usable
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
@@ -115,6 +116,7 @@ class Consul(Engine):
     """ACL tokens of Consul."""
 
     type = "consul"
+    grantable = (usable("roles/{name}", {"creds/{name}": "read"}),)
     subjects = (Subject("creds/{name}", role="roles/"),)
     recoverable = (Recoverable("roles/{name}"),)
     reported = (REPORTED_ROLES,)

@@ -61,6 +61,7 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.databases import NotReached, Purpose
 from conclave.sdk.databases.pool import OPEN_MAX
 from conclave.sdk.databases.statements import has_statements
+from conclave.sdk.engine.levels import usable
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.reports import roles_in
@@ -89,6 +90,10 @@ class Database(Engine):
     """Accounts in PostgreSQL, MySQL, MariaDB, MongoDB, Redis and Valkey."""
 
     type = "database"
+    grantable = (
+        usable("roles/{name}", {"creds/{name}": "read"}),
+        usable("static-roles/{name}", {"static-creds/{name}": "read"}),
+    )
     recoverable = (Recoverable("roles/{name}"), Recoverable("static-roles/{name}", obstacle=OWNS_ACCOUNT))
     snapshot_reads = ("static-creds/*",)
     reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, *CHECKED)

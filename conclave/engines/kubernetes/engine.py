@@ -42,6 +42,7 @@ from conclave.sdk.connectors.kubernetes_client import (
 )
 from conclave.sdk.connectors.kubernetes_objects import stored_selector
 from conclave.sdk.connectors.usernames import account_text
+from conclave.sdk.engine.levels import usable
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import Checked, roles_in
@@ -116,6 +117,7 @@ class Kubernetes(Engine):
     """Tokens of service accounts, and accounts with roles and bindings that are deleted with their lease."""
 
     type = "kubernetes"
+    grantable = (usable("roles/{name}", {"creds/{name}": "update"}),)
     subjects = (Subject("creds/{name}", role="roles/"),)
     recoverable = (Recoverable("roles/{name}"),)
     spellings = (Spelling("creds/{name}", str.lower),)

@@ -23,12 +23,18 @@ from conclave.sdk import (
     operation,
     scan_names,
 )
+from conclave.sdk.engine.levels import Grantable
 from conclave.sdk.engine.previews import Preview
 from conclave.sdk.engine.recovery import SecretStore
 from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_object
 from conclave.sdk.formats import parse_seconds
 from conclave.sdk.search import Summary
 
+_LEVELS = {
+    "read": {"{path}": "read list scan"},
+    "write": {"{path}": "create update"},
+    "manage": {"{path}": "delete recover"},
+}
 _decode_any_number = msgspec.json.Decoder(float_hook=float).decode  # the default rejects 1e999
 
 
@@ -37,6 +43,7 @@ class KvV1(SecretStore):
 
     type = "kv"
     importer = "conclave.engines.kv.importing:KvV1Importer"
+    grantable = (Grantable("{path...}", _LEVELS, has_folders=True),)
     preparable = frozenset({"write"})
     searchable = search.UNVERSIONED_ONLY
     reported = (reports.UNVERSIONED_ONLY,)

@@ -64,6 +64,7 @@ from conclave.sdk import (
     operation,
     unsupported_operation,
 )
+from conclave.sdk.engine.levels import Grantable
 from conclave.sdk.engine.previews import IncludedWrite, Preview
 from conclave.sdk.engine.recovery import SecretStore
 from conclave.sdk.fields.bodies import bounded, merge_patch
@@ -88,6 +89,20 @@ _ROOT_PATH: Final = "Non-listing operations on the root of a K/V v2 mount are no
 _AREAS: Final = frozenset(
     {"data", "metadata", "delete", "undelete", "destroy", "rotate", "subkeys", "detailed-metadata"}
 )
+_LEVELS: Final = {
+    "read": {
+        "data/{path}": "read",
+        "metadata/{path}": "read list scan",
+        "detailed-metadata/{path}": "list scan",
+        "subkeys/{path}": "read",
+    },
+    "write": {
+        "data/{path}": "create update patch delete",
+        **dict.fromkeys(("delete/{path}", "undelete/{path}", "rotate/{path}"), "update"),
+    },
+    # Settings such as `max_versions` destroy versions, too.
+    "manage": {"data/{path}": "recover", "metadata/{path}": "create update patch delete", "destroy/{path}": "update"},
+}
 _UNSET: Final = Secret(0, 0)
 _decode_any_number = msgspec.json.Decoder(float_hook=float).decode  # the default rejects 1e999
 _encode_sorted = msgspec.json.Encoder(order="sorted").encode
@@ -144,6 +159,7 @@ class Kv(SecretStore):
         *(("metadata/{path...}",), ("metadata",), ("rotate/{path...}",)),
         *(("detailed-metadata/{path...}", "metadata/{path...}"), ("detailed-metadata", "metadata")),
     )
+    grantable = (Grantable("{path...}", _LEVELS, has_folders=True, descriptions=("metadata/{path}",)),)
     preparable = frozenset({"write", "patch"})
     transient_writes = ("delete/*", "destroy/*")
     secrets_area = "data/"

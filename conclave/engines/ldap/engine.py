@@ -18,6 +18,7 @@ from conclave.engines.ldap.static_roles import REPORTED_STATIC_ROLES, StaticRole
 from conclave.engines.ldap.upgrades import CHECKED
 from conclave.providers.ldap.rotation import ERASE_TASK, compared_bind
 from conclave.sdk import Context, HeldLease, Lease, MountContext, Spelling, Step, Storage
+from conclave.sdk.engine.levels import usable
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.restores import Compared, Loss
@@ -28,6 +29,10 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
     """Accounts of an LDAP directory: static roles, dynamic roles, and libraries for check-out."""
 
     type = "ldap"
+    grantable = (
+        usable("role/{name...}", {"creds/{name}": "read"}),
+        usable("static-role/{name...}", {"static-cred/{name}": "read"}),
+    )
     transient_writes = ("*/check-in",)
     subjects = (
         Subject("creds/{name...}", role="role/"),

@@ -37,6 +37,7 @@ from conclave.sdk import (
     operation,
     or_not_found,
 )
+from conclave.sdk.engine.levels import usable
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
@@ -137,6 +138,7 @@ class Nomad(Engine):
     """ACL tokens of Nomad."""
 
     type = "nomad"
+    grantable = (usable("role/{name}", {"creds/{name}": "read"}),)
     subjects = (Subject("creds/{name}", role="role/"),)
     recoverable = (Recoverable("role/{name}"),)
     reported = (REPORTED_ROLES,)

@@ -25,6 +25,7 @@ from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import DEFAULT, Catalog, catalog_of
 from conclave.engines.pki.store.inventory import Revocation
 from conclave.sdk import Context, Feature, JobResult, MountContext, Spelling, Storage
+from conclave.sdk.engine.levels import usable
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import Checked
@@ -65,6 +66,7 @@ class Pki(
     """A certificate authority for X.509 certificates."""
 
     type = "pki"
+    grantable = (usable("roles/{name}", dict.fromkeys(("issue/{name}", "sign/{name}"), "update")),)
     transient_writes = ("*issue/*", "*sign/*", "*sign-*", "revoke*", "tidy*", "*/new-eab")
     recoverable = (Recoverable("roles/{name}", fields=as_written),)
     using_routes = (

@@ -44,6 +44,7 @@ from conclave.sdk.connectors.locks import locked
 from conclave.sdk.connectors.retries import is_throttled, with_default_retries
 from conclave.sdk.connectors.usernames import account_text
 from conclave.sdk.crypto import hash_text
+from conclave.sdk.engine.levels import usable
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
@@ -183,6 +184,7 @@ class RabbitMq(Engine):
     """Accounts of a RabbitMQ broker."""
 
     type = "rabbitmq"
+    grantable = (usable("roles/{name}", {"creds/{name}": "read"}),)
     recoverable = (Recoverable("roles/{name}"),)
     reported = (REPORTED_ROLES,)
     compared = (Compared(Loss.ROOT_CREDENTIALS, "config/connection", Connection, lambda config: [config.password]),)

@@ -11,6 +11,7 @@ from conclave.engines.ssh.roles import REPORTED_ROLES, RoleOperations
 from conclave.engines.ssh.signing import SigningOperations
 from conclave.engines.ssh.upgrades import CHECKED
 from conclave.sdk import Context, Operation
+from conclave.sdk.engine.levels import usable
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.restores import Compared, Loss
@@ -25,6 +26,7 @@ class Ssh(PasswordOperations, RoleOperations, IssuerOperations, SigningOperation
     """Certificates and one-time passwords for SSH."""
 
     type = "ssh"
+    grantable = (usable("roles/{name}", dict.fromkeys(("sign/{name}", "issue/{name}", "creds/{name}"), "update")),)
     recoverable = (Recoverable("roles/{name}"),)
     same_routes = (
         ("issuer/{issuer_ref}", "config/{setting}"),

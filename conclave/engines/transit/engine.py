@@ -20,6 +20,7 @@ from conclave.engines.transit.rotation import RotationOperations
 from conclave.engines.transit.sign import Hmac, Sign, SignOperations
 from conclave.sdk import Context, MountContext, Spelling, Storage
 from conclave.sdk.engine import Match
+from conclave.sdk.engine.levels import usable
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.errors import InvalidRequest
@@ -27,6 +28,10 @@ from conclave.sdk.fields.bodies import decode_fields
 
 RULED_VERSIONS_MAX: Final = 200
 """Versions that rules may tell apart in a request for a whole key; each costs a match in the same step."""
+_USES: Final = (
+    *(f"{verb}/{{name}}" for verb in ("encrypt", "decrypt", "rewrap", "datakey/plaintext", "datakey/wrapped")),
+    *(f"{verb}/{{name}}{algorithm}" for verb in ("sign", "verify", "hmac") for algorithm in ("", "/*")),
+)
 _EXPORTS: Final = ("export/{_kind}/{name}", "export/{_kind}/{name}/{version}")
 
 
@@ -82,6 +87,7 @@ class Transit(
     """Encryption, signatures and hashes with keys that never leave the server."""
 
     type = "transit"
+    grantable = (usable("keys/{name}", dict.fromkeys(_USES, "update")),)
     using_routes = (
         *((f"{verb}/{{name}}", f"{verb}/{{name}}/{{algorithm}}") for verb in ("sign", "verify", "hmac")),
         ("hash", "hash/{algorithm}"),

@@ -21,6 +21,7 @@ from conclave.sdk.engine.declarations import (
     shape_of,
     shapes_of,
 )
+from conclave.sdk.engine.levels import Grantable
 from conclave.sdk.engine.previews import IncludedWrite, Preview, Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import Reported
@@ -55,6 +56,8 @@ class Engine:
     """Its secrets, roles and certificates, for `sys/reports`."""
     compared: ClassVar[tuple[Compared, ...]] = ()
     """Its credentials, keys and revocations, which a restore names if it sets them back."""
+    grantable: ClassVar[Sequence[Grantable]] = ()
+    """Its secrets, roles or keys, with the levels that `access grant` offers for them."""
     costly: ClassVar[frozenset[str]] = frozenset()
     """The names of writing handlers that compute for much longer than a read takes; see `core/request/pacing.py`."""
     preparable: ClassVar[frozenset[str]] = frozenset()

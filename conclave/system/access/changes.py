@@ -6,7 +6,7 @@ both ACLs at each changed path, and where it overlaps with each other rule.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from time import perf_counter, thread_time
 from typing import Any, Final, TypeVar
@@ -56,7 +56,7 @@ async def changes(reader: Reader, policy: Policy, changed: list[Rule]) -> list[d
     """Return a row for each holder and pattern. `changed` has the rules that only one of the two documents has."""
     rows: list[dict[str, Any]] = []
     known: dict[object, list[dict[str, Any]]] = {}
-    budget, size = _Budget(), 0
+    budget, size = Budget(), 0
     starts = {rule.path.partition("/")[0] for rule in changed}
     is_everywhere = not all(map(_is_literal, starts))
 
@@ -68,12 +68,12 @@ async def changes(reader: Reader, policy: Policy, changed: list[Rule]) -> list[d
         return inputs.policies, *(path if path and matters(path.partition("/")[0]) else None for path in inputs.filled)
 
     async def rows_of(holder: Holder) -> AsyncIterator[dict[str, Any]]:
-        before, after = _inputs(holder, {}), _inputs(holder, {policy.name: policy})
+        before, after = inputs_of(holder, {}), inputs_of(holder, {policy.name: policy})
         key, found = (key_of(before), key_of(after)), []
         if key in known:
             source = budget.steps(known[key])
         else:
-            source = _Comparison(reader, budget, before.compile(reader.view), after.compile(reader.view)).rows()
+            source = Comparison(reader, budget, before.compile(reader.view), after.compile(reader.view)).rows()
         async for row in source:
             found.append(row)
             yield described(holder) | row
@@ -85,9 +85,9 @@ async def changes(reader: Reader, policy: Policy, changed: list[Rule]) -> list[d
             with budget.turn():
                 async for row in rows_of(holder):
                     if (size := size + 1 + len(row["except"])) > CHANGES_MAX:
-                        raise _Spent  # noqa: TRY301  # It ends both loops.
+                        raise Spent  # noqa: TRY301  # It ends both loops.
                     rows.append(row)
-    except _Spent:
+    except Spent:
         reader.note(
             "Further changes and holders were not checked, because there are too many. Try fewer rules at once."
         )
@@ -98,7 +98,8 @@ def _is_literal(segment: str) -> bool:
     return not is_pattern(segment) and "{{" not in segment
 
 
-def _inputs(holder: Holder, replaced: dict[str, Policy]) -> AclInputs:
+def inputs_of(holder: Holder, replaced: Mapping[str, Policy]) -> AclInputs:
+    """Return the input of a holder's ACL, with other documents for some of its policies."""
     if holder.is_disabled:
         return AclInputs(())
     if holder.login and holder.login.mount.type == "approle":  # A filled path must not reveal a role id.
@@ -112,11 +113,11 @@ def _inputs(holder: Holder, replaced: dict[str, Policy]) -> AclInputs:
         return AclInputs(())
 
 
-class _Spent(Exception):
+class Spent(Exception):
     """The work has reached its limit."""
 
 
-class _Budget:
+class Budget:
     """The processor time of all comparisons. Only their own work counts, so a busy node gives the same answer."""
 
     def __init__(self) -> None:
@@ -125,14 +126,14 @@ class _Budget:
 
     @contextmanager
     def turn(self) -> Iterator[None]:
-        """Count the work for one holder, which may wait only in `steps`; raises `_Spent`."""
+        """Count the work for one holder, which may wait only in `steps`; raises `Spent`."""
         self._resume()
         self._left = min(self._left + TURN_SECONDS, SECONDS_MAX)
         yield
         self._left -= thread_time() - self._began
 
     async def steps(self, items: Iterable[T]) -> AsyncIterator[T]:
-        """Yield items, and let other requests run in between; raises `_Spent`."""
+        """Yield items, and let other requests run in between; raises `Spent`."""
         for item in items:
             if perf_counter() > self._step_ends:
                 self._left -= thread_time() - self._began
@@ -142,14 +143,14 @@ class _Budget:
 
     def _resume(self) -> None:
         if self._left <= 0:
-            raise _Spent
+            raise Spent
         self._began, self._step_ends = thread_time(), perf_counter() + _STEP_SECONDS
 
 
-class _Comparison:
+class Comparison:
     """The two ACLs of one holder."""
 
-    def __init__(self, reader: Reader, budget: _Budget, before: Acl, after: Acl) -> None:
+    def __init__(self, reader: Reader, budget: Budget, before: Acl, after: Acl) -> None:
         self._reader = reader
         self._steps = budget.steps
         self._acls = (before, after)
@@ -206,11 +207,15 @@ class _Comparison:
             gains: set[str] = set()
             loses: set[str] = set()
             async for path in self._steps(examples(pattern, self._slashes_max)):
-                before, after = (_rights(self._reader.ctx, acl, path) for acl in self._acls)
+                before, after = (self.rights(acl, path) for acl in self._acls)
                 gains.update(name for name in after if after[name] != before.get(name))
                 loses.update(name for name in before if before[name] != after.get(name))
             self._effects[pattern] = _Effect(sorted(gains), sorted(loses))
         return self._effects[pattern]
+
+    def rights(self, acl: Acl, path: str) -> dict[str, list[object]]:
+        """Return what is compared at a path."""
+        return _rights(self._reader.ctx, acl, path)
 
 
 def _rights(ctx: RequestContext, acl: Acl, path: str) -> dict[str, list[object]]:

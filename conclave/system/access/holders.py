@@ -1,6 +1,6 @@
 """Every way to hold policies in a namespace. A login counts together with its entity and its groups, as its tokens do."""
 
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -16,11 +16,13 @@ from conclave.core.tokens.roles import TokenRole
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.names import DEFAULT
+from conclave.sdk.names import DEFAULT, GRANT_GROUPS
 from conclave.system.access.logins import Grants, Login, Logins, records_in
 from conclave.system.access.people import Person, display_name, person_of
 from conclave.system.access.reader import PIECE, Reader
 
+GRANTS_OF: Final = "grants_of"
+"""A key in the metadata of a group; see `carries_grants`."""
 _NOT_YET: Final = "\0"
 """Stands for the random ids and names of a first login. No path contains it."""
 _ROLE_LISTS: Final = ("allowed_policies", "allowed_policies_glob", "disallowed_policies", "disallowed_policies_glob")
@@ -69,24 +71,30 @@ def sources_of(grants: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
     return found
 
 
-async def holders(reader: Reader) -> AsyncIterator[Holder]:
-    """Yield the holders of a namespace, people first. Use `Reader.upwards` for all whose policies reach into it."""
+async def holders(reader: Reader, only: Collection[str] | None = None) -> AsyncIterator[Holder]:
+    """Yield the holders of a namespace, people first. Use `Reader.upwards` for all whose policies reach into it.
+
+    Args:
+        only: the ids of the entities whose logins and tokens are wanted, without any other holders.
+    """
     logins = await Logins.read(reader)
     explained: set[str] = set()
     joined: set[str] = set()
-    async for entity_id in reader.ids("entity", "entities"):
+    async for entity_id in reader.ids("entity", "entities") if only is None else cooperatively(only, PIECE):
         if entity := reader.entity(entity_id):
             for holder in await holders_of(reader, person_of(reader, logins, entity)):
                 if holder.login:
                     joined.add(holder.login.path)
                     explained.add(_key(entity.id, [name for name, _ in holder.login.grants]))
                 yield holder
-    async for login in cooperatively(logins, PIECE):
+    async for login in cooperatively(logins if only is None else (), PIECE):
         if not (login.alias_name and login.path in joined):
             yield login_holder(reader, login)
-    for others in (_tokens(reader, explained), _token_roles(reader), group_holders(reader)):
-        async for holder in others:
-            yield holder
+    others = (_token_roles(reader), group_holders(reader)) if only is None else ()
+    for each in (_tokens(reader, explained), *others):
+        async for holder in each:
+            if only is None or (holder.entity and holder.entity.id in only):
+                yield holder
 
 
 async def holders_of(reader: Reader, person: Person) -> list[Holder]:
@@ -113,22 +121,27 @@ def login_holder(reader: Reader, login: Login, base: Holder | None = None) -> Ho
 async def entity_holder(reader: Reader, entity: Entity, name: str) -> Holder:
     """Return what an entity and its groups add to each of its tokens."""
     groups = await reader.groups(reader.identities.direct_group_ids(entity.id))
-    grants = (*((each, f"entity {name}") for each in entity.policies), *_of_groups(groups))
+    grants = (*((each, f"entity {name}") for each in entity.policies), *of_groups(groups))
     return Holder(reader, "entity", name, f"identity/entity/id/{entity.id}", grants, entity, groups)
 
 
-async def group_holders(reader: Reader) -> AsyncIterator[Holder]:
-    """Yield each group, with the policies of the groups above it."""
-    async for group_id in reader.ids("group", "groups"):
+async def group_holders(reader: Reader, only: Collection[str] | None = None) -> AsyncIterator[Holder]:
+    """Yield each group, with the policies of the groups above it. Those of grants only stand for their members."""
+    async for group_id in reader.ids("group", "groups") if only is None else cooperatively(only, PIECE):
         groups = await reader.groups([group_id])
-        if group := next((each for each in groups if each.id == group_id), None):
+        if (group := next((each for each in groups if each.id == group_id), None)) and not carries_grants(group):
             caveat = "Only the provider knows all members of an external group." if group.type == EXTERNAL else ""
-            yield Holder(
-                reader, "group", group.name, f"identity/group/id/{group_id}", _of_groups(groups), caveat=caveat
-            )
+            path = f"identity/group/id/{group_id}"
+            yield Holder(reader, "group", group.name, path, of_groups(groups), groups=groups, caveat=caveat)
 
 
-def _of_groups(groups: Sequence[GroupHead]) -> Grants:
+def carries_grants(group: GroupHead) -> bool:
+    """Tell whether `access grant` has created a group, to assign policies to its only member."""
+    return group.name.startswith(GRANT_GROUPS) and GRANTS_OF in (group.metadata or ())
+
+
+def of_groups(groups: Sequence[GroupHead]) -> Grants:
+    """Return the policies that groups give."""
     return tuple((policy, f"group {group.name}") for group in groups for policy in group.policies)
 
 

@@ -16,7 +16,7 @@ from conclave.sdk.names import without_realm
 from conclave.system.access import revocation
 from conclave.system.access.exposure.remaining import refreshed, remaining
 from conclave.system.access.namesakes import note_namesakes
-from conclave.system.access.people import Person, command_in, find_person
+from conclave.system.access.people import Person, command_in, entity_id_of, find_person
 from conclave.system.access.reader import BATCH_TOKENS, PIECE, Reader
 from conclave.system.access.revocation import CHANGED_AT_ONCE, Action
 
@@ -46,7 +46,7 @@ async def revoke(
     person = await find_person(reader, name)
     if person.entity is None and not person.logins[0].alias_name:
         raise InvalidRequest(f"many can log in with {person.logins[0].path}; name one of them, or delete that role")
-    entity_ids = person.entity_ids or {revocation.entity_id_of(person, ctx)} - {""}
+    entity_ids = person.entity_ids or {entity_id_of(person, ctx)} - {""}
     own = revocation.login_token(ctx.view, ctx.token_record, entity_ids)
     if own and not (is_dry or allows_self):
         raise InvalidRequest(f"your own token is one of {person.name!r}; to lock yourself out, set allow_self=true")

@@ -63,10 +63,12 @@ class Logins:
 
     @classmethod
     async def read(cls, reader: Reader) -> "Logins":
-        """Read all of them, in steps."""
-        logins = cls(reader)
-        async for mount in cooperatively(list(reader.view.router.auth_mounts.values()), 1):
-            await logins._read_mount(mount)
+        """Read all of them, in steps, once for each reader."""
+        if not isinstance(logins := reader.logins, cls):
+            logins = cls(reader)
+            async for mount in cooperatively(list(reader.view.router.auth_mounts.values()), 1):
+                await logins._read_mount(mount)
+            reader.logins = logins
         return logins
 
     def __iter__(self) -> Iterator[Login]:

@@ -5,8 +5,9 @@ import shlex
 from collections.abc import AsyncIterator, Iterable, Sequence
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
+from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.entities import Entity, Identities
 from conclave.core.leases.store import LeaseRecord, leases_of
 from conclave.core.routing.namespaces import namespace_id_in
@@ -72,6 +73,25 @@ def person_of(reader: Reader, logins: Logins, entity: Entity) -> Person:
     own = list(filter(None, map(logins.of, reader.identities.aliases_of(entity))))
     names = (each.name for each in own if each.name and GENERATED_NAME.fullmatch(entity.name))
     return Person(next(names, entity.name), entity, own)
+
+
+def entity_id_of(person: Person, ctx: RequestContext) -> str:
+    """Return the id even of an entity that is hidden from the client, or was created or merged meanwhile."""
+    identities = Identities.of(ctx.view)
+    if person.entity:
+        return (identities.resolve_entity(person.entity.id) or person.entity).id
+    alias = identities.alias_named(person.logins[0].mount.accessor, person.logins[0].alias_name)
+    return alias.entity_id if alias else ""
+
+
+def create_entity(ctx: RequestContext, login: Login) -> Entity:
+    """Store and return the entity that the first login of a user or an AppRole would create."""
+    identities = Identities.of(ctx.view, ctx.cluster_version)
+    entity = identities.save_entity(identities.new_entity())
+    alias = identities.new_alias(name=login.alias_name, mount_accessor=login.mount.accessor, entity_id=entity.id)
+    metadata = {"role_name": login.name} if login.kind == "role" else None
+    identities.save_alias(structs.replace(alias, metadata=metadata, custom_metadata=login.alias_metadata))
+    return identities.entity(entity.id) or entity
 
 
 async def find_person(reader: Reader, name: str) -> Person:

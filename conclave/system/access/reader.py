@@ -4,6 +4,8 @@ import inspect
 from collections.abc import AsyncIterator, Iterable
 from typing import Any, Final
 
+from typing_extensions import override
+
 from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.entities import Entity, Identities
@@ -35,6 +37,7 @@ class Reader:
         self.ctx = ctx
         self.view = ctx.view
         self.identities = Identities.of(ctx.view)
+        self.logins: object = None  # kept by `Logins.read`
         self._notes = notes  # each sentence, and whether it is a caveat
         self._policies: dict[str, Policy | None] = {}
         self._reached: dict[str, list[GroupHead]] = {}
@@ -49,7 +52,7 @@ class Reader:
         """Return the reader of another namespace. Both share `incomplete`."""
         mounts = [view.router.locate(IDENTITY_PATH).mount, *view.router.auth_mounts.values()]
         await view.load_engines(filter(None, mounts))  # for `permits`
-        return Reader(context_in(self.ctx, view), self._notes)
+        return type(self)(context_in(self.ctx, view), self._notes)
 
     async def upwards(self) -> AsyncIterator["Reader"]:
         """Yield itself and the namespaces above, whose policies reach into this one."""
@@ -91,9 +94,13 @@ class Reader:
         """Add a limit that every such answer has, whatever the client does. Clients show it quietly."""
         self._notes[sentence] = True
 
+    def permits(self, path: str, operation: Operation, fields: dict[str, str] | None = None) -> bool:
+        """Tell whether the client may send a request."""
+        return permits(self.ctx, path, operation, fields)
+
     def may(self, kind: str, path: str, operation: Operation = Operation.READ, **fields: str) -> bool:
         """Tell whether the client may send a request. If not, note that records of this kind ("groups") are left out."""
-        is_permitted = permits(self.ctx, path, operation, fields)
+        is_permitted = self.permits(path, operation, fields)
         if not is_permitted:
             self.note(f"This leaves out {kind} that your token may not list or read.")
         return is_permitted
@@ -172,6 +179,14 @@ class Reader:
         except (NotFound, UnsupportedOperation):
             return {}
         return data if isinstance(data, dict) else {}
+
+
+class Unrestricted(Reader):
+    """Sees all records. It is only for a client that can write a policy and assign it, and so could see them anyway."""
+
+    @override
+    def permits(self, path: str, operation: Operation, fields: dict[str, str] | None = None) -> bool:
+        return True
 
 
 def run_handler(engine: Engine, match: Match, ctx: RequestContext, fields: dict[str, Any]) -> Any:

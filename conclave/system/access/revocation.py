@@ -28,7 +28,7 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import NotFound
 from conclave.system.access.logins import Login
-from conclave.system.access.people import Person, lease_ids_held, leases_held, tokens_of
+from conclave.system.access.people import Person, create_entity, entity_id_of, lease_ids_held, leases_held, tokens_of
 from conclave.system.access.reader import PIECE, Reader, run_handler
 
 CHANGED_AT_ONCE: Final = 16
@@ -125,15 +125,6 @@ async def await_leases(jobs: JobRunner, actions: list[Action]) -> None:
                 action.status = "failed" if await jobs.finish(job_of(lease)) else "done"
 
 
-def entity_id_of(person: Person, ctx: RequestContext) -> str:
-    """Return the id even of an entity that is hidden from the client, or was created or merged meanwhile."""
-    identities = Identities.of(ctx.view)
-    if person.entity:
-        return (identities.resolve_entity(person.entity.id) or person.entity).id
-    alias = identities.alias_named(person.logins[0].mount.accessor, person.logins[0].alias_name)
-    return alias.entity_id if alias else ""
-
-
 def _may_block(person: Person, ctx: RequestContext) -> bool:
     if entity_id := entity_id_of(person, ctx):
         exists = Identities.of(ctx.view).entity(entity_id) is not None
@@ -148,13 +139,8 @@ def _may_block(person: Person, ctx: RequestContext) -> bool:
 
 def _block(person: Person, ctx: RequestContext) -> None:
     identities = Identities.of(ctx.view, ctx.cluster_version)
-    before = identities.entity(entity_id_of(person, ctx))
-    entity = identities.save_entity(structs.replace(before or identities.new_entity(), is_disabled=True))
-    if before is None:
-        login = person.logins[0]
-        alias = identities.new_alias(name=login.alias_name, mount_accessor=login.mount.accessor, entity_id=entity.id)
-        metadata = {"role_name": login.name} if login.kind == "role" else alias.metadata
-        identities.save_alias(structs.replace(alias, metadata=metadata))
+    entity = identities.entity(entity_id_of(person, ctx)) or create_entity(ctx, person.logins[0])
+    identities.save_entity(structs.replace(entity, is_disabled=True))
 
 
 async def _secret_ids(reader: Reader, role: Login) -> AsyncIterator[Action]:

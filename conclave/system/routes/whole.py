@@ -22,6 +22,7 @@ from conclave.system.routes.configuration import ConfigurationOperations
 from conclave.system.routes.control_groups import ControlGroupOperations
 from conclave.system.routes.explanations import ExplainOperations
 from conclave.system.routes.full_rotation import FullRotationOperations
+from conclave.system.routes.grants import GrantOperations
 from conclave.system.routes.health import HealthOperations
 from conclave.system.routes.imports import ImportOperations
 from conclave.system.routes.inspection import InspectionOperations
@@ -80,6 +81,7 @@ TOPICS: Final = (
     EventOperations,
     ExplainOperations,
     ExternalKeyOperations,
+    GrantOperations,
     HealthOperations,
     ImportOperations,
     InspectionOperations,

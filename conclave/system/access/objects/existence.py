@@ -8,7 +8,6 @@ from functools import partial
 from typing import Final
 
 from conclave.client.spelling import CHARACTERS_MAX, nearest
-from conclave.core.context.equivalents import permits
 from conclave.core.context.own_reads import OwnRead
 from conclave.core.context.targets import match_of
 from conclave.core.routing.mounts import Mount
@@ -33,7 +32,7 @@ async def existence(
         return None, ""
     if not (name := next((value for key, value in reversed([*match.arguments.items()]) if _NAME.search(key)), "")):
         return True, ""
-    may_read = not path.endswith("/") and permits(reader.ctx, mount.path + path, Operation.READ, {})
+    may_read = not path.endswith("/") and reader.permits(mount.path + path, Operation.READ)
     data = OwnRead(reader.view, reader.ctx.runtime, mount, path).data() if may_read else {}
     if data or len(name) > CHARACTERS_MAX:
         return bool(data) or None, ""
@@ -70,7 +69,7 @@ async def _find(reader: Reader, mount: Mount, folder: str, name: str) -> tuple[b
 async def _listed(reader: Reader, mount: Mount, folder: str) -> list[str] | None:
     engine = reader.view.engine_of(mount)
     is_served = engine and any(each.operation is Operation.LIST for each in engine.declarations_of(folder.rstrip("/")))
-    if not (is_served and permits(reader.ctx, mount.path + folder, Operation.LIST, {})):
+    if not (is_served and reader.permits(mount.path + folder, Operation.LIST)):
         return None
     try:
         return list((await reader.call(mount, folder, Operation.LIST)).get("keys", ()))

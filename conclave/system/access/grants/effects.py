@@ -1,0 +1,223 @@
+"""What a change of policies does to their holders, judged by their real ACLs.
+
+In a policy, the narrowest rule decides alone. Say that Alice may write `shop/`, and her group now gets to read
+`shop/prod/`. The new rule would take her writes there. If a grant gave her those, it *repeats* its rule at `shop/prod/`,
+where both rules merge. Otherwise the new grant is refused.
+"""
+
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import takewhile
+from typing import Any, Final
+
+from msgspec import Struct, json, structs
+from typing_extensions import override
+
+from conclave.core.context.equivalents import judged
+from conclave.core.context.permissions import AclInputs
+from conclave.core.context.request_context import RequestContext
+from conclave.core.context.targets import located, target_at
+from conclave.core.policy.acl import Acl
+from conclave.core.policy.control_groups import ControlGroup
+from conclave.core.policy.covering import Covering
+from conclave.core.policy.permissions import Permissions, granting
+from conclave.core.policy.rules import Policy, Rule
+from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.engine import Operation
+from conclave.sdk.engine.recovery import SecretStore
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.names import DEFAULT, ROOT
+from conclave.system.access.changes import Budget, Comparison, Spent, inputs_of
+from conclave.system.access.grants.documents import Grant
+from conclave.system.access.grants.levels import LISTINGS
+from conclave.system.access.grants.subjects import Subject
+from conclave.system.access.holders import Holder
+from conclave.system.access.patterns import examples, overlap, pattern_of
+from conclave.system.access.reader import PIECE, Reader
+
+NAMES_SHOWN_MAX: Final = 10
+NOTES_MAX: Final = 20
+
+
+class Case(Struct):
+    """Holders whose rules at the changed paths are the same."""
+
+    holder: Holder
+    is_included: bool  # in the subject of the change
+    is_subject: bool  # and not only a member or a token
+    names: dict[str, None] = {}
+
+    @property
+    def who(self) -> str:
+        first, *others = self.names
+        return f"{first} and {len(others)} more" if others else first
+
+    def acl(self, replaced: Mapping[str, Policy] | None = None, added: Sequence[str] = ()) -> Acl:
+        """Return the permissions, with other documents for some policies, and with further policies."""
+        holder = structs.replace(self.holder, grants=(*self.holder.grants, *((each, "") for each in added)))
+        return inputs_of(holder, replaced or {}).compile(holder.reader.view)
+
+
+async def cases_of(
+    holders: Iterable[Holder], subject: Subject, paths: Sequence[str], is_far: Callable[[str], bool]
+) -> list[Case]:
+    """Sort holders by their rules, the subject first. A policy that `is_far` has none at these paths."""
+    found: dict[object, Case] = {}
+    async for each in cooperatively(holders, PIECE):
+        if ROOT in each.policies:
+            continue
+        has_own_default = each.login or each.kind == "token"
+        grants = (*(it for it in each.grants if not is_far(it[0])), *[(DEFAULT, "")] * (not has_own_default))
+        entity = each.entity and structs.replace(each.entity, is_disabled=False)  # It may be enabled again.
+        holder, is_included = structs.replace(each, grants=grants, entity=entity), subject.includes(each)
+        marks = (is_included, is_included and subject.is_itself(each))
+        case = found.setdefault((marks, *_key_of(inputs_of(holder, {}), paths)), Case(holder, *marks))
+        case.names[f"the group {each.name}" if each.kind == "group" else each.name] = None
+    return sorted(found.values(), key=lambda each: not each.is_subject)
+
+
+def _key_of(inputs: AclInputs, paths: Sequence[str]) -> Iterator[object]:
+    yield inputs.policies
+    for filled in inputs.filled:
+        spellings = (filled.lower(), filled.lower() + "/") if filled else ()
+        yield filled if any(overlap(each, path.lower()) for each in spellings for path in paths) else None
+
+
+class Difference(Comparison):
+    """Two ACLs, compared only for the requests that a route serves. A wide rule has capabilities that mean nothing."""
+
+    def __init__(self, reader: Reader, before: Acl, after: Acl) -> None:
+        self._before, self._after, self._budget = before, after, Budget()
+        super().__init__(reader, self._budget, before, after)
+
+    async def listed(self, patterns: Iterable[str] = ()) -> tuple[list[dict[str, Any]], list[str]]:
+        """Return the changes, and a typical path for each rule that meets a changed one or one of these patterns."""
+        try:
+            with self._budget.turn():
+                rows = [each async for each in self.rows()]
+                own = {*patterns, *[each async for each in self._steps(self._paths) if self._is_changed(each)]}
+                parts = own.union(*[await self._parts(each) for each in own])
+        except Spent:
+            raise InvalidRequest("there are too many rules near this path to check them; write a policy") from None
+        return rows, sorted({path for each in parts for path in examples(each, self._slashes_max)})
+
+    @override
+    def rights(self, acl: Acl, path: str) -> dict[str, list[object]]:
+        return {
+            name: [_approvers(each) if isinstance(each, ControlGroup) else each for each in terms]
+            for name, terms in super().rights(acl, path).items()
+            if _is_served(self._reader.ctx, capability_of(name), path)
+        }
+
+    def missing(self, wanted: Acl, path: str) -> list[str]:
+        """Return the rights that an ACL has at a path, but the changed one lacks."""
+        found = self.rights(self._after, path)
+        return sorted(it for it in self.rights(wanted, path) if it not in found and capability_of(it) not in found)
+
+    def covering(self, path: str, *, is_before: bool = False) -> list[Covering]:
+        return (self._before if is_before else self._after).covering(target_at(self._reader.view, path))
+
+    def lifted(self, path: str) -> Covering | None:
+        """Return a wider denial, approval or condition that a changed rule overrides at a path."""
+        found = self.covering(path)
+        if not found or not found[0].permissions.grants or not any(map(self._is_changed, found[0].written)):
+            return None
+        return next((each for each in found[1:] if not _keeps(found[0].permissions, each.permissions)), None)
+
+    def wider_rules(self, own: Rule, grants: Mapping[str, Grant]) -> Iterator[tuple[Grant, Rule]]:
+        """Yield the rules of these grants that a new rule would override, each as it must be repeated."""
+        for wider in self.covering(examples(own.path)[0], is_before=True)[:1]:
+            for grant in filter(None, (grants.get(each.policy) for each in wider.permissions.sources)):
+                for rule in grant.stored.parsed.rules if grant.stored else ():
+                    if rule.path in wider.written and (rule.control_group or rule.capabilities - own.capabilities):
+                        yield grant, structs.replace(rule, path=own.path)
+
+    async def narrower_rules(self, own: Rule) -> AsyncIterator[tuple[str, Rule]]:
+        """Yield each policy whose plain rule would hide a new one below its folder, and the repeat that prevents that."""
+        if own.control_group or not own.path.endswith("*"):
+            return
+        async for path in cooperatively(self._after.rules.by_path, PIECE):
+            if path.startswith(own.path[:-1]) and path.isprintable():  # A template's unknown value is not.
+                found = list(takewhile(lambda each: own.path not in each.written, self.covering(examples(path)[0])))
+                if found and all(each.permissions.only_grants for each in found):
+                    for source in self._after.rules.by_path[path].sources:
+                        if own.capabilities - source.capabilities:
+                            yield source.policy, structs.replace(own, path=path)
+
+
+def capability_of(right: str) -> str:
+    """Return "read" for "read with approval"."""
+    return right.partition(" ")[0]
+
+
+def named(rule: Covering, besides: str = "") -> str:
+    """Return the words for a rule in a message. Of a denial, they name only the policies that deny."""
+    sources = rule.permissions.sources
+    policies = " and ".join(sorted(granting(sources, "deny") or {each.policy for each in sources} - {besides}))
+    return f"the rule for {rule.path} in the policy {policies}".replace("\0", "{{...}}")
+
+
+def _is_served(ctx: RequestContext, capability: str, path: str) -> bool:
+    view, location = located(ctx.view, path)
+    if (mount := location.mount) is None or (engine := view.engine_of(mount)) is None:
+        return True
+    relative, is_versioned = location.relative_path, mount.engine_key == "kv-v2"
+    routes = [each for each in engine.declarations_of(relative) if not (is_versioned and each.pattern == "{path...}")]
+    served = {each.operation.value for each in routes} | {"sudo" for each in routes if each.sudo}
+    if capability == "create":
+        exists = judged(ctx, path, Operation.UPDATE, {})[2] if "update" in served else None
+        return exists is not None and (isinstance(engine, SecretStore) or exists() is False) and exists() is not None
+    if capability == "recover":
+        return isinstance(engine, SecretStore) and relative.startswith(engine.secrets_area)
+    if capability in LISTINGS & served and engine.searchable and pattern_of(path) == path and path[-1] != "/":
+        # A rule for a secret also decides about listing a folder of the same name, which rarely exists.
+        name = relative.partition("/")[2] if is_versioned else relative
+        return any(view.mount_storage(mount.uuid).exists(f"{each}{name}/") for each in engine.searchable.directories)
+    return capability.replace("subscribe", "read") in served
+
+
+def _approvers(group: ControlGroup | None) -> set[object]:
+    return (
+        {(it.groups, it.approvals, group.ttl_seconds, group.requires_reason) for it in group.factors}
+        if group
+        else set()
+    )
+
+
+def _keeps(rule: Permissions, wider: Permissions) -> bool:
+    """Tell whether a rule has all restrictions of a wider one."""
+    if not wider.grants or (any(_conditions(wider)) and _conditions(wider) != _conditions(rule)):
+        return False
+    return all(
+        _approvers(wider.control_group.of(each)) <= _approvers(rule.control_group and rule.control_group.of(each))
+        for each in Operation
+        if wider.control_group and each in rule.capabilities
+    )
+
+
+def _conditions(rule: Permissions) -> tuple[object, ...]:
+    return rule.allowed, rule.denied, rule.required, rule.min_wrapping_ttl_seconds, rule.max_wrapping_ttl_seconds
+
+
+class Report:
+    """The response, in which holders with the same change share a row."""
+
+    def __init__(self, reader: Reader) -> None:
+        self._reader = reader
+        self._rows: dict[bytes, tuple[dict[str, Any], dict[str, None]]] = {}
+        self.notes: dict[str, None] = {}
+
+    def add(self, case: Case, rows: list[dict[str, Any]]) -> None:
+        if case.holder.caveat:
+            self._reader.caveat(case.holder.caveat)
+        for row in rows:
+            self._rows.setdefault(json.encode(row), (row, {}))[1].update(case.names)
+
+    def note(self, *sentences: str) -> None:
+        self.notes.update(dict.fromkeys(filter(None, sentences)))
+
+    def data(self, name: str, summary: str, *, is_changed: bool) -> dict[str, Any]:
+        notes = list(self.notes)
+        notes[NOTES_MAX:] = [f"There are {len(notes) - NOTES_MAX} more such notes."] * (len(notes) > NOTES_MAX)
+        changes = [row | {"who": list(who)[:NAMES_SHOWN_MAX], "count": len(who)} for row, who in self._rows.values()]
+        about = {"name": name, "summary": summary, "changed": is_changed}
+        return {**self._reader.remarks, **about, "changes": changes, "notes": notes}

@@ -1,0 +1,290 @@
+"""Gives and removes a grant: the checks in their order, and then the writes."""
+
+import re
+from collections import defaultdict
+from collections.abc import Container, Mapping, Sequence
+from typing import Any
+
+from msgspec import structs
+
+from conclave.core.context.request_context import RequestContext
+from conclave.core.policy.acl import Acl
+from conclave.core.policy.control_groups import TTL_SECONDS_DEFAULT, ControlGroup, Factor
+from conclave.core.policy.language import parse_policy
+from conclave.core.policy.rules import Policy, Rule
+from conclave.core.policy.store import PolicyStore, StoredPolicy
+from conclave.formats.durations import format_short
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.engine import Operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.names import GRANT_GROUPS, GRANT_POLICIES
+from conclave.system.access.grants.documents import APPROVING, Grant, Header, grant_in, new_name, paragraph
+from conclave.system.access.grants.effects import Case, Difference, Report, capability_of, cases_of, named
+from conclave.system.access.grants.levels import LISTINGS, Object, checked_path, doubt_about, object_at
+from conclave.system.access.grants.subjects import Subject, find_group, find_subject
+from conclave.system.access.grants.writes import Planned, Write, fixed, policy_path, require
+from conclave.system.access.holders import holders
+from conclave.system.access.patterns import examples, pattern_of
+from conclave.system.access.people import display_name
+from conclave.system.access.reader import PIECE, Reader, Unrestricted
+
+
+class Change:
+    """One grant or removal. Get it from `open`; then `writes` has what it needs."""
+
+    def __init__(self, reader: Reader, subject: Subject, path: str) -> None:
+        self._reader, self._ctx, self._subject, self._path = reader, reader.ctx, subject, path
+        self._store = PolicyStore.of(reader.view)
+        self._grants: dict[str, Grant | None] = {}
+        self._report = Report(reader)
+        self.writes: list[Planned] = []
+
+    @classmethod
+    async def open(cls, reader: Reader, name: str, group: str, path: str) -> "Change":
+        """Find the subject. The checks must see every rule, so nothing else is shown before `_require`."""
+        path, unrestricted = checked_path(path), await Unrestricted.open(reader.ctx)
+        may_assign = reader.permits(f"identity/group/name/{GRANT_GROUPS}", Operation.UPDATE)
+        return cls(unrestricted, await find_subject(unrestricted if may_assign else reader, name, group), path)
+
+    async def grant(self, level: str, approval: str, ttl_seconds: int) -> dict[str, Any]:
+        """Plan a grant, and return the response; raises `InvalidRequest` if it would do more or less than it says."""
+        subject, found = self._subject, await object_at(self._reader, self._path)
+        rules = found.rules(level)
+        self._require(subject.assignment(self._ctx, [GRANT_POLICIES]))
+        approvers = await find_group(self._reader, approval) if approval else None
+        header = Header(level, self._path, approvers.name if approvers else "")
+        before = next((each for each in subject.grants(self._ctx) if _is_same(each, header)), None)
+        stored = before.stored if before else None
+        if stored and ttl_seconds and not stored.expires_ns:
+            raise InvalidRequest(f"{subject.name} has this grant without an end; remove it first")
+        self._report.note(await doubt_about(self._reader, found))
+        cases = await self._cases(subject, rules)
+        if approvers:
+            rules = self._guarded(found, rules, cases[0], approvers.name)
+        name = (
+            before.name
+            if before
+            else new_name(GRANT_POLICIES, f"{subject.name} {level} {self._path}", self._ctx.random(4))
+        )
+        header = before.header if before else structs.replace(header, by=_client_name(self._ctx))
+        grant = Grant(name, header, tuple(map(paragraph, rules)), stored)
+        if [each.path for each in grant.policy.rules] != [each.path for each in rules]:
+            raise InvalidRequest(f"a policy cannot name the path {self._path!r}")
+        (whole, *wider), known = await self._with_repeats(grant, cases), 0
+        while len(wider) > known:  # A repeat can hide a further grant from the other holders of its policy.
+            known, cases = len(wider), await self._cases(subject, rules, [each.name for each in wider])
+            whole, *wider = await self._with_repeats(grant, cases)
+        await self._check(cases, whole.policy, {each.name: each.policy for each in wider})
+        self.writes = [*subject.assignment(self._ctx, [name]), *self._rewriting(wider)]
+        self.writes += _writing(name, whole.text, stored, ttl_seconds)
+        if approvers:
+            await self._let_approve(approvers, grant.approvers_policy, ttl_seconds)
+        self._note_subject()
+        terms = f" with an approval by {header.approval}" * bool(approvers)
+        terms += f" for {format_short(ttl_seconds)}" * bool(ttl_seconds)
+        return self._data(f"{subject.name} may {level} {self._path}{terms}.") | {"policy": name, "document": whole.text}
+
+    async def remove(self) -> dict[str, Any]:
+        """Plan the removal of the subject's grants at the path, and return the response."""
+        subject, held = self._subject, self._subject.grants(self._ctx)
+        gone = [each for each in held if each.header.path == self._path]
+        names = [each.name for each in gone]
+        self._require(subject.assignment(self._ctx, [GRANT_POLICIES]))
+        if not gone and (similar := [it for it in held if it.header.path.strip("/") == self._path.strip("/")]):
+            raise InvalidRequest(f"{subject.name} has no grant at {self._path}, but at {similar[0].header.path}")
+        rules = [rule for each in gone if each.stored for rule in each.stored.parsed.rules]
+        if not gone:
+            found = await object_at(self._reader, self._path)
+            rules = found.rules(list(found.kind.levels)[-1])
+            paths = sorted({each.header.path for each in held})
+            self._report.note(f"The grants of {subject.name} are at {', '.join(paths[:10])}." * bool(paths))
+        causes = [*names, *(each for each in subject.assigned(self._ctx) if not self._store.exists(each))]
+        others = (self._grant_named(each) async for each in cooperatively(self._store.names() if causes else (), PIECE))
+        kept = (each.without_repeats(causes) async for each in others if each and each.name not in names)
+        wider = [each async for each in kept if each.is_edited]
+        replaced = {each.name: each.policy for each in wider} | {each: Policy(each, ()) for each in names}
+        for case in await self._cases(subject, rules, [each.name for each in wider]):
+            await self._note_removal(case, replaced, rules)
+        for each in gone:
+            self.writes += await self._ending(each)
+        self.writes += [*self._rewriting(wider), *subject.assignment(self._ctx, (), names)]
+        levels = " and ".join(each.header.level for each in gone)
+        summary = f"loses the grant to {levels} {self._path}" if gone else f"has no grant at {self._path}"
+        return self._data(f"{subject.name} {summary}.")
+
+    def _require(self, writes: Sequence[Planned]) -> None:
+        for each in writes:
+            require(self._ctx, each(self._ctx))
+
+    def _data(self, summary: str) -> dict[str, Any]:
+        self._require(self.writes)
+        return self._report.data(self._subject.name, summary, is_changed=bool(self.writes))
+
+    def _grant_named(self, name: str) -> Grant | None:
+        """Return a grant that nobody has edited."""
+        if name not in self._grants:
+            grant = grant_in(self._store.read(name)) if name.startswith(GRANT_POLICIES) else None
+            self._grants[name] = grant if grant and not grant.is_edited else None
+        return self._grants[name]
+
+    async def _cases(self, subject: Subject, rules: Sequence[Rule], rewritten: Container[str] = ()) -> list[Case]:
+        """Return the subject's holders, and those of the grants that get or lose a repeat."""
+        if rewritten:
+            found = [
+                each
+                async for each in holders(self._reader)
+                if subject.includes(each) or any(name in rewritten for name, _ in each.grants)
+            ]
+        else:
+            found = await subject.holders(self._reader)
+
+        def is_far(name: str) -> bool:
+            return (grant := self._grant_named(name)) is not None and not grant.is_near(self._path)
+
+        return await cases_of(found, subject, [each.path for each in rules], is_far)
+
+    def _guarded(self, found: Object, rules: list[Rule], own: Case, approvers: str) -> list[Rule]:
+        """Return rules that need an approval. They leave out what the subject may do without one, and so keep it."""
+        acl, guarded = own.acl(), []
+        descriptions = [found.rule_path(each) for each in found.kind.descriptions]
+        for rule in rules:
+            unguarded = {*LISTINGS, "subscribe", *["read"] * (rule.path in descriptions)}
+            free = Difference(self._reader, acl, acl).rights(acl, examples(rule.path)[0]).keys() - unguarded
+            controlled = tuple(sorted(rule.capabilities - unguarded - free))
+            group = (
+                ControlGroup((Factor("", controlled, (approvers,), 1),), TTL_SECONDS_DEFAULT) if controlled else None
+            )
+            if rule.capabilities - free:
+                guarded.append(structs.replace(rule, capabilities=rule.capabilities - free, control_group=group))
+        if not any(each.control_group for each in guarded):
+            raise InvalidRequest(
+                f"{own.who} needs no approval for this, by {named(acl.covering(examples(rules[0].path)[0])[0])}, and a "
+                "grant takes no right away. Remove that access, and grant this. A wider grant afterwards keeps the approval"
+            )
+        return guarded
+
+    async def _with_repeats(self, grant: Grant, cases: list[Case]) -> list[Grant]:
+        """Return a grant, and the wider ones that change. No grant may hide another; see `effects.py`."""
+        policy, repeats = grant.policy, defaultdict[str, list[tuple[str, Rule]]](list, {grant.name: []})
+        above = {name: each for name, each in self._grants.items() if each and each.header.path != self._path}
+        for case in cases:
+            difference = Difference(self._reader, case.acl(), case.acl({grant.name: policy}, [grant.name]))
+            async for own in cooperatively(policy.rules, 1):
+                if case.is_included:
+                    repeats[grant.name] += [each async for each in difference.narrower_rules(own)]
+                for wider, rule in difference.wider_rules(own, above):
+                    repeats[wider.name].append((grant.name, rule))
+        own_grant, *others = (above.get(name, grant).repeating(each) for name, each in repeats.items())
+        return [own_grant, *(each for each in others if each.is_edited)]
+
+    async def _check(self, cases: list[Case], new: Policy, wider: Mapping[str, Policy]) -> None:
+        """Report what a new policy does; raise `InvalidRequest` if that is more or less than it says."""
+        wanted, own = Acl.compile([new]), [each.path for each in new.rules]
+        for case in cases:
+            after = case.acl({**wider, new.name: new}, [new.name] * case.is_included)
+            difference = Difference(self._reader, case.acl(), after)
+            rows, paths = await difference.listed(own * case.is_included)
+            async for path in cooperatively(paths, 1):
+                if guard := difference.lifted(path):
+                    raise _refusal(f"for {case.who}, it would lift {named(guard, new.name)}, which restricts access")
+            for row in rows:
+                path = examples(row["path"])[0]
+                if row["loses"]:
+                    rule = difference.covering(path + "/" * (row["loses"][0] in LISTINGS), is_before=True)[0]
+                    raise _refusal(
+                        f"{case.who} would lose {', '.join(row['loses'])} at {row['path']}, because a narrower rule "
+                        f"replaces {named(rule)}. Grant a level that includes this, leave them out, or change that policy"
+                    )
+                given = map(capability_of, difference.rights(wanted, path) if case.is_included else ())
+                if more := set(map(capability_of, row["gains"])).difference(given):
+                    raise _refusal(f"{case.who} would also gain {', '.join(sorted(more))} at {row['path']}")
+            async for path in cooperatively(paths * case.is_included, 1):
+                if missing := difference.missing(wanted, path):
+                    rule, place = difference.covering(path)[0], re.sub(r"\*(/\*)+$", "*", pattern_of(path))
+                    text = (
+                        f"{case.who} does not get {', '.join(missing)} at {place}, because of {named(rule, new.name)}"
+                    )
+                    if case.is_subject and rule.path == place and place == own[0]:
+                        raise _refusal(text)
+                    self._report.note(f"{text}.", "Such a rule restricts only the routes that it names.")
+            self._report.add(case, rows)
+
+    async def _let_approve(self, approvers: Subject, name: str, ttl_seconds: int) -> None:
+        stored, policy = self._store.read(name), parse_policy(name, APPROVING)
+        if stored is None or stored.text == APPROVING:
+            await self._check(await self._cases(approvers, policy.rules), policy, {})
+            self.writes += [*approvers.assignment(self._ctx, [name]), *_writing(name, APPROVING, stored, ttl_seconds)]
+
+    def _note_subject(self) -> None:
+        person, role = self._subject.person, self._subject.role
+        if role and self.writes:
+            self._report.note(
+                f"This applies from the next login with {role.path}. Its present tokens may fail to renew. "
+                "If Terraform manages the role, add the policy to its token_policies there."
+            )
+        if person and person.entity and person.entity.is_disabled:
+            self._report.note(f"{person.name} is disabled, so this applies only once the entity is enabled.")
+
+    async def _note_removal(self, case: Case, replaced: Mapping[str, Policy], rules: Sequence[Rule]) -> None:
+        after, left = case.acl(replaced), defaultdict[str, set[str]](set)
+        difference = Difference(self._reader, case.acl(), after)
+        rows, paths = await difference.listed([each.path for each in rules] * case.is_included)
+        self._report.add(case, rows)
+        async for path in cooperatively(paths * case.is_included, 1):
+            if rights := difference.rights(after, path).keys() - {"subscribe"}:
+                for source in difference.covering(path + "/" * (rights <= LISTINGS))[0].permissions.sources:
+                    left[source.policy].update(each for each in rights if capability_of(each) in source.capabilities)
+        for policy, rights in sorted(left.items()):
+            through = f"the policy {policy}" + (
+                f", a grant at {it.header.path}" if (it := self._grant_named(policy)) else ""
+            )
+            self._report.note(f"{case.who} still has {', '.join(sorted(rights))} there, by {through}." * bool(rights))
+
+    async def _ending(self, grant: Grant) -> list[Planned]:
+        """Return the deletion of a grant's policies, and of its approvers' assignment."""
+        if grant.is_edited:
+            self._report.note(f"The policy {grant.name} stays, because somebody has edited it.")
+            if self._subject.role:
+                self._report.note("The role's present tokens keep that policy until they end.")
+            return []
+        writes, stored = [], self._store.read(grant.approvers_policy)
+        if stored and stored.text == APPROVING:
+            writes.append(fixed(Write(policy_path(stored.name))))
+            if self._reader.identities.groups.has_name(grant.header.approval):
+                writes += (await find_group(self._reader, grant.header.approval)).assignment(
+                    self._ctx, (), [stored.name]
+                )
+        return [*writes, fixed(Write(policy_path(grant.name)))]
+
+    def _rewriting(self, grants: Sequence[Grant]) -> list[Planned]:
+        writes = []
+        for grant in grants:
+            assert grant.stored is not None, "it was read"
+            end_ns = grant.stored.expires_ns and self._ctx.to_wall(grant.stored.expires_ns, self._ctx.now_ns)
+            fields = {"policy": grant.text, "cas": grant.stored.version} | (
+                {"expiration": rfc3339(end_ns)} if end_ns else {}
+            )
+            writes.append(fixed(Write(policy_path(grant.name), fields)))
+        return writes
+
+
+def _writing(name: str, text: str, stored: StoredPolicy | None, ttl_seconds: int) -> list[Planned]:
+    if stored and stored.text == text and not (ttl_seconds or stored.expires_ns):
+        return []
+    fields = {"policy": text, "cas": stored.version if stored else -1} | ({"ttl": ttl_seconds} if ttl_seconds else {})
+    return [fixed(Write(policy_path(name), fields))]
+
+
+def _is_same(grant: Grant, header: Header) -> bool:
+    return not grant.is_edited and structs.replace(grant.header, by="", checksum="") == header
+
+
+def _client_name(ctx: RequestContext) -> str:
+    assert ctx.token_record is not None, "the route needs a token"
+    entity = Reader(ctx, {}).identities.resolve_entity(ctx.token_record.entity_id)
+    return display_name(ctx.view, entity) if entity else ctx.token_record.display_name
+
+
+def _refusal(cause: str) -> InvalidRequest:
+    return InvalidRequest(f"the grant is refused: {cause}")

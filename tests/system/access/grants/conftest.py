@@ -1,0 +1,24 @@
+import pytest
+
+from conclave.testing.server import Server
+from tests.support.grants import add_user, fill, log_in
+
+
+@pytest.fixture
+def vault():
+    with Server() as server:
+        fill(server)
+        server.enable_auth("userpass")
+        for name in ("alice", "bob"):
+            add_user(server, name, f"of-{name}")
+        yield server
+
+
+@pytest.fixture
+def alice(vault):
+    return log_in(vault, "alice")
+
+
+@pytest.fixture
+def bob(vault):
+    return log_in(vault, "bob")

@@ -1,0 +1,519 @@
+"""`sys/access/grant`, `remove` and `grants` on a node in memory."""
+
+import asyncio
+from itertools import count
+
+import pytest
+
+from conclave.engines import REGISTRY as ENGINES
+from conclave.sdk import Context, Engine, Response, operation
+from conclave.sdk.engine import PLACEHOLDER
+from conclave.sdk.engine.levels import usable
+from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
+from conclave.system.access.grants import writes
+from conclave.testing.server import Server
+from tests.support.fakes import data_of, on_loop, started_vault
+from tests.support.grants import (
+    TRIES,
+    allowed,
+    grant,
+    join,
+    log_in,
+    put_policy,
+    records,
+    remove,
+    result_of,
+    rule,
+    tried,
+)
+
+READING = {"read", "describe"}
+WRITING = READING | {"put", "undelete"}
+EVERYTHING = "create read update patch delete list scan recover sudo"
+POLICIES = rule("sys/policies/acl/grant-*", "update delete")
+GROUPS = rule("identity/group/name/grants-*", "update delete")
+
+
+def listed(vault, path=""):
+    return vault.read("sys/access/grants", {"path": path}).data["grants"]
+
+
+def refused(vault, cause, *arguments, **fields):
+    before = records(vault)
+    with pytest.raises(InvalidRequest, match=cause):
+        grant(vault, *arguments, **fields)
+    assert records(vault) == before
+
+
+@pytest.mark.parametrize(("level", "wanted"), [("read", READING), ("write", WRITING), ("manage", set(TRIES))])
+def test_a_live_token_gets_the_level_in_the_folder_and_nothing_beside_it(vault, alice, level, wanted):
+    grant(vault, "alice", level, "secret/shop/")
+
+    assert allowed(alice, "shop/prod/db") == wanted
+    assert "db" in alice.list("secret/metadata/shop")
+    assert not allowed(alice, "shopping/db")
+
+
+def test_a_grant_for_a_secret_covers_no_other(vault, alice):
+    grant(vault, "alice", "write", "secret/shop/db")
+
+    assert allowed(alice, "shop/db") == WRITING
+    assert not allowed(alice, "shop/dev/db")
+
+
+def test_write_deletes_nothing_without_versions(vault, alice):
+    vault.mount("kv", "old")
+    grant(vault, "alice", "write", "old/shop/")
+
+    alice.write("old/shop/db", {"k": "v"})
+    assert result_of(alice.delete, "old/shop/db") == "no"
+
+
+def test_a_user_who_never_logged_in_gets_the_grant(vault):
+    grant(vault, "bob", "read", "secret/shop/")
+
+    assert allowed(log_in(vault, "bob"), "shop/db") == READING
+
+
+def test_a_grant_changes_no_record_of_its_subject(vault, alice):
+    join(vault, "payments", "alice")
+    fields = ("policies", "metadata", "member_entity_ids", "member_group_ids", "last_update_time")
+    entity = f"identity/entity/id/{alice.read('auth/token/lookup-self').data['entity_id']}"
+
+    def state():
+        found = [vault.read(each).data for each in (entity, "identity/group/name/payments")]
+        return [each.get(name) for each in found for name in fields], vault.read("auth/userpass/users/alice").data
+
+    before = state()
+    vault.advance(1)
+    grant(vault, "alice", "read", "secret/hr/")
+    grant(vault, "@payments", "read", "secret/shop/")
+    assert state() == before
+
+
+def test_an_approle_gets_the_grant_before_its_first_login_and_keeps_its_role(vault):
+    vault.enable_auth("approle")
+    vault.write("auth/approle/role/shop", {"bind_secret_id": False, "token_bound_cidrs": "0.0.0.0/0"})
+    role, login = vault.read("auth/approle/role/shop").data, vault.read("auth/approle/role/shop/role-id").data
+
+    answer = grant(vault, "shop", "read", "secret/shop/")
+
+    assert allowed(vault.login("auth/approle/login", login), "shop/db") == READING
+    assert vault.read("auth/approle/role/shop").data == role
+    assert login["role_id"] not in str([answer, listed(vault), records(vault)])
+
+
+@pytest.mark.parametrize(
+    ("method", "role"),
+    [
+        ("kubernetes", {"bound_service_account_names": "a", "bound_service_account_namespaces": "b", "audience": "c"}),
+        ("jwt", {"role_type": "jwt", "user_claim": "sub", "bound_claims_type": "glob", "bound_claims": {"a": "b*"}}),
+        ("jwt", {"user_claim": "sub", "allowed_redirect_uris": "https://a/", "clock_skew_leeway": 7, "max_age": 9}),
+        ("azure", {"bound_group_ids": "a", "bound_locations": "b"}),
+        ("gcp", {"type": "iam", "bound_service_accounts": "a@b.example", "max_jwt_exp": 77}),
+        (
+            "aws",
+            {"auth_type": "iam", "bound_iam_principal_arn": "arn:aws:iam::1:role/*", "resolve_aws_unique_ids": False},
+        ),
+    ],
+)
+def test_a_shared_role_gets_the_policy_and_keeps_its_other_fields(vault, method, role):
+    vault.enable_auth(method)
+    path = f"auth/{method}/role/pods"
+    vault.write(path, role | {"token_policies": "own", "token_ttl": 99})
+    before = vault.read(path).data
+
+    answer = grant(vault, "pods", "read", "secret/shop/")
+
+    assert vault.read(path).data == before | {"token_policies": ["own", answer["policy"]]}
+    assert "next login" in answer["notes"][0]
+    assert [(each["kind"], each["subject"]) for each in listed(vault)] == [("role", path)]
+    remove(vault, path, "secret/shop/")
+    assert vault.read(path).data == before
+
+
+def test_use_of_a_key_neither_changes_nor_exports_it(vault, alice):
+    vault.mount("transit")
+    vault.write("transit/keys/cards", {"exportable": True})
+
+    grant(vault, "alice", "use", "transit/keys/cards")
+
+    alice.write("transit/decrypt/cards", alice.write("transit/encrypt/cards", {"plaintext": "eA=="}).data)
+    assert result_of(alice.write, "transit/keys/cards/rotate") == "no"
+    assert result_of(alice.read, "transit/export/encryption-key/cards") == "no"
+    refused(vault, "Did you mean 'transit/keys/cards'", "alice", "use", "transit/keys/crads")
+
+
+@pytest.mark.parametrize("kind", sorted(ENGINES))
+def test_each_declared_rule_has_a_route_that_serves_its_capabilities(kind):
+    asyncio.run(ENGINES.load(kind))
+    engine = ENGINES.get(kind)
+    for each in engine.grantable:
+        assert engine.match(PLACEHOLDER.sub("x", each.pattern), "read")
+        for pattern, words in (item for rules in each.levels.values() for item in rules.items()):
+            served = {it.operation for it in engine.declarations_of(PLACEHOLDER.sub("x", pattern).replace("*", "y"))}
+            assert set(words.split()) - {"create", "recover"} <= served
+
+
+class Tickets(Engine):
+    type = "tickets"
+    grantable = (usable("shows/{name}", {"issue/{name}": "update"}),)
+
+    @operation("shows/{name}", read=True)
+    def read_show(self, ctx: Context, name: str) -> Response:
+        """Show a show."""
+        del ctx
+        return Response({"name": name})
+
+    @operation("issue/{name}", update=True)
+    def issue(self, ctx: Context, name: str) -> Response:
+        """Issue a ticket."""
+        del ctx
+        return Response({"show": name})
+
+
+def test_a_plugin_declares_levels():
+    with Server(engines=[Tickets]) as vault:
+        vault.mount("tickets")
+        vault.enable_auth("userpass")
+        vault.write("auth/userpass/users/alice", {"password": "p"})
+        grant(vault, "alice", "use", "tickets/shows/opera")
+        alice = log_in(vault, "alice")
+
+        assert [result_of(alice.write, f"tickets/issue/{each}") for each in ("opera", "play")] == ["yes", "no"]
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_nested_grants_add_up_in_either_order_and_each_ends_by_itself(vault, alice, bob, order):
+    for name in ("alice", "bob"):
+        join(vault, "staff", name)
+    for each in [("alice", "manage", "secret/shop/"), ("@staff", "read", "secret/shop/prod/")][::order]:
+        grant(vault, *each)
+
+    assert (allowed(alice, "shop/prod/db"), allowed(bob, "shop/prod/db")) == (set(TRIES), READING)
+    remove(vault, "alice", "secret/shop/")
+    assert allowed(alice, "shop/prod/db") == READING
+
+
+def test_a_repeat_takes_nothing_from_the_other_holders_of_its_grant(vault, alice, bob):
+    for name in ("alice", "bob"):
+        join(vault, "staff", name)
+    grant(vault, "@staff", "write", "secret/shop/")
+    grant(vault, "bob", "manage", "secret/shop/")
+
+    grant(vault, "alice", "read", "secret/shop/prod/")
+
+    assert (allowed(alice, "shop/prod/db"), allowed(bob, "shop/prod/db")) == (WRITING, set(TRIES))
+
+
+def test_a_repeat_in_a_temporary_grant_ends_with_it(vault, alice):
+    grant(vault, "alice", "write", "secret/shop/", ttl="60s")
+    grant(vault, "alice", "read", "secret/shop/prod/")
+    assert allowed(alice, "shop/prod/db") == WRITING
+
+    vault.advance(62)
+
+    assert allowed(alice, "shop/prod/db") == READING
+
+
+@pytest.mark.parametrize(
+    ("own", "cause"),
+    [
+        (rule("secret/data/*", "read update"), "alice would lose update .* in the policy of-alice"),
+        (rule("secret/data/*", "deny"), r"lift the rule for secret/data/\* in the policy of-alice"),
+        (rule("secret/+/shop/*", "deny"), "would lift"),
+        (rule("secret/data/*", "read", "leads"), "would lift"),
+        ('path "secret/data/*" { capabilities = ["read"], min_wrapping_ttl = 1 }', "would lift"),
+        (rule("secret/data/shop/*", "deny"), "alice does not get read"),
+    ],
+)
+@pytest.mark.parametrize("who", ["alice", "@staff"])
+@pytest.mark.usefixtures("alice")
+def test_a_grant_that_would_take_a_right_or_lift_a_guard_is_refused(vault, own, cause, who):
+    put_policy(vault, "of-alice", own)
+    join(vault, "staff", "alice")
+    if who == "@staff" and "does not get" in cause:
+        assert cause in grant(vault, who, "read", "secret/shop/")["notes"][0]
+    else:
+        refused(vault, cause, who, "read", "secret/shop/")
+
+
+@pytest.mark.usefixtures("alice")
+def test_a_denial_that_only_a_live_token_has_is_not_lifted(vault):
+    put_policy(vault, "of-alice", rule("secret/*", "deny"))
+    vault.write("auth/userpass/users/alice", {"token_policies": "other"})
+
+    refused(vault, "would lift", "alice", "read", "secret/shop/")
+
+
+@pytest.mark.usefixtures("alice")
+def test_a_denial_that_the_client_may_not_read_is_not_lifted(vault):
+    put_policy(vault, "of-alice", rule("secret/*", "deny"))
+
+    with pytest.raises(InvalidRequest, match="would lift"):
+        grant(vault.with_policy(POLICIES + GROUPS), "alice", "read", "secret/shop/")
+
+
+def test_a_narrower_denial_stays_and_is_named(vault, alice):
+    put_policy(vault, "of-alice", rule("secret/data/shop/prod/*", "deny"))
+
+    note, _ = grant(vault, "alice", "read", "secret/shop/")["notes"]
+
+    assert "alice does not get read" in note
+    assert (tried(alice, "read", "shop/db"), tried(alice, "read", "shop/prod/db")) == ("yes", "no")
+
+
+@pytest.mark.usefixtures("alice")
+def test_an_administrator_can_be_in_a_group_that_manages_a_folder(vault):
+    put_policy(
+        vault,
+        "of-alice",
+        f'path "*" {{ capabilities = {[*EVERYTHING.split(), "subscribe"]}, subscribe_event_types = ["*"] }}'.replace(
+            "'", '"'
+        ),
+    )
+    join(vault, "staff", "alice")
+
+    assert grant(vault, "@staff", "manage", "secret/shop/")["changed"]
+
+
+def test_an_approval_works_without_any_other_policy(vault, alice, bob):
+    join(vault, "payments", "alice")
+    join(vault, "leads", "bob")
+    before = records(vault)
+
+    grant(vault, "@payments", "read", "secret/shop/prod/", approval="leads")
+
+    assert "db" in alice.list("secret/metadata/shop/prod")
+    held = alice.read("secret/data/shop/prod/db").wrap_info
+    bob.write("sys/control-group/authorize", {"accessor": held.accessor})
+    assert alice.write("sys/wrapping/unwrap", {"token": held.token}).data["data"] == {"k": "v"}
+    remove(vault, "@payments", "secret/shop/prod/")
+    assert records(vault) == before
+
+
+def test_a_reader_can_get_writes_that_need_an_approval(vault, alice):
+    join(vault, "leads", "bob")
+    grant(vault, "alice", "read", "secret/shop/")
+
+    grant(vault, "alice", "write", "secret/shop/prod/", approval="leads")
+
+    assert [tried(alice, each, "shop/prod/db") for each in ("read", "put")] == ["yes", "approval"]
+    refused(vault, "needs no approval", "alice", "read", "secret/shop/dev/", approval="leads")
+
+
+def test_a_temporary_grant_ends_and_leaves_nothing_after_the_next_change(vault, alice):
+    before = records(vault)
+    grant(vault, "alice", "read", "secret/shop/", ttl="60s")
+    assert listed(vault)[0]["expire_time"]
+
+    vault.advance(61)
+
+    assert not allowed(alice, "shop/db")
+    assert not listed(vault)
+    remove(vault, "alice", "secret/shop/")
+    assert records(vault) == before
+
+
+def test_a_lifetime_does_not_shorten_a_permanent_grant(vault):
+    grant(vault, "alice", "read", "secret/shop/")
+
+    refused(vault, "without an end", "alice", "read", "secret/shop/", ttl="1h")
+
+
+def test_a_dry_run_shows_who_gains_what_and_writes_nothing(vault):
+    before = records(vault)
+
+    first, *_ = grant(vault, "alice", "read", "secret/shop/", dry_run=True)["changes"]
+
+    assert (first["who"], first["path"], first["gains"]) == (["alice"], "secret/data/shop/*", ["read", "subscribe"])
+    assert records(vault) == before
+
+
+def test_a_repeated_grant_and_a_repeated_removal_change_nothing(vault):
+    assert [grant(vault, "alice", "read", "secret/shop/")["changed"] for _ in range(2)] == [True, False]
+    assert [remove(vault, "alice", "secret/shop/")["changed"] for _ in range(2)] == [True, False]
+
+
+@pytest.mark.parametrize("is_removal", [False, True])
+@pytest.mark.parametrize("done", range(4))
+def test_a_repeat_finishes_an_interrupted_change(vault, monkeypatch, done, is_removal):
+    join(vault, "leads", "bob")
+    grant(vault, "alice", "read", "secret/")
+    before, start, steps = records(vault), writes._start, count()
+
+    def give():
+        grant(vault, "alice", "write", "secret/shop/", approval="leads")
+
+    def failing(*arguments):
+        if next(steps) == done:
+            raise Unavailable("interrupted")
+        return start(*arguments)
+
+    change = (lambda: remove(vault, "alice", "secret/shop/")) if is_removal else give
+    if is_removal:
+        give()
+    monkeypatch.setattr(writes, "_start", failing)
+    with pytest.raises(Unavailable):
+        change()
+    change()
+
+    alice = log_in(vault, "alice")
+    assert [tried(alice, each, "shop/db") for each in ("read", "put")] == ["yes", "no" if is_removal else "approval"]
+    remove(vault, "alice", "secret/shop/")
+    assert records(vault)[0].keys() == before[0].keys()
+
+
+@on_loop
+async def test_two_grants_at_once_do_not_hide_each_other():
+    async with started_vault() as fake:
+        await fake.write("sys/mounts/secret", {"type": "kv-v2"})
+        await fake.write("identity/group/name/staff", {})
+        wanted = [{"level": "write", "path": "secret/shop/"}, {"level": "read", "path": "secret/shop/prod/"}]
+
+        answers = await asyncio.gather(*(fake.write("sys/access/grant", each | {"group": "staff"}) for each in wanted))
+
+        wider = data_of(await fake.read(f"sys/policies/acl/{data_of(answers[0])['policy']}"))
+        assert 'path "secret/data/shop/prod/*"' in wider["policy"]
+
+
+@pytest.mark.usefixtures("alice")
+def test_a_removal_names_the_policies_that_still_permit_access(vault):
+    put_policy(vault, "of-alice", rule("secret/data/shop/dev/*", "read"))
+    grant(vault, "alice", "write", "secret/shop/")
+
+    assert remove(vault, "alice", "secret/shop/")["notes"] == ["alice still has read there, by the policy of-alice."]
+
+
+def test_a_removal_without_the_last_slash_is_not_guessed(vault):
+    grant(vault, "alice", "read", "secret/shop/")
+
+    with pytest.raises(InvalidRequest, match="but at secret/shop/"):
+        remove(vault, "alice", "secret/shop")
+
+
+def test_a_grant_can_be_removed_after_its_mount(vault):
+    grant(vault, "alice", "read", "secret/shop/")
+    vault.delete("sys/mounts/secret")
+
+    assert remove(vault, "alice", "secret/shop/")["changed"]
+    assert not listed(vault)
+
+
+def test_an_edited_policy_is_never_written_again(vault, alice):
+    answer = grant(vault, "alice", "write", "secret/shop/")
+    put_policy(vault, answer["policy"], edited := answer["document"] + rule("secret/data/hr/*", "read"))
+
+    refused(vault, "would lose", "alice", "read", "secret/shop/prod/")
+    assert listed(vault)[0]["remark"] == "edited by hand"
+    remove(vault, "alice", "secret/shop/")
+    assert records(vault)[0][answer["policy"]] == edited
+    assert not allowed(alice, "shop/db")
+
+
+@pytest.mark.parametrize(
+    ("who", "level", "path", "cause"),
+    [
+        ("alcie", "read", "secret/shop/", "no user, role or entity"),
+        ("@staf", "read", "secret/shop/", "did you mean staff"),
+        ("alice", "raed", "secret/shop/", "read or write or manage"),
+        ("alice", "read", "secert/shop/", "Did you mean 'secret/'"),
+        ("alice", "read", "secret/shop", "is a folder"),
+        ("alice", "read", "secret", "is a mount"),
+        ("alice", "read", "secret/data/shop/", "as for `kv get`: secret/shop/"),
+        ("alice", "read", "sys/policies/", "has no levels"),
+        ("alice", "read", "", "missing path"),
+        ("alice", "read", "secret/a\u200b/", "invisible"),
+        ("alice", "read", "secret/" + "a/" * 40, "at most"),
+        *(
+            ("alice", "read", f"secret/{each}", "wildcard")
+            for each in ("*", "sh*", "+/", "a/../b/", "{{identity.entity.id}}/")
+        ),
+    ],
+)
+def test_a_mistake_is_refused_with_its_cause(vault, who, level, path, cause):
+    join(vault, "staff", "bob")
+
+    refused(vault, cause, who, level, path)
+
+
+def test_a_misspelt_field_is_refused(vault):
+    refused(vault, "unknown field", "alice", "read", "secret/shop/", tll="1h")
+
+
+def test_a_folder_without_secrets_gets_a_note(vault):
+    (note,) = grant(vault, "alice", "read", "secret/shpo/")["notes"]
+
+    assert note == "There is no folder at 'secret/shpo/' now. Did you mean 'secret/shop/'?"
+
+
+@pytest.mark.parametrize("name", ['a" {} path "b', "a\\", "ü ß", "a*b", "a+b", "${a}", "#a", "Shop"])
+def test_a_path_stays_text(vault, alice, name):
+    vault.write(f"secret/data/{name}/db", {"data": {"k": "v"}})
+
+    grant(vault, "alice", "read", f"secret/{name}/")
+
+    assert [tried(alice, "read", each) for each in (f"{name}/db", "shop/db")] == ["yes", "no"]
+    assert [each["path"] for each in listed(vault)] == [f"secret/{name}/"]
+
+
+def test_the_rights_of_its_single_writes_are_enough(vault, alice):
+    client = vault.with_policy(POLICIES + GROUPS)
+
+    grant(client, "alice", "read", "secret/shop/")
+    assert allowed(alice, "shop/db") == READING
+    remove(client, "alice", "secret/shop/")
+    assert not allowed(alice, "shop/db")
+
+
+@pytest.mark.parametrize(
+    "rules",
+    [
+        GROUPS + rule("sys/access/*", "update"),
+        POLICIES + rule("identity/*", "read list") + rule("auth/*", "read list"),
+        POLICIES
+        + rule("identity/*", "read list update", "leads")
+        + rule("auth/*", "read list")
+        + rule("identity/entity/*", "read"),
+        POLICIES + GROUPS,  # Bob needs an entity.
+    ],
+)
+def test_nothing_is_written_without_the_right_to_each_write(vault, rules):
+    client = vault.with_policy(rules)
+    before = records(vault)
+
+    with pytest.raises(PermissionDenied, match="this needs 'update' on"):
+        grant(client, "bob", "read", "secret/shop/")
+    assert records(vault) == before
+
+
+def test_the_list_has_the_grants_above_and_below_a_path(vault):
+    join(vault, "staff", "bob")
+    for each in [
+        ("alice", "read", "secret/"),
+        ("@staff", "write", "secret/shop/dev/"),
+        ("bob", "read", "secret/shopping/"),
+    ]:
+        grant(vault, *each)
+
+    rows = [(each["kind"], each["name"], each["level"], each["path"]) for each in listed(vault, "secret/shop/")]
+
+    assert rows == [("person", "alice", "read", "secret/"), ("group", "staff", "write", "secret/shop/dev/")]
+
+
+def test_the_list_needs_the_right_to_list_policies(alice):
+    with pytest.raises(PermissionDenied):
+        listed(alice)
+
+
+def test_a_merged_entity_keeps_its_grants_and_can_lose_them(vault, alice):
+    other = vault.write("identity/entity", {"name": "other"}).data["id"]
+    grant(vault, "other", "read", "secret/hr/")
+    grant(vault, "alice", "read", "secret/shop/")
+    own = alice.read("auth/token/lookup-self").data["entity_id"]
+
+    vault.write("identity/entity/merge", {"from_entity_ids": [other], "to_entity_id": own})
+
+    assert allowed(alice, "hr/pay") == READING
+    remove(vault, "alice", "secret/hr/")
+    assert (allowed(alice, "hr/pay"), allowed(alice, "shop/db")) == (set(), READING)

@@ -108,6 +108,7 @@ BENCHMARKS: Final = {
     "barrier": Benchmark("the barrier beside bare AES-GCM, and each layer above it", ["bench.barrier"]),
     "namespaces": Benchmark("one namespace beside many", ["bench.namespaces"]),
     "access": Benchmark("`access who` with 5,000 and 50,000 entities", ["bench.access"], ()),
+    "grants": Benchmark("fails if grants, Members or reads grow too fast with many grants", ["bench.grants"], ()),
     "dry-runs": Benchmark("the time and memory of the most expensive dry runs of a policy", ["bench.dry_runs"], ()),
     "search": Benchmark("search in 100,000 secrets", ["bench.search"]),
     "lists": Benchmark("pages of a large and a small folder", ["bench.comparisons.lists"]),

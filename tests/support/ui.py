@@ -74,7 +74,7 @@ def ui_cluster(directory, node_count=1, more_config=""):
 class Person(httpx.Client):
     """Keeps cookies, follows redirects, and submits forms as a browser without scripts does. Paths are below /ui/."""
 
-    def __init__(self, address, transport=None):
+    def __init__(self, address: str, transport: httpx.BaseTransport | None = None) -> None:
         super().__init__(
             base_url=f"{address}/ui/",
             follow_redirects=True,
@@ -84,11 +84,11 @@ class Person(httpx.Client):
             transport=transport,
         )
 
-    def sign_in(self, token):
+    def sign_in(self, token: str) -> httpx.Response:
         self.get("sys/login")
         return self.submit("sys/login", "token", token=token)
 
-    def submit(self, path, action, fields=None, **more):
+    def submit(self, path: str, action: str, fields: dict[str, str] | None = None, **more: str) -> httpx.Response:
         """Submit a form. The controls of a `Form` go into `fields`, by the API's names; other inputs are keywords."""
         controls = {f"field.{name}": value for name, value in (fields or {}).items()}
         return self.post(path, data={"csrf": self.cookies["conclave-csrf"], "action": action, **controls, **more})

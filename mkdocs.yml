@@ -95,6 +95,7 @@ nav:
               - Log in from Google Cloud: guides/auth/gcp.md
               - Log in with a certificate: guides/auth/certificate-logins.md
           - Access:
+              - Give access: guides/auth/grants.md
               - Write a policy: guides/auth/policies.md
               - Check what a policy allows: guides/auth/checking-policies.md
               - Manage tokens: guides/auth/tokens.md

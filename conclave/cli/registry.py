@@ -13,12 +13,13 @@ COMMON: Final = ("login", "whoami", "logout", "kv", "run", "read", "write", "del
 """The commands that help lists first."""
 
 GROUPS: Final = {
-    "access": "Show who has access, and revoke it",
+    "access": "Grant, show and revoke access",
     "approval": "List, approve and deny requests that need approvals",
     "audit": "Manage audit devices, and search and verify their logs",
     "auth": "Manage auth methods",
     "backup": "Set up, check, test and restore continuous backups",
     "events": "Follow the changes in the vault",
+    "group": "Add and remove the members of groups",
     "kubernetes": "Keep the keys of a Kubernetes cluster in the vault",
     "kv": "Work with the key/value engine, versioned or not",
     "kv metadata": "Read and change the metadata of secrets",
@@ -45,6 +46,9 @@ GROUPS: Final = {
 """Groups of commands, with a description of each."""
 
 REGISTRY: Final = {
+    "access grant": _AT + "grants:grant",
+    "access grants": _AT + "grants:list_grants",
+    "access remove": _AT + "grants:remove",
     "access revoke": _AT + "access_revoke:revoke",
     "access show": _AT + "access:show",
     "access who": _AT + "access:who",
@@ -74,6 +78,8 @@ REGISTRY: Final = {
     "completion": _AT + "completion:completion",
     "debug": _AT + "debug:debug",
     "delete": _AT + "generic:delete",
+    "group add-member": _AT + "grants:add_member",
+    "group remove-member": _AT + "grants:remove_member",
     "injector": _AT + "injector:injector",
     "events subscribe": _AT + "events:subscribe",
     "kubernetes kms": _AT + "kubernetes_plugins:kms",

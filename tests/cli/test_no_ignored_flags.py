@@ -28,6 +28,7 @@ VALUES = {
     Kind.PAIRS: "a=b",
 }
 WORDS = {
+    "access grant": [["a", "read", "p/x"]],
     "completion": [["bash"]],
     "kv delete": [["p/x"], ["-recursive", "p/x"]],
     "kv metadata delete": [["-recursive", "p/x"]],

@@ -1,0 +1,136 @@
+"""Grants, and the members of groups. They need `sys/access`, which Vault and OpenBao do not have."""
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from conclave.cli.answers import LIST_FORMAT, ask, remarks, rows_table, show_answer
+from conclave.cli.command import FORMAT, YES, Call, command, doing
+from conclave.cli.flags import Flag, Kind
+from conclave.cli.output import record, show_document
+from conclave.client.errors import EXIT_OK, UsageError
+from conclave.formats.text import printable
+
+_GRANTS: Final = ("path", "name", "kind", "login", "level", "approval", "expire_time", "granted_by", "remark")
+_CHANGES: Final = ("who", "path", "gains", "loses", "except")
+_ASKING: Final = (YES, Flag("dry-run", "Only show what would change.", Kind.BOOLEAN), FORMAT)
+_GROUP: Final = Flag("group", "A group, instead of NAME.")
+_PROVIDER: Final = Flag("provider", "The path of an auth method, such as oidc. NAME is then a group at its provider.")
+
+
+@command(
+    "access grant [options] NAME LEVEL PATH",
+    _GROUP,
+    Flag("approval", "The group that must approve each use. Its members get the right to approve."),
+    Flag("ttl", "End the grant after this time.", Kind.DURATION),
+    *_ASKING,
+    arguments=(2, 3),
+    has_trailing_flags=True,
+)
+def grant(call: Call) -> int:
+    """Give a person, an application or a group access to a secret, a folder, a role or a key.
+
+    NAME is as for `access show`. LEVEL is read, write (which destroys nothing) or manage for a secret, or for a folder with a
+    last slash. It is use for a role or a key. The command shows who gains what, and asks. It refuses a grant that would
+    take a right away, or lift a denial or an approval.
+
+    $ conclave access grant alice write secret/shop/
+    $ conclave access grant -group=payments read secret/shop/prod/ -approval=leads
+    $ conclave access grant shop use database/roles/orders
+    """
+    fields = _subject(call, 2) | {"level": call.arguments[-2], "approval": call.flags.text("approval")}
+    if call.flags.is_given("ttl"):
+        fields["ttl"] = f"{call.flags.integer('ttl')}ns"
+    return _change(call, "grant", fields)
+
+
+@command("access remove [options] NAME PATH", _GROUP, *_ASKING, arguments=(1, 2), has_trailing_flags=True)
+def remove(call: Call) -> int:
+    """Remove somebody's grants at a path, and tell which other policies still give access there.
+
+    $ conclave access remove alice secret/shop/
+    $ conclave access remove -group=payments secret/shop/prod/
+    """
+    return _change(call, "remove", _subject(call, 1))
+
+
+@command("access grants [options] [PATH]", LIST_FORMAT, arguments=(0, 1), own_formats=("csv",), has_trailing_flags=True)
+def list_grants(call: Call) -> int:
+    """List all grants, or those at, above and below a path. `access who` also covers other policies.
+
+    $ conclave access grants secret/shop/
+    """
+    with doing("Error listing grants"):
+        answer = ask(call, "GET", "sys/access/grants", {"path": call.argument(0)})
+    if not show_answer(call, answer, (*_GRANTS, "policy"), rows := answer["grants"]):
+        call.out(_table(_GRANTS, rows) or "No grants were found. `conclave access who` also covers other policies.")
+    return EXIT_OK
+
+
+@command(
+    "group add-member [options] GROUP NAME",
+    _PROVIDER,
+    Flag("create", "Create the group if it does not exist.", Kind.BOOLEAN),
+    *_ASKING,
+    arguments=(2, 2),
+    has_trailing_flags=True,
+)
+def add_member(call: Call) -> int:
+    """Add a person, an application or a provider's group to a group.
+
+    It asks only if the member would lose a right, or get around a denial or an approval.
+
+    $ conclave group add-member payments alice
+    $ conclave group add-member -create -provider=oidc payments team-payments
+    """
+    fields = _member(call) | {"create": call.flags.boolean("create")}
+    return _change(call, "add-member", fields, lambda answer: bool(answer["notes"]))
+
+
+@command("group remove-member [options] GROUP NAME", _PROVIDER, *_ASKING, arguments=(2, 2), has_trailing_flags=True)
+def remove_member(call: Call) -> int:
+    """Remove a person, an application or a provider's group from a group.
+
+    It asks only if the member would gain a right by that.
+
+    $ conclave group remove-member payments alice
+    """
+    return _change(call, "remove-member", _member(call), lambda answer: any(it["gains"] for it in answer["changes"]))
+
+
+def _subject(call: Call, others: int) -> dict[str, Any]:
+    """Return the name and the path. `others` counts the arguments after NAME."""
+    if len(call.arguments) != others + (not (group := call.flags.text("group"))):
+        raise UsageError(f"Expected NAME or -group, and then {'LEVEL and ' * (others - 1)}PATH.")
+    return {"path": call.arguments[-1], **({"group": group} if group else {"name": call.argument(0)})}
+
+
+def _member(call: Call) -> dict[str, Any]:
+    return {"group": call.argument(0), "name": call.argument(1), "provider": call.flags.text("provider")}
+
+
+def _change(call: Call, verb: str, fields: dict[str, Any], asks: Callable[[dict[str, Any]], bool] = bool) -> int:
+    is_dry, is_shown = call.flags.boolean("dry-run"), False
+    call.format  # noqa: B018  # An unknown format must fail before the change.
+    with doing("Error changing access"):
+        if not (is_dry or call.flags.boolean(YES.name)):
+            answer = ask(call, "POST", f"sys/access/{verb}", fields | {"dry_run": True})
+            if is_shown := answer["changed"] and asks(answer):
+                call.confirm([*_details(answer), "Then " + answer["summary"].removeprefix("Dry run: ")])
+        answer = ask(call, "POST", f"sys/access/{verb}", fields | {"dry_run": is_dry})
+    if not show_document(call, record(**answer)):
+        start = "" if is_dry else "Success! " if answer["changed"] else "Nothing had to change: "
+        call.out("\n".join([*([] if is_shown else _details(answer)), start + printable(answer["summary"])]))
+    return EXIT_OK
+
+
+def _details(answer: dict[str, Any]) -> list[str]:
+    rows = answer["changes"]
+    for row in rows:
+        if more := row["count"] - len(row["who"]):
+            row["who"].append(f"and {more} more")
+    lines = [*_table(_CHANGES, rows).splitlines(), *[""] * bool(rows)]
+    return [*lines, *remarks(answer), *map(printable, answer["notes"])]
+
+
+def _table(columns: tuple[str, ...], rows: list[dict[str, Any]]) -> str:
+    return rows_table([name for name in columns if any(row[name] for row in rows)], rows) if rows else ""

@@ -26,6 +26,7 @@ _JWT: Final = Field("jwt", description="A token of the role's service account.",
 _OIDC_CONFIG: Final = ("oidc_discovery_url", "oidc_client_id", "oidc_client_secret")
 _OIDC_ROLE: Final = ("user_claim", "groups_claim", "oidc_scopes", "bound_claims", "allowed_redirect_uris")
 _KUBERNETES_ROLE: Final = ("bound_service_account_names", "bound_service_account_namespaces", "audience")
+_TOKENS: Final = ("token_policies", "token_ttl", "token_max_ttl")
 
 
 @page("", view="guide", engine="auth/kubernetes")
@@ -89,9 +90,11 @@ def _config_form(ctx: PageContext) -> Form:
 
 
 def _role_form(ctx: PageContext, config: Mapping[str, Any], callbacks: list[str]) -> Form:
-    proposed = {"name": _DEFAULT_ROLE, "token_ttl": "8h" if _is_oidc(ctx) else "1h"}
-    proposed |= {"user_claim": "sub", "allowed_redirect_uris": "\n".join(callbacks)}
-    first = ("name", *(_OIDC_ROLE if _is_oidc(ctx) else _KUBERNETES_ROLE), "token_policies", "token_ttl")
+    proposed = {"name": _DEFAULT_ROLE, "token_ttl": "1h"}
+    if _is_oidc(ctx):  # A renewal does not ask the provider, so the maximum ends a leaver's access.
+        proposed |= {"token_ttl": "8h", "token_max_ttl": "8h", "user_claim": "email", "oidc_scopes": "email"}
+        proposed |= {"allowed_redirect_uris": "\n".join(callbacks)}
+    first = ("name", *(_OIDC_ROLE if _is_oidc(ctx) else _KUBERNETES_ROLE), *_TOKENS)
     return Form.of(
         ctx.mount,
         "role/new",

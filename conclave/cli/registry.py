@@ -14,6 +14,7 @@ COMMON: Final = ("login", "whoami", "logout", "kv", "run", "read", "write", "del
 
 GROUPS: Final = {
     "access": "Grant, show and revoke access",
+    "application": "Let a program, pod or CI job read its secrets",
     "approval": "List, approve and deny requests that need approvals",
     "audit": "Manage audit devices, and search and verify their logs",
     "auth": "Manage auth methods",
@@ -54,6 +55,7 @@ REGISTRY: Final = {
     "access who": _AT + "access:who",
     "agent": _AT + "agent:agent",
     "agent generate-config": _AT + "agent_config:generate_config",
+    "application create": _AT + "application:create",
     "approval approve": _AT + "approvals:approve",
     "approval deny": _AT + "approvals:deny",
     "approval list": _AT + "approvals:list_requests",

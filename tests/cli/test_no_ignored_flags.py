@@ -60,6 +60,7 @@ WORDS = {
 ENVELOPE = {"request_id": "", "lease_id": ""}
 NOT_HERE = {
     "agent": "runs until it is stopped: tests/agent/",
+    "application create": "needs mounts and roles: tests/cli/test_application.py",
     "proxy": "runs until it is stopped: tests/agent/",
     "kubernetes signer": "runs until it is stopped: tests/kubernetes/plugins/",
     "kubernetes kms": "runs until it is stopped: tests/kubernetes/plugins/",

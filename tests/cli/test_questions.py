@@ -25,7 +25,7 @@ def asking_commands():
         imports = [each for each in ast.walk(tree) if isinstance(each, ast.ImportFrom)]
         origins = {name.asname or name.name: f"{each.module}.{name.name}" for each in imports for name in each.names}
         for each in tree.body:
-            if isinstance(each, ast.FunctionDef | ast.ClassDef) and each.name != "Call":
+            if isinstance(each, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef) and each.name != "Call":
                 names = [ast.unparse(node) for node in ast.walk(each) if isinstance(node, ast.Name | ast.Attribute)]
                 parts = [name.partition(".") for name in names]
                 own = f"{module}.{each.name}"

@@ -60,9 +60,8 @@ class Tenant:
         fields |= {"name": "shop", "ca_certificate": (self.home / "vault-ca.pem").read_text()}
         with Person(self.address) as person:
             person.sign_in(self.token)
-            page = submit(
-                person, person.get(f"sys/guides/application?platform={platform}&namespace={self.name}"), fields
-            )
+            form = person.get(f"sys/guides/application?platform={platform}&namespace={self.name}")
+            page = submit(person, form, fields, **{"waive.folder": "on"})
         assert page.status_code == 200, text_of(page)
         return [unescape(each) for each in re.findall(r"<code data-value[^>]*>(.*?)</code>", page.text, re.DOTALL)]
 
@@ -159,22 +158,24 @@ def test_only_the_pod_with_the_account_reads_the_secret(tenant, account, exit_co
 
 
 def onboard_pod(tenant, host):
-    config = {"kubernetes_host": host, "kubernetes_ca_cert": AUTHORITY, "token_reviewer_jwt": "reviewer"}
+    config = {"kubernetes_host": host, "kubernetes_ca_cert": AUTHORITY.strip(), "token_reviewer_jwt": "reviewer"}
     return tenant.onboard("kubernetes", service_account="cart", kubernetes_namespace="shop", **config)
 
 
-def test_the_shown_commands_create_the_same_records_and_hold_no_secret(server, tenant):
+def test_the_shown_command_creates_the_same_records_and_holds_no_secret(server, tenant):
     other = Tenant(*server)
     (other.home / "reviewer.jwt").write_text("reviewer")
     with outside_server(Cluster().respond) as api:
         _, commands = onboard_pod(tenant, api.address)
 
-        other.administer(commands.replace(tenant.name, other.name))
+        other.administer(
+            commands.replace(tenant.name, other.name).replace("conclave ", "python3 conclave.pyz ", 1) + " -yes"
+        )
 
-    assert '"reviewer"' not in commands
+    assert "=reviewer" not in commands
     for path in ("auth/kubernetes/config", "auth/kubernetes/role/shop"):
-        assert other.api.read(path).data == tenant.api.read(path).data
-    assert len({each.api.read("sys/policies/acl/shop").data["policy"].strip() for each in (tenant, other)}) == 1
+        first, second = (re.sub(r"-[0-9a-f]{8}\b", "", str(each.api.read(path).data)) for each in (tenant, other))
+        assert first == second  # The name of a grant has a random end.
 
 
 @pytest.mark.parametrize("platform", CLAIMS)

@@ -118,7 +118,7 @@ def test_oidc_is_set_up_and_used_behind_nginx_with_tls(site, new_page, tmp_path)
         visitor.get_by_label("Sign-in methods").get_by_role("link", name="oidc").first.click()
         press(visitor, "Continue to your provider")
 
-        expect(visitor.get_by_role("button", name="Account: oidc-alice")).to_be_visible()
+        expect(visitor.get_by_role("button", name="Account: oidc-alice@corp.example")).to_be_visible()
     site.api("DELETE", "sys/auth/oidc")  # Other tests expect a login page without it.
 
 

@@ -1,65 +1,33 @@
-"""Onboards a team: a place for its secrets, a policy for that place, and a group whose members get the policy.
+"""Onboards a team: a group, its members, and a grant of a folder.
 
-The writes are not atomic. The group comes last, and each earlier step recognizes its own result, so the same form finishes
-an interrupted setup. Nothing that exists is replaced.
+The writes are not atomic. The group has a digest of the form's values, so the same form finishes an interrupted setup,
+and any other leaves the group alone. The grant comes last, because it must keep the denials that the members have.
 """
 
+import hashlib
 import json
-import re
-from typing import Any, Final, NamedTuple
+from contextlib import suppress
+from typing import Any, Final
 
 from starlette.responses import Response
 
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form
 from conclave.api.ui.mounts import Mount
-from conclave.api.ui.pages.engines.rights import Rights
+from conclave.api.ui.pages.guides.folders import FOLDER, PageApi, check_folder, stores_of
 from conclave.api.ui.routing import action, page
+from conclave.client.applications import GRANT, GRANT_WRITES, Writes, folder_of
+from conclave.client.errors import UsageError
+from conclave.client.platforms import check_plain
 from conclave.core.policy.store import RESERVED
-from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.fields import marks
 from conclave.sdk.fields.descriptions import Field
 
 PATH: Final = "sys/guides/team"
 OWN_ENGINE: Final = "A new engine with the team's name"
-_NAME: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,63}")
-"""Names of policies have no capitals, and a wildcard or a template would widen the rules."""
-_GROUPS: Final = "identity/group"
-_ALIASES: Final = "identity/group-alias"
-_LOOKUP: Final = "identity/lookup/group"
+_NO_PROVIDER: Final = "None"
 _WITH_GROUPS: Final = frozenset({"auth/github", "auth/jwt", "auth/ldap", "auth/oidc", "auth/okta"})
-_WRITING: Final = ["create", "read", "update", "patch", "delete"]
-_CAPABILITIES: Final = {
-    "kv": {"": ["create", "read", "update", "delete", "list"]},
-    "kv-v2": {
-        "data/": _WRITING,
-        "metadata/": [*_WRITING, "list"],
-        "detailed-metadata/": ["list"],
-        "subkeys/": ["read"],
-        **{area: ["update"] for area in ("delete/", "undelete/", "destroy/", "rotate/")},
-    },
-}
-"""By the kind of mount, and the area in front of a secret's path."""
-
-
-class Team(NamedTuple):
-    name: str
-    mount: Mount
-    folder: str  # empty in an engine of its own
-    may_write: bool
-
-    @property
-    def policy_path(self) -> str:
-        return f"sys/policies/acl/{self.name}"
-
-    @property
-    def policy(self) -> str:
-        rules = []
-        for area, capabilities in _CAPABILITIES[self.mount.kind].items():
-            if granted := [each for each in capabilities if self.may_write or each in ("read", "list")]:
-                path = json.dumps(f"{self.mount.path}{area}{self.folder}*", ensure_ascii=False)
-                rules.append(f"path {path} {{\n  capabilities = {json.dumps(granted)}\n}}\n")
-        return "\n".join(rules)
 
 
 @page(PATH)
@@ -69,40 +37,26 @@ async def onboard(ctx: PageContext) -> Response:
     await form.load(ctx)
     if ctx.is_post and (values := form.take(ctx)) is not None and await form.resolve(ctx, values):
         try:
-            team = await team_of(ctx, values)
-            group_id = await _create(ctx, team, values)
-        except InvalidRequest as error:
-            form.reject(error)
-        else:
-            return ctx.render(
-                "guides/team_created.html",
-                team=team,
-                group_id=group_id,
-                provider_group=values.get("provider_group"),
-                warnings=form.warnings,
-            )
+            return await _create(PageApi(ctx, form.warnings), form, values)
+        except (InvalidRequest, UsageError) as error:
+            form.reject(error if isinstance(error, InvalidRequest) else InvalidRequest(str(error)))
     return ctx.render("guides/team.html", status=form.status, form=form)
-
-
-def stores_of(mounts: list[Mount]) -> tuple[str, ...]:
-    """Return the paths of the key/value engines, those with versions first."""
-    stores = sorted((each for each in mounts if each.kind in _CAPABILITIES), key=lambda each: each.kind == "kv")
-    return tuple(each.path for each in stores)
 
 
 def _form(mounts: list[Mount]) -> Form:
     engines = (*stores_of(mounts), OWN_ENGINE)
     providers = tuple(each.path for each in mounts if each.kind in _WITH_GROUPS)
     fields = [
-        Field("name", description="Of the team's group, policy and folder, such as `payments`.", is_required=True),
+        Field("name", description="Of the team's group, such as `payments`.", is_required=True),
         Field("members", "array", "string", "People appear here after their first login.", refers_to=marks.ENTITIES),
+        Field("engine", choices=engines, is_required=True),
+        FOLDER,
         Field(
-            "engine",
-            description="The team gets the folder with its name, with any secrets already in it.",
-            choices=engines,
+            "level",
+            description="With `write`, members can change secrets. With `manage`, they can also destroy them.",
+            choices=("read", "write", "manage"),
             is_required=True,
         ),
-        Field("read_only", "boolean", description="Members may not change or delete the secrets.", default=False),
         Field("further_policies", "array", "string", "Members get these, too.", refers_to=marks.POLICIES),
     ]
     if providers:
@@ -113,83 +67,67 @@ def _form(mounts: list[Mount]) -> Form:
                 "An OIDC role needs a groups claim for that.",
             ),
             Field(
-                "provider", description="The auth method that reports this group.", choices=providers, is_required=True
+                "provider",
+                description="The auth method that reports this group.",
+                choices=(_NO_PROVIDER, *providers),
+                is_required=True,
             ),
         ]
-    proposed = {"engine": engines[0], "provider": "".join(providers[:1])}
+    proposed = {
+        "engine": engines[0],
+        "level": "manage",
+        "provider": providers[0] if len(providers) == 1 else _NO_PROVIDER,
+    }
     return Form(fields, first=[field.name for field in fields], proposed=proposed)
 
 
-async def team_of(ctx: PageContext, values: dict[str, Any]) -> Team:
-    name, may_write = values["name"].lower(), not values.get("read_only")
-    if not _NAME.fullmatch(name):
-        raise InvalidRequest("name must have up to 64 letters and digits, with - and _ between them")
-    if name in RESERVED:
-        raise InvalidRequest("name is in use by a policy; choose another")
+async def _create(api: PageApi, form: Form, values: dict[str, Any]) -> Response:
+    name, members = values["name"].lower(), _members(values)
+    check_plain({key: values[key] for key in ("name", "folder") if values.get(key)})
     if reserved := RESERVED.intersection(map(str.lower, values.get("further_policies", ()))):
         raise InvalidRequest(f"further_policies cannot include {min(reserved)}")
-    if values["engine"] == OWN_ENGINE:
-        return Team(name, Mount(f"{name}/", "kv-v2", f"The secrets of the team {name}"), "", may_write)
-    mount = await ctx.mounts.at(values["engine"])
-    if mount is None or mount.kind not in _CAPABILITIES:
-        raise InvalidRequest("engine no longer exists; choose another")
-    if "+" in mount.path.split("/") or "{{" in mount.path:
-        raise InvalidRequest("engine has a path that a policy would read as a wildcard or template; choose another")
-    return Team(name, mount, f"{name}/", may_write)
-
-
-async def _create(ctx: PageContext, team: Team, values: dict[str, Any]) -> str:
-    """Write what is missing, and return the id of the group."""
-    alias = None
-    if values.get("provider_group"):
-        if (provider := await ctx.mounts.at(values["provider"])) is None:
-            raise InvalidRequest("provider no longer exists; choose another")
-        alias = {"name": values["provider_group"], "mount_accessor": provider.accessor}
-    enabling = [] if await ctx.mounts.at(team.mount.path) else [f"sys/mounts/{team.name}"]
-    is_resumed = await _check(ctx, team, [*enabling, *[_ALIASES, _LOOKUP] * bool(alias)])
-    for path in enabling:
-        await ctx.api.write(path, {"type": team.mount.kind, "description": team.mount.description})
-    if not is_resumed:
-        await ctx.api.write(team.policy_path, {"policy": team.policy, "cas": -1})
-    group = {
-        "name": team.name,
-        "policies": [team.name, *values.get("further_policies", ())],
-        "member_entity_ids": values.get("members", []),
-        "member_group_ids": [await _external_group(ctx, f"{team.name}-external", alias)] if alias else [],
-    }
-    created = (await ctx.api.write(_GROUPS, group)).data or await ctx.api.read(f"{_GROUPS}/name/{team.name}")
-    return str(created["id"])
-
-
-async def _check(ctx: PageContext, team: Team, further_writes: list[str]) -> bool:
-    """Check the rights and the names before the first write; tell whether an earlier attempt has written the policy."""
-    reads, writes = [team.policy_path, f"{_GROUPS}/name/{team.name}"], [team.policy_path, _GROUPS, *further_writes]
-    rights = await Rights.of(ctx, (f"/{path}" for path in writes))
-    for path in writes:
-        rights.require(f"/{path}", "update", "create")
-    policy, group = [await existing(ctx, path) for path in reads]
-    if group or (policy and policy["policy"].strip() != team.policy.strip()):
-        raise InvalidRequest(f"name is in use by a {'group' if group else 'policy'}; choose another")
-    if (await ctx.mounts.at(team.mount.path) or team.mount).description != team.mount.description:
-        raise InvalidRequest("name is in use by an engine; choose another")
-    return bool(policy)
-
-
-async def _external_group(ctx: PageContext, name: str, alias: dict[str, str]) -> str:
-    """Return the id of the group that has an alias; a new one gets this name."""
-    group = (await ctx.api.write(_LOOKUP, {f"alias_{key}": value for key, value in alias.items()})).data
-    if not group:
-        group = await existing(ctx, f"{_GROUPS}/name/{name}")
-        if group and (group["type"] != "external" or any(map(group.get, ("alias", "policies", "parent_group_ids")))):
-            raise InvalidRequest(f"name is in use by the group {name}; choose another")
-        group = group or (await ctx.api.write(_GROUPS, {"name": name, "type": "external"})).data
-        await ctx.api.write(_ALIASES, {**alias, "canonical_id": group["id"]})
-    return str(group["id"])
-
-
-async def existing(ctx: PageContext, path: str) -> dict[str, Any]:
-    """Return a record, which is empty if there is none. A denial must not count as that."""
+    mark = {"guided_setup": hashlib.sha256(json.dumps(values).encode()).hexdigest()[:16]}
+    saved = await api.read(path := f"identity/group/name/{name}")
+    if saved and saved["metadata"] != mark:
+        raise InvalidRequest("name is in use by a group; choose another")
+    folder, enabling = await _place(api, form, values)
+    await api.require(path, *enabling, *GRANT_WRITES, *["identity/group-alias"] * bool(values.get("provider_group")))
+    group = saved or await api.write(path, {"policies": values.get("further_policies", []), "metadata": mark})
     try:
-        return await ctx.api.read(path)
-    except NotFound:
-        return {}
+        for member in members:
+            await api.write("sys/access/add-member", {"group": name, **member})
+        for mount, body in enabling.items():
+            await api.write(mount, body)
+        await api.write(GRANT, {"group": name, "level": values["level"], "path": folder})
+    except (InvalidRequest, PermissionDenied):
+        if not saved:  # The next attempt has other values, so it would not recognize the group.
+            with suppress(PermissionDenied):
+                await api.ctx.api.delete(path)
+        raise
+    shown = {"name": name, "folder": folder, "group_id": group["id"], "warnings": list(dict.fromkeys(api.warnings))}
+    return api.ctx.render("guides/team_created.html", given=values, **shown)
+
+
+def _members(values: dict[str, Any]) -> list[dict[str, str]]:
+    members = [{"name": each} for each in values.get("members", ())]
+    if not values.get("provider_group"):
+        return members
+    if values["provider"] == _NO_PROVIDER:
+        raise InvalidRequest("provider is required for a provider's group")
+    return [*members, {"name": values["provider_group"], "provider": values["provider"]}]
+
+
+async def _place(api: PageApi, form: Form, values: dict[str, Any]) -> tuple[str, Writes]:
+    """Return the team's folder, and the write that enables its engine if that is missing."""
+    name, engine = values["name"].lower(), values["engine"]
+    if engine != OWN_ENGINE:
+        folder = folder_of(values)
+    else:
+        engine, description = f"{name}/", f"The secrets of the team {name}"
+        folder = folder_of(values | {"engine": engine}) if values.get("folder") else engine
+        if (mount := await api.ctx.mounts.at(engine)) is None:
+            return folder, {f"sys/mounts/{name}": {"type": "kv-v2", "description": description}}
+        if mount.description != description:
+            raise InvalidRequest("name is in use by an engine; choose another")
+    await check_folder(api, form, folder, engine)
+    return folder, {}

@@ -4,7 +4,9 @@ import pytest
 
 from conclave.api.ui.client import ApiClient
 from conclave.api.ui.pages.guides.application import PATH
-from conclave.sdk.errors import Unavailable
+from conclave.client.platforms import role_of
+from conclave.sdk.errors import PermissionDenied, Unavailable
+from tests.api.ui.guides.conftest import token_of_approle
 from tests.support.certificates import CA, issue
 from tests.support.fakes import data_of
 from tests.support.outside import outside_server
@@ -35,8 +37,8 @@ def state_of(vault):
     ("platform", "field", "text"),
     [
         ("approle", "name", "*"),
-        ("approle", "name", "default"),
-        ("approle", "name", "root"),
+        ("approle", "folder", "*"),
+        ("approle", "folder", "shop/../bank"),
         ("approle", "auth_path", "$(id)"),
         ("approle", "auth_path", "a/../b"),
         ("approle", "auth_path", "token"),
@@ -64,7 +66,6 @@ def test_bad_input_is_rejected_before_any_write(vault, root, outside, platform, 
 @pytest.mark.parametrize(
     ("platform", "path", "body", "said"),
     [
-        ("approle", "sys/policies/acl/shop", {"policy": "# mine"}, "in use by a policy"),
         ("approle", "auth/approle/role/shop", {"token_ttl": 5}, "in use by a role"),
         (
             "kubernetes",
@@ -91,16 +92,65 @@ def test_nothing_that_exists_is_replaced(vault, root, outside, platform, path, b
     assert (vault.data(path), state_of(vault)) == before
 
 
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [
+        ("auth/approle/role/shop/secret-id", {}),
+        ("auth/approle/role/shop", {"token_policies": ["theirs"]}),
+        ("auth/approle/role/shop", {"token_ttl": 60}),
+        ("sys/access/grant", {"name": "approle/shop", "level": "read", "path": "secret/theirs/"}),
+    ],
+)
+def test_a_similar_role_that_is_in_use_does_not_get_the_folder(vault, root, path, body):
+    vault.write("sys/auth/approle", {"type": "approle"})
+    vault.write("auth/approle/role/shop", role_of("approle", {}))
+    vault.write(path, body)
+
+    assert "in use by a role" in text_of(onboard(root))
+
+    assert isinstance(vault.read("secret/data/shop/db", token=token_of_approle(vault, "shop")), PermissionDenied)
+
+
+@pytest.mark.parametrize("platform", ["approle", "kubernetes"])
+def test_a_finished_setup_shows_its_text_again(vault, root, outside, platform):
+    onboard(root, platform, networks="10.0.0.5, 10.1.0.0/16", **outside)
+    vault.write("secret/data/shop/db", {"data": {"a": "b"}})
+
+    assert "shop is ready" in text_of(onboard(root, platform, networks="10.0.0.5, 10.1.0.0/16", **outside))
+
+
+def test_a_folder_with_secrets_must_be_confirmed(vault, root):
+    vault.write("secret/data/users/ada/mail", {"data": {"a": "b"}})
+    before = state_of(vault)
+
+    page = onboard(root, name="users")
+
+    assert "Folder secret/users/ already has secrets" in text_of(page)
+    assert state_of(vault) == before
+    submit(root, page, **{"waive.folder": "on"})
+    assert vault.data("secret/data/users/ada/mail", token=token_of_approle(vault, "users"))["data"] == {"a": "b"}
+
+
+def test_a_new_role_and_folder_cause_no_warning(root, outside):
+    assert "alert warning" not in onboard(root, "kubernetes", **outside).text
+
+
+def test_a_token_that_cannot_list_the_folder_is_told_so(vault):
+    vault.write("sys/policies/acl/some", {"policy": 'path "*" { capabilities = ["read", "create", "update", "sudo"] }'})
+
+    with signed_in(vault, vault.new_token(policies=["some"]).client_token) as person:
+        assert "secret/shop/ may already have secrets" in text_of(onboard(person))
+
+
 def test_a_second_application_uses_the_configured_method(root, outside):
     onboard(root, "kubernetes", **outside)
 
     text = text_of(onboard(root, "kubernetes", name="mail"))
 
     assert "mail is ready" in text
-    assert "kubernetes/config" not in text
 
 
-@pytest.mark.parametrize("failing", ["auth/kubernetes/config", "sys/policies/acl/shop", "auth/kubernetes/role/shop"])
+@pytest.mark.parametrize("failing", ["auth/kubernetes/config", "auth/kubernetes/role/shop", "sys/access/grant"])
 def test_the_same_form_finishes_an_interrupted_setup(root, outside, monkeypatch, failing):
     write = ApiClient.write
 
@@ -125,12 +175,14 @@ def test_a_missing_right_is_found_before_any_write(vault):
         assert (onboard(person).status_code, state_of(vault)) == (403, before)
 
 
-@pytest.mark.parametrize(("path", "granted"), [("secret/data/shop/db", "read"), ("secret/data/shop-2/db", "deny")])
+@pytest.mark.parametrize(
+    ("path", "granted"), [("secret/data/shop/db", "read subscribe"), ("secret/data/shop-2/db", "deny")]
+)
 def test_the_application_only_reads_its_own_folder(vault, root, path, granted):
     onboard(root)
 
-    token = vault.new_token(policies=vault.data("auth/approle/role/shop")["token_policies"]).client_token
-    assert data_of(vault.write("sys/capabilities-self", {"path": path}, token=token))[path] == [granted]
+    token = token_of_approle(vault, "shop")
+    assert data_of(vault.write("sys/capabilities-self", {"path": path}, token=token))[path] == granted.split()
 
 
 def test_secret_ids_expire_and_are_bound_to_the_networks(vault, root):
@@ -163,3 +215,14 @@ def test_a_jwt_mount_still_offers_roles_for_oidc(vault, root):
     vault.write("sys/auth/jwt", {"type": "jwt"})
 
     assert "field.allowed_redirect_uris" in Inputs(root.get("auth/jwt/role/?view=new&field.role_type=oidc")).values
+
+
+def test_a_grant_that_was_interrupted_before_its_policy_is_finished(vault, root):
+    onboard(root)
+    (policy,) = (each for each in vault.data("sys/policy")["policies"] if each.startswith("grant-"))
+    vault.delete(f"sys/policies/acl/{policy}")
+
+    onboard(root)
+
+    vault.write("secret/data/shop/db", {"data": {"a": "b"}})
+    assert vault.data("secret/data/shop/db", token=token_of_approle(vault, "shop"))["data"] == {"a": "b"}

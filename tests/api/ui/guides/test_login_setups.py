@@ -1,6 +1,7 @@
 """The guided setups of OIDC and Kubernetes, with their defaults."""
 
 import time
+from urllib.parse import urlencode
 
 import pytest
 
@@ -35,6 +36,28 @@ def test_oidc_ends_with_a_test_that_keeps_the_session_and_leaves_no_token(site, 
     assert said in text_of(result)
     assert admin.submit("sys/account", "copy").text == site.root_token
     assert site.status("LIST", f"{namespace}/auth/token/accessors") == 404
+
+
+def test_with_the_proposals_people_are_known_by_email_and_join_their_team(site, admin, namespace):
+    site.write(f"{namespace}/sys/mounts/secret", type="kv-v2")
+    with identity_provider() as provider:
+        provider.user["groups"] = ["Payments"]
+        second = submit(admin, enabled(admin, "oidc", namespace), {"oidc_discovery_url": provider.address, **CLIENT})
+        submit(admin, second, {"groups_claim": "groups"})
+        submit(
+            admin, admin.get(f"sys/guides/team?namespace={namespace}"), {"name": "pay", "provider_group": "Payments"}
+        )
+        site.write(f"{namespace}/secret/data/pay/db", data={"a": "b"})
+        callback = "http://localhost:8250/oidc/callback"
+        address = site.write(f"{namespace}/auth/oidc/oidc/auth_url", redirect_uri=callback)["data"]["auth_url"]
+        auth = site.api("GET", f"{namespace}/auth/oidc/oidc/callback?{urlencode(provider.visit(address))}")["auth"]
+
+    assert query_of(address)["scope"] == "openid email"
+    assert (
+        site.read(f"{namespace}/identity/entity/id/{auth['entity_id']}")["aliases"][0]["name"] == "alice@corp.example"
+    )
+    assert site.read(f"{namespace}/auth/oidc/role/default")["token_max_ttl"] == 8 * 3600
+    assert site.status("GET", f"{namespace}/secret/data/pay/db", None, auth["client_token"]) == 200
 
 
 def test_an_outdated_step_replaces_nothing(site, admin, namespace):

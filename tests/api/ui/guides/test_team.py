@@ -3,89 +3,198 @@
 import pytest
 
 from conclave.api.ui.client import ApiClient
+from conclave.api.ui.pages.guides import application
 from conclave.api.ui.pages.guides.team import OWN_ENGINE, PATH
-from conclave.sdk.errors import NotFound, Unavailable
-from tests.core.search.searches import token_with
+from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
+from tests.api.ui.guides.conftest import token_of_approle
+from tests.clients import auth_of
 from tests.support.fakes import data_of
-from tests.support.pages import signed_in, submit
+from tests.support.pages import Inputs, signed_in, submit
 from tests.support.ui import text_of
+
+SECRET = {"data": {"key": "value"}}
+
+
+@pytest.fixture
+def ada(vault):
+    """Return the token of a person who has logged in."""
+    vault.write("sys/auth/userpass", {"type": "userpass"})
+    vault.write("auth/userpass/users/ada", {"password": "correct-horse"})
+    return auth_of(vault.write("auth/userpass/login/ada", {"password": "correct-horse"})).client_token
 
 
 def onboard(person, **fields):
     return submit(person, person.get(PATH), {"name": "Pay"} | fields)
 
 
+def state_of(vault):
+    return vault.data("sys/policy"), getattr(vault.list("identity/group/name/"), "data", None) or {}
+
+
+def fail_at(patch, failing, error):
+    write = ApiClient.write
+
+    async def interrupted(api, path, body=None):
+        if path == failing:
+            raise error
+        return await write(api, path, body)
+
+    patch.setattr(ApiClient, "write", interrupted)
+
+
 @pytest.mark.parametrize(
-    ("fields", "path", "capabilities"),
+    ("fields", "path", "is_allowed"),
     [
-        ({}, "secret/data/pay/db", "create delete patch read update"),
-        ({}, "secret/data/payroll/db", "deny"),
-        ({"read_only": "true"}, "secret/metadata/pay/", "list read"),
-        ({"engine": "old/"}, "old/pay/db", "create delete list read update"),
-        ({"engine": OWN_ENGINE}, "pay/subkeys/db", "read"),
+        ({}, "secret/data/pay/db", True),
+        ({}, "secret/destroy/pay/db", True),
+        ({}, "secret/data/payroll/db", False),
+        ({"level": "write"}, "secret/data/pay/db", True),
+        ({"level": "write"}, "secret/destroy/pay/db", False),
+        ({"level": "read"}, "secret/data/pay/db", False),
+        ({"folder": "bank/prod"}, "secret/data/bank/prod/db", True),
+        ({"folder": "bank/prod"}, "secret/data/pay/db", False),
+        ({"engine": "old/"}, "old/pay/db", True),
+        ({"engine": OWN_ENGINE}, "pay/data/db", True),
+        ({"engine": OWN_ENGINE, "folder": "prod"}, "pay/data/db", False),
     ],
 )
-def test_the_policy_covers_only_the_place_of_the_team(vault, root, fields, path, capabilities):
+def test_a_member_writes_only_what_level_and_folder_allow(vault, root, ada, fields, path, is_allowed):
     vault.write("sys/mounts/old", {"type": "kv"})
 
-    assert "The team pay is ready" in text_of(onboard(root, **fields))
+    assert "The team pay is ready" in text_of(onboard(root, members="ada", **fields))
 
-    token = vault.new_token(policies=data_of(vault.read("identity/group/name/pay"))["policies"]).client_token
-    assert data_of(vault.write("sys/capabilities-self", {"path": path}, token=token))[path] == capabilities.split()
+    outcome = vault.write(path, SECRET | {"versions": [1]}, token=ada)
+    assert isinstance(outcome, PermissionDenied) is not is_allowed
+
+
+def test_a_person_who_joins_later_gets_the_folder_and_the_further_policies(vault, root, ada):
+    vault.write("sys/policies/acl/mounts", {"policy": 'path "sys/mounts" { capabilities = ["read"] }'})
+    onboard(root, level="read", further_policies="mounts")
+    vault.write("secret/data/pay/db", SECRET)
+
+    vault.write("sys/access/add-member", {"group": "pay", "name": "ada"})
+
+    assert vault.data("secret/data/pay/db", token=ada)["data"] == SECRET["data"]
+    assert "secret/" in vault.data("sys/mounts", token=ada)
+
+
+@pytest.mark.parametrize("fields", [{"name": "shop"}, {"name": "cart", "folder": "shop"}])
+def test_a_team_and_its_application_share_a_folder(vault, root, ada, fields):
+    onboard(root, name="shop", members="ada")
+    submit(root, root.get(application.PATH), fields)
+
+    data_of(vault.write("secret/data/shop/db", SECRET, token=ada))
+
+    assert vault.data("secret/data/shop/db", token=token_of_approle(vault, fields["name"]))["data"] == SECRET["data"]
+
+
+def test_a_folder_with_secrets_must_be_confirmed(vault, root, ada):
+    vault.write("secret/data/pay/db", SECRET)
+    before = state_of(vault)
+
+    page = onboard(root, members="ada")
+
+    assert "Folder secret/pay/ already has secrets" in text_of(page)
+    assert state_of(vault) == before
+    submit(root, page, **{"waive.folder": "on"})
+    assert vault.data("secret/data/pay/db", token=ada)["data"] == SECRET["data"]
 
 
 @pytest.mark.parametrize(
     ("fields", "said"),
     [
-        ({"name": "default"}, "in use by a policy"),
-        ({"name": "root"}, "in use by a policy"),
         ({"name": "ops"}, "in use by a group"),
         ({"name": "secret", "engine": OWN_ENGINE}, "in use by an engine"),
         ({"name": "+"}, "letters and digits"),
+        ({"folder": "*"}, "letters and digits"),
         ({"further_policies": "Root"}, "cannot include root"),
         ({"members": "nobody"}, "nobody"),
+        ({"provider_group": "Payments"}, "Provider is required"),
+        ({"level": "use"}, "use"),
     ],
 )
-def test_a_rejected_team_writes_no_policy(vault, root, fields, said):
+def test_a_rejected_team_leaves_no_group_or_policy(vault, root, fields, said):
     vault.write("identity/group", {"name": "ops"})
-    before = data_of(vault.read("sys/policy"))
+    for path in ("oidc", "github-actions"):
+        vault.write(f"sys/auth/{path}", {"type": "jwt"})
+    before = state_of(vault)
 
     page = onboard(root, **fields)
 
-    assert (page.status_code, data_of(vault.read("sys/policy"))) == (400, before)
+    assert (page.status_code, state_of(vault)) == (400, before)
     assert said in text_of(page)
 
 
-@pytest.mark.parametrize("mount", ["+", "apps/+", "{{identity.entity.name}}"])
-def test_the_path_of_an_engine_does_not_widen_the_policy(vault, root, mount):
-    vault.write(f"sys/mounts/{mount}", {"type": "kv"})
+@pytest.mark.usefixtures("ada")
+def test_a_members_denial_stays(vault, root):
+    vault.write("sys/policies/acl/not-pay", {"policy": 'path "secret/*" { capabilities = ["deny"] }'})
+    vault.write("auth/userpass/users/ada", {"token_policies": ["not-pay"]})
+    before = state_of(vault)
 
-    assert "wildcard or template" in text_of(onboard(root, engine=f"{mount}/"))
-    assert isinstance(vault.read("sys/policies/acl/pay"), NotFound)
+    page = onboard(root, members="ada")
+
+    assert "grant is refused" in text_of(page)
+    assert state_of(vault) == before
+
+
+def test_another_team_with_the_name_is_not_changed(vault, root, ada):
+    onboard(root)
+
+    assert "in use by a group" in text_of(onboard(root, members="ada"))
+
+    assert isinstance(vault.read("secret/data/pay/db", token=ada), PermissionDenied)
+
+
+@pytest.mark.parametrize("mount", ["+", "apps/+", "{{identity.entity.name}}"])
+def test_a_refused_grant_is_shown_at_the_form_which_can_be_corrected(vault, root, mount):
+    vault.write(f"sys/mounts/{mount}", {"type": "kv"})
+    before = state_of(vault)
+
+    page = onboard(root, engine=f"{mount}/")
+
+    assert (page.status_code, state_of(vault)) == (400, before)
+    assert "is ready" in text_of(submit(root, page, {"engine": "secret/"}))
+
+
+def test_a_refusal_does_not_delete_a_team_that_existed(vault, root, monkeypatch):
+    onboard(root)
+    before = state_of(vault)
+    fail_at(monkeypatch, "sys/access/grant", InvalidRequest("this would lift a denial"))
+
+    assert "would lift a denial" in text_of(onboard(root))
+
+    assert state_of(vault) == before
+
+
+@pytest.mark.parametrize(("paths", "proposed"), [(["oidc"], "auth/oidc/"), (["oidc", "github-actions"], "None")])
+def test_only_a_single_provider_is_proposed(vault, root, paths, proposed):
+    for path in paths:
+        vault.write(f"sys/auth/{path}", {"type": "jwt"})
+
+    assert Inputs(root.get(PATH)).values["field.provider"] == proposed
 
 
 def test_a_missing_right_is_noticed_before_the_first_write(vault):
-    rules = {"sys/*": "read create update", "secret/*": "read", "identity/*": "read"}
-    with signed_in(vault, token_with(vault, rules)) as person:
-        assert onboard(person).status_code == 403
+    rules = 'path "*" { capabilities = ["read", "list", "update"] }\npath "sys/policies/*" { capabilities = ["read"] }'
+    vault.write("sys/policies/acl/some", {"policy": rules})
+    with signed_in(vault, vault.new_token(policies=["some"]).client_token) as person:
+        before = state_of(vault)
 
-    assert isinstance(vault.read("sys/policies/acl/pay"), NotFound)
+        assert (onboard(person).status_code, state_of(vault)) == (403, before)
 
 
-@pytest.mark.parametrize("failing", ["sys/policies/acl/pay", "identity/group", "identity/group-alias"])
-def test_the_same_form_finishes_an_interrupted_setup(vault, root, monkeypatch, failing):
+@pytest.mark.parametrize(
+    "failing", ["identity/group/name/pay", "sys/access/add-member", "sys/mounts/pay", "sys/access/grant"]
+)
+def test_the_same_form_finishes_an_interrupted_setup(vault, root, ada, monkeypatch, failing):
     vault.write("sys/auth/oidc", {"type": "oidc"})
-    fields, write = {"engine": OWN_ENGINE, "provider_group": "Payments"}, ApiClient.write
-
-    async def interrupted(api, path, body=None):
-        if path == failing:
-            raise Unavailable("no leader")
-        return await write(api, path, body)
-
+    fields = {"engine": OWN_ENGINE, "provider_group": "Payments", "members": "ada"}
     with monkeypatch.context() as patch:
-        patch.setattr(ApiClient, "write", interrupted)
+        fail_at(patch, failing, Unavailable("no leader"))
         assert onboard(root, **fields).status_code == 503
 
     assert "is ready" in text_of(onboard(root, **fields))
-    (external,) = data_of(vault.read("identity/group/name/pay"))["member_group_ids"]
-    assert data_of(vault.read(f"identity/group/id/{external}"))["alias"]["name"] == "Payments"
+
+    (external,) = vault.data("identity/group/name/pay")["member_group_ids"]
+    assert vault.data(f"identity/group/id/{external}")["alias"]["name"] == "Payments"
+    assert data_of(vault.write("pay/data/db", SECRET, token=ada))["version"] == 1

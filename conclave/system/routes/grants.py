@@ -4,24 +4,21 @@ They need no rule of their own, because each of their writes and reads needs one
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Annotated, Any
+from typing import Annotated
 from weakref import WeakValueDictionary
 
 from msgspec import Meta, Struct
 
+from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext
 from conclave.core.local_node import LocalNode
 from conclave.formats.duration_fields import Seconds
 from conclave.sdk.engine import Handler, Later, Operation, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, permission_denied
 from conclave.sdk.names import GRANT_POLICIES
-from conclave.system.access.grants.granting import Change
-from conclave.system.access.grants.listing import listed
-from conclave.system.access.grants.members import Membership
-from conclave.system.access.grants.writes import Planned, Write, perform, policy_path, require
+from conclave.sdk.registry import load_modules
 from conclave.system.access.reader import Reader
 
 
@@ -74,62 +71,71 @@ class GrantOperations:
     @_changing("access/grant", GiveGrant)
     async def give_grant(self, ctx: RequestContext, body: GiveGrant) -> Response:
         """Give a person, an application or a group a level of access, with a policy that takes no right away."""
-        require(ctx, Write(policy_path(GRANT_POLICIES), {"policy": "", "cas": -1}))
+        _require(ctx, f"sys/policies/acl/{GRANT_POLICIES}", Operation.UPDATE, policy="", cas=-1)
         if body.ttl is not None and body.ttl <= 0:
             raise InvalidRequest("ttl must be at least one second")
-        async with self._turn(ctx, body) as reader:
-            change = await Change.open(reader, body.name, body.group, body.path)
-            data = await change.grant(body.level, body.approval.strip(), body.ttl or 0)
-            return await _concluded(ctx, change.writes, data, is_dry=body.dry_run)
+        return await self._change(ctx, body)
 
     @_changing("access/remove", RemoveGrant)
     async def remove_grant(self, ctx: RequestContext, body: RemoveGrant) -> Response:
         """Remove somebody's grants at a path, and tell which other policies still give access there."""
-        require(ctx, Write(policy_path(GRANT_POLICIES)))
-        async with self._turn(ctx, body) as reader:
-            change = await Change.open(reader, body.name, body.group, body.path)
-            data = await change.remove()
-            return await _concluded(ctx, change.writes, data, is_dry=body.dry_run)
+        _require(ctx, f"sys/policies/acl/{GRANT_POLICIES}", Operation.DELETE)
+        return await self._change(ctx, body)
 
     @operation("access/grants", read=GrantsAt, is_granted=True, works=Works.IN_NAMESPACES)
     def list_grants(self, ctx: RequestContext, body: GrantsAt) -> Later:
         """List all grants, or those at, above and below a path. Only records that you may read are shown."""
+        _require(ctx, "sys/policies/acl/", Operation.LIST)
         return _list(ctx, body.path)
 
     @_changing("access/add-member", AddMember)
     async def add_member(self, ctx: RequestContext, body: AddMember) -> Response:
         """Add a person, an AppRole or a provider's group to a group."""
-        return await self._change_members(ctx, body, creates=body.create)
+        return await self._change(ctx, body)
 
     @_changing("access/remove-member", RemoveMember)
     async def remove_member(self, ctx: RequestContext, body: RemoveMember) -> Response:
         """Remove a person, an AppRole or a provider's group from a group."""
-        return await self._change_members(ctx, body, creates=False)
+        return await self._change(ctx, body)
 
-    async def _change_members(self, ctx: RequestContext, body: RemoveMember, *, creates: bool) -> Response:
-        require(ctx, Write(f"identity/group/name/{body.group.strip()}", {}))
-        async with self._turn(ctx, body) as reader:
-            change = Membership(reader, body.group, joins=isinstance(body, AddMember))
-            data = await change.plan(body.name, body.provider, creates=creates)
-            return await _concluded(ctx, change.writes, data, is_dry=body.dry_run)
-
-    @asynccontextmanager
-    async def _turn(self, ctx: RequestContext, body: Struct) -> AsyncIterator[Reader]:
+    async def _change(self, ctx: RequestContext, body: RemoveGrant | RemoveMember) -> Response:
         """Wait for the namespace's other changes, because two grants that pass alone can hide each other."""
         if unknown := sorted(ctx.request.parameters().keys() - set(body.__struct_fields__)):
             raise InvalidRequest(f"unknown field {unknown[0]!r}")  # A misspelt `ttl` must not grant for ever.
+        if isinstance(body, RemoveMember):
+            _require(ctx, f"identity/group/name/{body.group.strip()}", Operation.UPDATE)
+        await load_modules("conclave.system.access.grants.granting", "conclave.system.access.grants.members")
+        from conclave.system.access.grants import granting, members, writes  # noqa: PLC0415  (as above)
+
         async with self._locks.setdefault(ctx.view.namespace.id, asyncio.Lock()):
-            yield await (await Reader.open(ctx)).at(self.node.reading().above(ctx.view.namespace.id))
-
-
-async def _concluded(ctx: RequestContext, writes: list[Planned], data: dict[str, Any], *, is_dry: bool) -> Response:
-    await perform(ctx, [] if is_dry else writes)
-    ctx.keep_response_out_of_log()  # It can be larger than an entry.
-    return Response(data | {"dry_run": is_dry, "summary": "Dry run: " * is_dry + data["summary"]})
+            reader = await (await Reader.open(ctx)).at(self.node.reading().above(ctx.view.namespace.id))
+            if isinstance(body, RemoveMember):
+                membership = members.Membership(reader, body.group, joins=isinstance(body, AddMember))
+                data = await membership.plan(
+                    body.name, body.provider, creates=isinstance(body, AddMember) and body.create
+                )
+                planned = membership.writes
+            else:
+                change = await granting.Change.open(reader, body.name, body.group, body.path)
+                data = await (
+                    change.grant(body.level, body.approval.strip(), body.ttl or 0)
+                    if isinstance(body, GiveGrant)
+                    else change.remove()
+                )
+                planned = change.writes
+            await writes.perform(ctx, [] if body.dry_run else planned)
+        ctx.keep_response_out_of_log()  # It can be larger than an entry.
+        return Response(data | {"dry_run": body.dry_run, "summary": "Dry run: " * body.dry_run + data["summary"]})
 
 
 async def _list(ctx: RequestContext, path: str) -> Response:
-    reader = await Reader.open(ctx)
-    if not reader.permits(policy_path(""), Operation.LIST):
-        raise permission_denied(f"this needs 'list' on {policy_path('')}")
-    return Response(await listed(reader, path))
+    await load_modules("conclave.system.access.grants.listing")
+    from conclave.system.access.grants.listing import listed  # noqa: PLC0415  (imported in a thread before)
+
+    return Response(await listed(await Reader.open(ctx), path))
+
+
+def _require(ctx: RequestContext, path: str, requested: Operation, **fields: object) -> None:
+    """Reject a client before it causes any work, or learns any name."""
+    if not permits(ctx, path, requested, fields):
+        raise permission_denied(f"this needs {requested.value!r} on {path}")

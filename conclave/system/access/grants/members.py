@@ -37,7 +37,6 @@ class Membership:
         reader, groups, path = self._reader, self._reader.identities.groups, f"identity/group/name/{self._name}"
         if not self._name or not name.strip():
             raise InvalidRequest("missing group or name")
-        require(self._ctx, Write(path, {}))
         group = None
         if creates and not groups.has_name(self._name):
             self.writes.append(fixed(Write(path, {})))

@@ -7,7 +7,14 @@ from contextlib import ExitStack
 import pytest
 
 from tests.e2e.libraries.applications import LANGUAGES, build, running
-from tests.e2e.libraries.deployment import PASSWORD_LETTERS, POD_VARIABLES, TOKEN_SECONDS_MAX, TTL_SECONDS, deployed
+from tests.e2e.libraries.deployment import (
+    PASSWORD_LETTERS,
+    POD_VARIABLES,
+    SET_UP,
+    TOKEN_SECONDS_MAX,
+    TTL_SECONDS,
+    deployed,
+)
 from tests.support.harness import WAIT_SECONDS_MAX, wait_until
 from tests.support.kubernetes_cluster import AUTHORITY, Cluster
 from tests.support.manual import blocks_of
@@ -178,7 +185,8 @@ def test_a_pod_logs_in_with_its_service_account_and_revokes_its_account_when_it_
     variables = POD_VARIABLES.replace("/var/run/secrets/kubernetes.io/serviceaccount", str(tmp_path))
     with outside_server(kubernetes.respond) as api:
         connect = connect.replace("https://kubernetes.example.com:6443", api.address)
-        role = role[role.index("conclave write auth/") :]
+        role = role[role.index("conclave write auth/") :].replace("token_ttl=", "token_policies=shop token_ttl=")
+        role += SET_UP[SET_UP.index("conclave access grant") :].replace("approle/", "kubernetes/")
         deployment.administer(f"cd {tmp_path}; conclave auth disable kubernetes\n{connect}{role}")
         with running(deployment, checkout, language, f"{language}-pod", variables) as pod:
             wait_for_queries([pod])

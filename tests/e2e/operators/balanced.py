@@ -99,14 +99,15 @@ class BalancedVault(Vault):
         for node in self.nodes:
             self.restart(node, signal.SIGTERM)
 
-    def tokens_of(self, policy: str) -> list[str]:
-        """Return the accessors of the tokens of the root namespace that have a policy."""
+    def tokens_of(self, role: str) -> list[str]:
+        """Return the accessors of the tokens of a role of the root namespace."""
         leader = self.leader()
         found = {
             each: leader.request("PUT", "auth/token/lookup-accessor", {"accessor": each}, self.token)
             for each in self.call("LIST", "auth/token/accessors")["keys"]
         }
-        return [each for each, (status, body) in found.items() if status == 200 and policy in body["data"]["policies"]]
+        metadata = {each: body["data"]["meta"] or {} for each, (status, body) in found.items() if status == 200}
+        return [each for each in metadata if metadata[each].get("role") == role]
 
     def leases_of(self, path: str) -> list[str]:
         status, body = self.leader().request("LIST", f"sys/leases/lookup/{path}", token=self.token)

@@ -30,7 +30,9 @@ def recorded(site: Site, name: str) -> Iterator[None]:
         yield
     authority, administrator = site.plane.authority.read_text(), site.vault.variables()["VAULT_TOKEN"]
     replacer = Replacer(known_values(administrator, site.plane.address, authority, site.postgres))
-    lines = [json.dumps(replacer.replaced(each)) + "\n" for each in _without_repeats(list(exchanges))]
+    # No operator reads the description of a grant, so a replay checks only its status.
+    kept = (each | {"response": {}} if each["request"].endswith("/sys/access/grant") else each for each in exchanges)
+    lines = [json.dumps(replacer.replaced(each)) + "\n" for each in _without_repeats(list(kept))]
     if os.environ.get("RECORD"):
         (RECORDINGS / f"{name}.jsonl").write_text("".join(lines))
 

@@ -30,7 +30,6 @@ VERSIONS = {
     "PushSecret": "external-secrets.io/v1alpha1",
     "VaultDynamicSecret": "generators.external-secrets.io/v1alpha1",
 }
-READ = {"secret/data/shop/*": ["read"]}
 PUSHED = {"password": ' <&> "b"\né\U0001f511\\ ', "port": "5432", "options": '{"b": 1.0, "a": []}'}
 """If any of these came back changed, each refresh would write a new version."""
 CACHE = "--enable-vault-token-cache"
@@ -38,18 +37,16 @@ TOKENS_MAX = 15
 """Each of three controllers can lose a token whenever a node stops, which happens five times."""
 
 
-def rights_to(task):
-    """Return the rules in a row of the guide's table."""
-    (row,) = re.findall(rf"^\| {task}.*", (DOCS / GUIDE).read_text(), re.MULTILINE)
-    rules = re.findall(r"([a-z, ]+) on `(\S+)`", row)
-    return {path: re.findall(r"create|read|update|delete|list", verbs) for verbs, path in rules}
+def grant_for(task):
+    """Return the level and the path in a row of the guide's table."""
+    (grant,) = re.findall(rf"^\| {task}.*\| `(.+?)`", (DOCS / GUIDE).read_text(), re.MULTILINE)
+    return grant
 
 
-def add_role(site, name, rules, prefix="", **settings):
-    policy = json.dumps({"path": {path: {"capabilities": verbs} for path, verbs in rules.items()}})
+def add_role(site, name, grant, namespace="", **settings):
     bound = {"bound_service_account_names": "cart", "bound_service_account_namespaces": NAMESPACE, "audience": "vault"}
-    write(site, f"{prefix}sys/policies/acl/{name}", policy=policy)
-    write(site, f"{prefix}auth/kubernetes/role/{name}", token_policies=name, **bound | {"token_ttl": "1h"} | settings)
+    write(site, f"{namespace}auth/kubernetes/role/{name}", **bound | {"token_ttl": "1h"} | settings)
+    site.shell(f"conclave access grant -yes kubernetes/{name} {grant}", VAULT_NAMESPACE=namespace)
 
 
 def write(site, path, /, **fields):
@@ -206,7 +203,7 @@ def test_the_guide_delivers_a_secret_its_changes_and_a_database_account(shop):
 
 
 def test_it_reads_versions_and_metadata_and_finds_secrets_by_name_and_by_tag(shop):
-    add_role(shop, "find", READ | rights_to("`find`"))
+    add_role(shop, "find", grant_for("`find`"))
     for name, key in (("mail", "first"), ("mail", "second"), ("eu/pay", "third"), ("eu/gone", "x"), ("us/gone", "x")):
         write(shop, f"secret/data/shop/keys/{name}", data={"key": key})
     write(shop, "secret/metadata/shop/keys/eu/pay", custom_metadata={"tier": "back"})
@@ -232,7 +229,7 @@ def test_it_reads_versions_and_metadata_and_finds_secrets_by_name_and_by_tag(sho
 
 
 def test_it_pushes_only_changes_with_check_and_set_and_deletes_what_it_has_pushed(shop):
-    add_role(shop, "push", rights_to("`PushSecret`"))
+    add_role(shop, "push", grant_for("`PushSecret`"))
     write(shop, "secret/config", cas_required=True)
     add_store(shop, "push", checkAndSet={"required": True})
     whole = {"remoteRef": {"remoteKey": "shop/whole"}}
@@ -256,7 +253,7 @@ def test_it_pushes_only_changes_with_check_and_set_and_deletes_what_it_has_pushe
 
 def test_it_pushes_reads_finds_and_deletes_in_kv_1(shop):
     shop.shell("conclave secrets enable kv")
-    add_role(shop, "plain", {"kv/shop/*": ["create", "read", "update", "delete", "list"]})
+    add_role(shop, "plain", "manage kv/shop/")
     add_store(shop, "plain", path="kv", version="v1")
     shop.plane.apply(plain_secret("plain", PUSHED), push_secret("plain", {"remoteRef": {"remoteKey": "shop/db"}}))
     refresh(shop, "pushsecret/plain")
@@ -272,7 +269,7 @@ def test_it_pushes_reads_finds_and_deletes_in_kv_1(shop):
 
 
 def test_its_generator_issues_a_certificate(shop):
-    add_role(shop, "web", rights_to("certificates"))
+    add_role(shop, "web", grant_for("certificates"))
     request = {"path": "pki/issue/web", "method": "POST", "parameters": {"common_name": "shop.example.com"}}
 
     shop.plane.apply(*generated("web", request | {"provider": provider(shop, "web")}))
@@ -287,8 +284,8 @@ def test_a_store_in_a_namespace_logs_in_there_or_in_the_root_namespace(shop):
     shop.shell("conclave namespace create team; conclave secrets enable -namespace=team -path=secret kv-v2")
     write(shop, "team/secret/data/shop/db", data={"password": "of-the-team"})
     shop.connect(VAULT_NAMESPACE="team")
-    add_role(shop, "inside", READ, prefix="team/")
-    add_role(shop, "outside", {"team/secret/data/shop/*": ["read"]})
+    add_role(shop, "inside", "read secret/shop/", namespace="team/")
+    add_role(shop, "outside", "read team/secret/shop/")
     add_store(shop, "inside", namespace="team", readYourWrites=True, forwardInconsistent=True)
     add_store(shop, "outside", namespace="team", auth=provider(shop, "outside")["auth"] | {"namespace": ""})
 
@@ -307,7 +304,7 @@ def test_a_store_in_a_namespace_logs_in_there_or_in_the_root_namespace(shop):
 def test_only_the_default_deletion_policy_keeps_a_secret_that_is_not_found(unrecorded, name, loss):
     site, kept = unrecorded, f"{name}-kept"
     site.shell(f"conclave secrets enable -path={name} kv-v2; conclave kv put {name}/db password=one")
-    add_role(site, name, {f"{name}/data/db": ["read"]})
+    add_role(site, name, f"read {name}/db")
     with operator(site):
         add_store(site, name, path=name)
         source = {"extract": {"key": "db"}}
@@ -334,9 +331,9 @@ def two_operators(site):
         "-found": {"find": {"path": "shop/year", "name": {"regexp": "."}}},
     }
     often = {"refreshInterval": "2s", "target": {"deletionPolicy": "Delete"}}
-    rules = rights_to("`PushSecret`") | {"secret/metadata/shop/year/*": ["list"]}
-    add_role(site, "uncached", rules)
-    add_role(site, "cached", rules, token_ttl="75s")  # It replaces a token that has less than a minute left.
+    grant = grant_for("`PushSecret`")
+    add_role(site, "uncached", grant)
+    add_role(site, "cached", grant, token_ttl="75s")  # It replaces a token that has less than a minute left.
     with operator(site, "--controller-class=uncached"), operator(site, "--controller-class=cached", CACHE):
         for name in ("uncached", "cached"):
             add_store(site, name, controller=name)
@@ -352,7 +349,7 @@ def generate_accounts(site):
     """As the guide says, tokens and accounts last for two refresh intervals."""
     statements = site.vault.call("GET", "database/roles/reader")["creation_statements"]
     write(site, "database/roles/report", db_name="shop", creation_statements=statements, default_ttl="20s")
-    add_role(site, "report", {"database/creds/report": ["read"]}, token_ttl="20s")
+    add_role(site, "report", "use database/roles/report", token_ttl="20s")
     spec = {"path": "database/creds/report", "provider": provider(site, "report"), "controller": "cached"}
     site.plane.apply(*generated("report", spec, refreshInterval="10s"))
 

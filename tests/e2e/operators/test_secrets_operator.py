@@ -31,6 +31,7 @@ RIGHTS, OBJECTS, LEASES = (
     each.commands.replace("  syncConfig:", "  refreshAfter: 1h\n  syncConfig:")  # so that only events bring changes
     for each in blocks_of(PAGE)
 )
+GRANTS, LEASES = LEASES.split("kubectl -n vault-secrets-operator rollout restart deployment\n")
 wait = partial(wait_until, seconds_max=WAIT_SECONDS_MAX, poll_seconds=0.2)
 
 
@@ -83,7 +84,7 @@ def west(site, tmp_path_factory):
     ):
         operator.restart()
         operator.site.connect("west")
-        role = RIGHTS[RIGHTS.index("conclave write") :].replace("auth/kubernetes/", "auth/west/")
+        role = RIGHTS[RIGHTS.index("conclave write") :].replace("kubernetes/", "west/")
         operator.site.shell(role + OBJECTS.replace("mount: kubernetes", "mount: west"))
         yield operator
 
@@ -106,14 +107,21 @@ def test_the_guide_gives_a_pod_its_secret_an_account_and_a_certificate(site, ope
         site.connect()
         site.add_database()
         site.add_ca()
-        site.shell(RIGHTS + OBJECTS + LEASES)
-
+        site.shell(RIGHTS + OBJECTS)
         arrives("correct-horse", operator)
+        wait(lambda: subscriptions(site), "the operator has subscribed")
+
+        site.shell(GRANTS)
+        operator.close()
+        before = subscriptions(site)
+        operator.restart()
+        site.shell(LEASES)
+
         assert site.can_log_in(site.wait_secret("account"))
         certificate = x509.load_pem_x509_certificate(site.wait_secret("tls")["tls.crt"].encode())
         assert certificate.subject.rfc4514_string() == "CN=cart.example.com"
 
-        wait(lambda: subscriptions(site), "the operator has subscribed")
+        wait(lambda: subscriptions(site) > before, "the operator has subscribed again")
         site.shell("conclave kv put secret/shop/db password=second")
         arrives("second", operator)
 
@@ -126,7 +134,7 @@ def test_the_guide_gives_a_pod_its_secret_an_account_and_a_certificate(site, ope
 
 
 def test_a_secret_of_kv_version_1_in_a_namespace_arrives_at_once(site, operator):
-    policy = RIGHTS[RIGHTS.index("conclave policy") :].replace("secret/data/", "plain/")
+    policy = RIGHTS[RIGHTS.index("conclave policy") :].replace("secret/shop/", "plain/shop/")
     site.shell("conclave namespace create team; conclave namespace create -namespace=team blue")
     inside = {"VAULT_NAMESPACE": "team/blue"}
     site.connect(**inside)

@@ -79,7 +79,7 @@ def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
 
 
 def policies_of_logins(output: str) -> list[list[str]]:
-    return [re.findall(r"\w+", names) for names in re.findall(r"^policies +(.*)", output, re.MULTILINE)]
+    return [re.findall(r"[\w-]+", names) for names in re.findall(r"^policies +(.*)", output, re.MULTILINE)]
 
 
 @pytest.mark.slow
@@ -116,7 +116,9 @@ def test_single_sign_on(shell: Shell) -> None:
             RADIUS_SECRET=SECRET,
         )
 
-    expected = [["develop", "staff"], ["operate"], ["network"]]
+    [grant] = [each for each in shell.ask("access grants secret/shop/")["grants"] if each["kind"] == "group"]
+    assert (grant["name"], grant["level"]) == ("developers", "write")
+    expected = [[grant["policy"], "staff"], ["operate"], ["network"]]
     assert policies_of_logins(output) == [["default", *names] for names in expected]
     assert re.findall(r"^token_duration +(.*)", output, re.MULTILINE) == ["8h"] * 3
 
@@ -150,7 +152,7 @@ def test_let_pods_log_in(shell: Shell) -> None:
         output = shell.run(["guides/auth/pods.md"], files, local)
 
     assert "correct-horse" in output
-    assert "[default shop]" in output
+    assert re.search(r"\[default grant-[\w-]+\]", output)
     assert shell.lifetime_of_hidden_login("auth/kubernetes/login", output) <= 3600
 
 

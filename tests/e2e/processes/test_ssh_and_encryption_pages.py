@@ -81,7 +81,7 @@ def test_the_page_about_ssh_leads_to_logins(variables: dict[str, str], tmp_path:
         .replace("deploy", getpass.getuser())
         .replace("/etc/ssh/", f"{tmp_path}/etc/")
     )
-    script = re.sub(r"(?m)^systemctl .*", "", script)
+    script = "conclave write auth/userpass/users/dave password=p\n" + re.sub(r"(?m)^systemctl .*", "", script)
 
     done = follow(script, variables | {"PATH": f"{tmp_path}/bin:{variables['PATH']}"})
 

@@ -83,7 +83,7 @@ def on_tuesday_the_teams_get_their_folders(company):
 
 def on_wednesday_an_application_and_a_ci_job_get_their_secrets(company):
     alice = company.alice
-    alice.follow(recipe(APPROLE, "auth enable approle"))
+    alice.follow(recipe(APPROLE, "application create"))
     naming = quoted(TUTORIAL, "export VAULT_ADDR=https://vault.example.com:8200")
     alice.run(naming.replace("https://vault.example.com:8200", company.servers[0].url))
     alice.follow(recipe(APPROLE, "ROLE_ID="))

@@ -207,7 +207,7 @@ class Report:
         self.notes: dict[str, None] = {}
 
     def add(self, case: Case, rows: list[dict[str, Any]]) -> None:
-        if case.holder.caveat:
+        if case.holder.caveat and case.holder.kind != "role":  # All who can use a role get its rights.
             self._reader.caveat(case.holder.caveat)
         for row in rows:
             self._rows.setdefault(json.encode(row), (row, {}))[1].update(case.names)

@@ -124,7 +124,6 @@ def test_only_visible_methods_of_the_namespace_are_offered_by_name(site, person)
 
     assert f"/ui/sys/login?namespace={namespace}&with={shown}/" in links_of(first)
     assert hidden not in first.text
-    assert 'name="token"' in first.text
     assert f'type="hidden" name="mount" value="{shown}"' in chosen.text
     assert log_in(visitor, shown, namespace=namespace).url == f"{site.address}/ui/?namespace={namespace}"
 
@@ -158,6 +157,20 @@ def test_one_menu_offers_all_types_and_does_not_tell_which_are_enabled(site, per
 
     assert [visitor.get(each).text for each in addresses] == before
     assert [each.count("with=ldap") for each in before] == [1, 1, 1]
+
+
+def test_the_page_opens_with_a_listed_method_and_prefers_a_provider(site, person):
+    namespace, listed = new_namespace(site), {"listing_visibility": "unauth"}
+    address = f"sys/login?namespace={namespace}"
+    assert "Method Token" in text_of(person().get(address))
+
+    users = new_userpass(site, namespace, listed)
+    assert f"Method {users}" in text_of(person().get(address))
+
+    site.write(f"{namespace}/sys/auth/work", type="oidc", config=listed)
+    assert "Method work" in text_of(person().get(address))
+    assert "Method Token" in text_of(person().get(f"{address}&with=token"))
+    assert "Method Token" in text_of(person(site.root_token).get(address)), "the last method of this browser"
 
 
 def test_a_listed_method_is_remembered_by_its_name(site, person):

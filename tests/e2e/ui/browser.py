@@ -28,7 +28,7 @@ def chromium():
 
 
 def sign_in(page, address, token):
-    page.goto(f"{address}/ui/sys/login")
+    page.goto(f"{address}/ui/sys/login?with=token")
     page.get_by_label("Token", exact=True).fill(token)
     page.get_by_label("Token", exact=True).press("Enter")
     page.wait_for_url(f"{address}/ui/")

@@ -67,7 +67,7 @@ def _namespace(text: str) -> str:
 
 
 async def blank(ctx: PageContext, problem: RequestError | None = None) -> Response:
-    """Return the page with the method that `?with=` names, or else with the last one that this browser has used."""
+    """Return the page with the method that `?with=` names, or else this browser's last one, or else a listed one."""
     attempt = requested(ctx)
     offers, unavailable = await _offers(ctx, attempt)
     wanted = clean_value(ctx.query.get("with", ""))
@@ -75,6 +75,9 @@ async def blank(ctx: PageContext, problem: RequestError | None = None) -> Respon
     if not wanted:
         last = dict(parse_qsl(unquote(ctx.cookies.get_text(REMEMBERED_COOKIE))))
         kind, mount, role = last.get("kind", ""), last.get("mount", ""), last.get("role", "")
+        if not kind and offers:  # Beside single sign-on, userpass is usually only for administrators.
+            mount = min(offers, key=lambda path: offers[path].kind == "userpass")
+            kind = offers[mount].kind
     elif kind not in KINDS:  # a path, which Vault ends with a slash
         kind = offers[mount].kind if mount in offers else _ALIASES.get(mount, mount)
     if kind in KINDS and kind != BY_TOKEN:

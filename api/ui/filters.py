@@ -11,6 +11,7 @@ import msgspec
 from markupsafe import Markup
 
 from conclave.api.ui.client import encode_json
+from conclave.client.changes import by_change
 from conclave.sdk.errors import RequestError
 from conclave.sdk.names import display_name
 
@@ -117,6 +118,7 @@ def breakable(text: str) -> Markup:
 
 FILTERS: Final[dict[str, Any]] = {
     "breakable": breakable,
+    "by_change": by_change,
     "duration": duration,
     "help_text": help_text,
     "known_as": known_as,

@@ -27,7 +27,23 @@ def test_a_dry_run_says_first_what_it_lacks(served):
     out = served("policy", "write", "-dry-run", "-since=1h", "new", "-", stdin=RULE).out
 
     assert out.startswith("Incomplete: No audit device")
-    assert ["ops", "group", "two/data/a", "read"] in map(str.split, out.splitlines())
+    assert ["two/data/a", "read", "ops", "(group)"] in map(str.split, out.splitlines())
+
+
+def test_a_dry_run_has_one_row_for_each_change_and_its_csv_one_for_each_holder(shell):
+    change = {"kind": "user", "path": "two/data/a", "gains": ["read"], "loses": [], "except": []}
+    changes = [change | {"name": f"u{number}", "login": f"userpass/u{number}"} for number in range(22)]
+    changes.append(change | {"name": "Ada", "login": "oidc/1", "gains": [], "loses": ["read"]})
+    shell.server.respond("PUT /v1/sys/policies/dry-run", body={"data": {"changes": changes}})
+
+    table, csv = (
+        shell("policy", "write", "-dry-run", f"-format={each}", "app", "-", stdin=RULE).out for each in ("table", "csv")
+    )
+
+    gains, losses = (line for line in table.splitlines() if line.startswith("two/data/a"))
+    assert gains.endswith("userpass/u18, userpass/u19, and 2 more")
+    assert losses.split() == ["two/data/a", "n/a", "read", "Ada", "(oidc/1)"]
+    assert csv.count("two/data/a") == 23
 
 
 @pytest.mark.slow

@@ -3,15 +3,17 @@
 from contextlib import suppress
 from typing import Any, Final
 
-from conclave.cli.answers import ask, remarks, rows_table, show_answer
+from conclave.cli.answers import Rows, ask, remarks, rows_table, show_answer
 from conclave.cli.command import Call, doing
 from conclave.cli.hints.probes import TIMEOUT_SECONDS, Probe
 from conclave.cli.output import show_warnings
+from conclave.client.changes import by_change
 from conclave.client.errors import CommandError, Rejected
 from conclave.formats.text import printable
 
 HOLDERS_SHOWN_MAX: Final = 20
 _CHANGES: Final = ("name", "kind", "login", "path", "gains", "loses", "except")
+_SHOWN: Final = ("path", "gains", "loses", "except", "who")
 _REQUESTS: Final = ("who", "operation", "path", "count", "time", "result")
 
 
@@ -26,14 +28,21 @@ def show_dry_run(call: Call, name: str, rules: str) -> None:
         return
     parts = [] if answer.get("exists") else [f'There is no policy "{name}" yet.']
     parts.append("\n".join(map(printable, answer.get("difference", "").expandtabs().splitlines())))
-    used = [column for column in _CHANGES if any(row[column] for row in changes)]
-    parts.append(rows_table(used, changes) if changes else "Found nobody who gains or loses anything.")
+    parts.append(_changes_table(changes) if changes else "Found nobody who gains or loses anything.")
     if denied:
         parts += ["These requests would be affected:", rows_table(_REQUESTS, denied)]
     elif denied is not None:
         parts.append("Found no request that would be denied.")
     parts.append(printable(" ".join(answer.get("checked") or ())))
     call.out("\n\n".join([*filter(None, parts), "This was a dry run: nothing was written."]))
+
+
+def _changes_table(changes: Rows) -> str:
+    rows = by_change(changes)
+    for row in rows:
+        if more := row["count"] - len(row["who"]):
+            row["who"].append(f"and {more} more")
+    return rows_table([column for column in _SHOWN if any(row[column] for row in rows)], rows)
 
 
 def show_remains(call: Call, name: str, warnings: list[str]) -> None:

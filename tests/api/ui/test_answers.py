@@ -182,8 +182,20 @@ def test_a_change_that_affects_somebody_is_saved_only_as_it_was_previewed(site, 
     assert site.read(ada.policy)["version"] == 1
     admin.submit(ada.policy, "save", policy="# other", version="1", previewed=previewed(second))
 
-    assert f"{ada.name} User {ada.secret} Loses read" in text_of(first)
+    assert f"Who {ada.secret} Loses read userpass/{ada.name}, {ada.team} (group) Save" in text_of(first)
     assert site.read(ada.policy)["policy"] == "# other"
+
+
+def test_a_preview_counts_the_holders_that_its_row_leaves_out(site, admin, ada):
+    for number in range(21):
+        site.write(f"auth/userpass/users/{ada.name}-{number}", password="password", token_policies=[ada.team])
+
+    page = admin.submit(ada.policy, "preview", policy="# nothing", version="1")
+    file = admin.submit(ada.policy, "download", csv="changes", policy="# nothing", version="1")
+
+    assert text_of(page).count("Loses read") == 1
+    assert "and 3 more" in text_of(page)
+    assert len(rows_of(file)) == 23
 
 
 def test_a_preview_names_the_paths_that_a_change_leaves_out(admin, ada):

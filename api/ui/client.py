@@ -183,7 +183,7 @@ class ApiClient:
         client.withheld, client.find_offer = self.withheld, self.find_offer
         return client
 
-    async def read(self, path: str, **query: str | int) -> dict[str, Any]:
+    async def read(self, path: str, /, **query: str | int) -> dict[str, Any]:
         """Return the data of a GET."""
         return (await self.call("GET", path, query=query)).data
 

@@ -169,6 +169,11 @@ class PageContext:
         """Return the address of a page in this namespace; `view` selects another view."""
         return address_of(path, self.namespace, **query)
 
+    def members_url(self, path: str) -> str:
+        """Return the address of the grants at a path of this page's mount; empty if the token may not list them."""
+        may_list = any(entry.path == navigation.POLICIES for entry in self.sidebar.get("Access", ()))
+        return self.url(path, view="members") if may_list and self.mount.kind != "cubbyhole" else ""
+
     def mount_trail(self) -> list[tuple[str, str]]:
         """Return the first breadcrumbs of a page below a mount: the list of mounts, and the mount."""
         mount = self.subject or self.mount

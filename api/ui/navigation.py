@@ -19,7 +19,9 @@ MOUNT_EVENTS: Final = ("sys/mounts/*", "sys/auth/*")
 """The paths of the events that change the sidebar."""
 
 AUDIT_SEARCH: Final = "sys/audit-search"
+PEOPLE: Final = "identity/entity/id/"
 PERSON: Final = "sys/access/show"
+POLICIES: Final = "sys/policies/acl/"
 WHO: Final = "sys/access/who"
 RECOVERY_PATH: Final = "sys/recovery"
 BACKUPS_PATH: Final = "sys/guides/backups"
@@ -53,15 +55,12 @@ SECTIONS: Final = {
         ),
     ),
     "Access": (
-        Entry("People", "search", PERSON, ((PERSON, "read"),), ("sys/access/revoke",)),
-        Entry("Policies", "shield", "sys/policies/acl/", (("sys/policies/acl/", "list"),), ("sys/policies/",)),
-        Entry("Auth methods", "door", "sys/auth", (("sys/auth", "read"),), ("auth/",)),
         Entry(
-            "Entities",
+            "People",
             "person",
-            "identity/entity/id/",
-            (("identity/entity/id/", "list"), ("identity/entity/name/", "list")),
-            ("identity/entity",),
+            PEOPLE,
+            ((PEOPLE, "list"), ("identity/entity/name/", "list"), (PERSON, "read")),
+            ("identity/entity", PERSON, "sys/access/revoke"),
         ),
         Entry(
             "Groups",
@@ -70,6 +69,8 @@ SECTIONS: Final = {
             (("identity/group/id/", "list"), ("identity/group/name/", "list")),
             ("identity/group",),
         ),
+        Entry("Policies", "shield", POLICIES, ((POLICIES, "list"),), ("sys/policies/",)),
+        Entry("Auth methods", "door", "sys/auth", (("sys/auth", "read"),), ("auth/",)),
         Entry(
             "Tokens",
             "ticket",

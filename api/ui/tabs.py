@@ -4,18 +4,20 @@ from typing import Final, NamedTuple
 
 from conclave.api.ui.client import Permissions
 from conclave.api.ui.mounts import Mount
+from conclave.api.ui.navigation import POLICIES
 
 
 class Tab(NamedTuple):
-    """A link, shown if the token has all the capabilities in `needs` at its path."""
+    """A link, shown if the token has all the capabilities in `needs` at its path, or else at `needs_at`."""
 
     label: str
     path: str = ""
     needs: tuple[str, ...] = ()
     view: str = ""
+    needs_at: str = ""
 
     def is_allowed(self, permissions: Permissions) -> bool:
-        return all(permissions.allows(self.path, each) for each in self.needs)
+        return all(permissions.allows(self.needs_at or self.path, each) for each in self.needs)
 
     def is_at(self, path: str, view: str) -> bool:
         return (self.path.rstrip("/"), self.view) == (path.rstrip("/"), view)
@@ -25,6 +27,7 @@ _OVERVIEW: Final = Tab("Overview")
 _ROLES: Final = Tab("Roles", "roles/", ("list",))
 _ISSUERS: Final = Tab("Issuers", "issuers/", ("list",))
 _ALL: Final = Tab("All settings", view="api")
+_MEMBERS: Final = Tab("Members", needs=("list",), view="members", needs_at=POLICIES)
 _TABS: Final = {
     "cubbyhole": (Tab("Secrets"),),
     "database": (
@@ -35,8 +38,8 @@ _TABS: Final = {
         _ALL,
     ),
     "identity": (),
-    "kv": (Tab("Secrets"),),
-    "kv-v2": (Tab("Secrets"), Tab("Configuration", "config", ("read",))),
+    "kv": (Tab("Secrets"), _MEMBERS),
+    "kv-v2": (Tab("Secrets"), _MEMBERS, Tab("Configuration", "config", ("read",))),
     "pki": (_OVERVIEW, _ROLES, _ISSUERS, Tab("Keys", "keys/", ("list",)), _ALL),
     "ssh": (_OVERVIEW, _ROLES, _ISSUERS, _ALL),
     "system": (),

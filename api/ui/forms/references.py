@@ -15,7 +15,7 @@ from conclave.api.ui.forms.controls import Control, Option
 from conclave.sdk.errors import InvalidRequest, NotFound, RequestError
 from conclave.sdk.fields.marks import ENTITIES, GROUPS, POLICIES, Reference
 from conclave.sdk.formats import matches_glob
-from conclave.sdk.names import AUTH_PREFIX, ROOT, login_name
+from conclave.sdk.names import AUTH_PREFIX, GRANT_GROUPS, ROOT, login_name
 
 OPTIONS_MAX: Final = 1000
 """Of one picker, to keep its page small. Other names can be typed; entities and groups are searched."""
@@ -23,7 +23,9 @@ IDS_AT_ONCE: Final = 100
 """The saved ids whose names one request fetches."""
 READS_MAX: Final = 50
 """The names of one field that are checked by reading each."""
-_SEARCHABLE: Final = (ENTITIES, GROUPS)
+ANYBODY: Final = Reference(ENTITIES.lists, is_checked=False, name_key="name")
+"""Offers the entities, and also takes a user or role that has never logged in."""
+_SEARCHABLE: Final = (ENTITIES, ANYBODY, GROUPS)
 _LOGIN: Final = re.compile(r"(.+) \([^()]+\)(?: <(entity[\w.-]+)>)?")
 """An `Option.login`, or its `text`."""
 _TABLES: Final = ("sys/auth", "sys/mounts")
@@ -41,13 +43,24 @@ async def offer(ctx: PageContext, path: str, controls: Iterable[Control]) -> Non
         if reference not in found:
             found[reference] = await options_of(ctx, path, reference, OPTIONS_MAX + 1)
         if options := found[reference]:
-            is_policy = reference.lists == POLICIES.lists  # hardly any field takes the root policy
-            shown = [each for each in options[:OPTIONS_MAX] if not (is_policy and each.name == ROOT)]
+            shown = worth_offering(reference, options[:OPTIONS_MAX])
             if address := search_address(ctx, reference, options):
                 control.search_address = address
                 missing = sorted(set(control.items_of(control.saved)) - {each.id for each in shown})
                 shown += await with_ids(ctx, reference, missing)
             control.offer(shown)
+
+
+def worth_offering(reference: Reference, options: Iterable[Option]) -> list[Option]:
+    """Leave out the root policy, which hardly any field takes, and the groups that only carry grants."""
+    if reference == GROUPS:
+        return [each for each in options if not each.name.startswith(GRANT_GROUPS)]
+    return [each for each in options if not (reference.lists == POLICIES.lists and each.name == ROOT)]
+
+
+def name_in(text: str) -> str:
+    """Return the entity's name in the text of a chosen option. Typed text stays as it is."""
+    return login[2] if (login := _LOGIN.fullmatch(text)) and login[2] else text
 
 
 def list_path(reference: Reference) -> str:
@@ -87,7 +100,7 @@ async def options_of(
 ) -> list[Option] | None:
     """Return the objects, or up to `limit` of each list, sorted by their labels; None if they cannot be listed."""
     options = []
-    query |= {"limit": str(limit or ""), "display_names": "true" if reference == ENTITIES else ""}
+    query |= {"limit": str(limit or ""), "display_names": "true" if reference.lists == ENTITIES.lists else ""}
     for folder in await _folders(ctx, path, reference):
         listed = await _listed(ctx, folder, query)
         if listed is None:
@@ -124,7 +137,7 @@ def _option(reference: Reference, key: str, info: Mapping[str, Any]) -> Option:
     aliases = [info["alias"]] if info.get("alias") else info.get("aliases") or ()
     logins = dict.fromkeys(filter(None, map(login_name, aliases)))
     name = info.get(reference.name_key) or key
-    shown = filters.known_as(info) if reference == ENTITIES else name
+    shown = filters.known_as(info) if reference.lists == ENTITIES.lists else name
     return Option(name, info.get(reference.id_key) or key, tuple(logins), "" if shown == name else shown)
 
 

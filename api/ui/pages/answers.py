@@ -9,16 +9,25 @@ from typing import Any, Final, NamedTuple
 
 from starlette.responses import Response
 
-from conclave.api.ui import filters
+from conclave.api.ui import csrf, filters
 from conclave.api.ui.addresses import address_of
 from conclave.api.ui.client import Permissions
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.navigation import AUDIT_SEARCH, PERSON, WHO
+from conclave.api.ui.forms import Form, references
+from conclave.api.ui.navigation import AUDIT_SEARCH, PEOPLE, PERSON, WHO
 from conclave.formats.spreadsheet import csv_lines
+from conclave.sdk.engine import PLACEHOLDER, compile_pattern
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.descriptions import Field
 
 ROWS_MAX: Final = 500
 """Of one table on a page, and of one step of a download."""
+MEMBER: Final = Field(
+    "name",
+    label="Person or application",
+    description="Before their first login, type the user or role, such as `approle/shop`.",
+    refers_to=references.ANYBODY,
+)
 _FIRST_COLUMNS: Final = ("kind", "login", "name", "time", "who")
 _READ: Final = (AUDIT_SEARCH, PERSON, WHO)
 
@@ -92,6 +101,12 @@ def person_address(ctx: PageContext, permissions: Permissions, name: str) -> str
     return ctx.url(PERSON, name=name) if name and permissions.allows(PERSON, "read") else ""
 
 
+def identity_address(ctx: PageContext, permissions: Permissions, path: str) -> str:
+    """Return the address of an entity or a group, or better that of the person's page; empty if it is unreadable."""
+    entity_id = path.removeprefix(PEOPLE) if path.startswith(PEOPLE) else ""
+    return (person_address(ctx, permissions, entity_id) or ctx.url(path)) if permissions.allows(path, "read") else ""
+
+
 async def search_address(ctx: PageContext, permissions: Permissions, field: str, value: str, **more: str) -> str:
     """Return the address of an audit search for a `path` or `who` of this namespace; empty if the token may not search.
 
@@ -103,3 +118,27 @@ async def search_address(ctx: PageContext, permissions: Permissions, field: str,
         value, permissions = f"{ctx.namespace}/{value}", await ctx.api.using(namespace="").permissions([AUDIT_SEARCH])
     may_search = permissions.allows_with_sudo(AUDIT_SEARCH, "read")
     return address_of(AUDIT_SEARCH, "", **{field: value}, **more) if may_search else ""
+
+
+def main_use(ctx: PageContext) -> dict[str, str]:
+    """Return the first request that the lowest level allows with the page's object; empty if it has no levels."""
+    for kind in ctx.mount.engine.grantable if ctx.mount.engine else ():
+        if found := compile_pattern(kind.pattern).fullmatch(ctx.path[len(ctx.mount.path) :]):
+            rule, capabilities = next(each for rules in kind.levels.values() for each in rules.items())
+            start, _, end = PLACEHOLDER.sub("*", rule).partition("*")
+            return {"operation": capabilities.split()[0], "path": ctx.mount.path + start + found[1] + end}
+    return {}
+
+
+async def review(ctx: PageContext, form: Form, route: str, fields: Mapping[str, Any]) -> Response | None:
+    """Show the dry run of a change to grants or members, whose page submits the form again; None after a refusal."""
+    is_reviewed = "reviewed" in ctx.form
+    try:
+        found = (await ctx.api.write(route, {**fields, "dry_run": not is_reviewed})).data
+    except InvalidRequest as error:
+        form.reject(error)
+        return None
+    if is_reviewed:
+        return ctx.redirect(ctx.address, found["summary"])  # The notes have been read, and a notice would cut them.
+    typed = {name: value for name, value in ctx.form.items() if name != csrf.FIELD}
+    return ctx.render("access/review.html", answer=Answer(found), typed=typed, current_tab="")

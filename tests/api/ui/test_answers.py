@@ -198,6 +198,34 @@ def test_a_preview_counts_the_holders_that_its_row_leaves_out(site, admin, ada):
     assert len(rows_of(file)) == 23
 
 
+def test_people_and_the_search_lead_to_the_page_of_a_person(admin, ada):
+    address = f"/ui/{PERSON}?name={ada.entity_id}"
+
+    people = follow(admin, admin.get(PERSON, params={"name": ada.name}), "People")
+
+    assert people.url.path == "/ui/identity/entity/id/"
+    assert ">Entities<" not in people.text
+    assert address in links_of(admin.get(people.url, params={"find": ada.name}))
+    assert address in links_of(admin.get("sys/search", params={"query": ada.name}))
+
+
+def test_people_offers_to_look_up_a_user_who_has_never_logged_in(site, admin):
+    name = site.name("newcomer")
+    site.write(f"auth/userpass/users/{name}", password="password")
+
+    page = follow(admin, admin.get("identity/entity/id/", params={"find": name}), f"“{name}”")
+
+    assert f"{name} has 0 live tokens" in text_of(page)
+
+
+def test_people_leads_to_what_the_token_may_open(site, person, ada):
+    only_entities = person(site.token(rule("identity/entity/*", "read", "list")))
+    only_names = person(site.token(rule(PERSON, "read")))
+
+    assert f"/ui/{ada.records[1]}" in links_of(only_entities.get("identity/entity/id/", params={"find": ada.name}))
+    assert only_names.get("identity/entity/id/").url.path == f"/ui/{PERSON}"
+
+
 def test_a_preview_names_the_paths_that_a_change_leaves_out(admin, ada):
     policy = rule(ada.secret, "read") + rule(ada.secret + "*", "update")
 

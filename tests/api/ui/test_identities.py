@@ -4,7 +4,7 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.support.ui import links_of, text_of
+from tests.support.ui import confirmed, links_of, text_of
 
 pytestmark = pytest.mark.servers
 
@@ -27,7 +27,7 @@ def test_a_record_is_created_found_edited_and_deleted(site, admin, kind, start):
 
     created = admin.submit(f"identity/{kind}/id/", "create", {"name": name, "policies": "default"})
     path = created.url.path.removeprefix("/ui/")
-    assert f"/ui/{path}" in links_of(admin.get(f"identity/{kind}/id/", params={"find": name.upper()}))
+    assert path.rpartition("/")[2] in admin.get(f"identity/{kind}/id/", params={"find": name.upper()}).text
 
     admin.submit(path, "save", {"name": f"{name}!", "metadata": '{"items": "<b>"}'})
     saved = site.read(path)
@@ -61,10 +61,10 @@ def test_entities_are_paged_by_name(site, admin):
 
 
 def test_an_address_by_name_leads_to_the_one_by_id(site, admin):
-    path, _, name = create(site, "entity")
+    path, entity_id, name = create(site, "entity")
 
     assert admin.get(f"identity/entity/name/{quote(name)}").url.path == f"/ui/{path}"
-    assert f"/ui/{path}" in links_of(admin.get(f"identity/entity/name/?find={name}"))
+    assert f"/ui/sys/access/show?name={entity_id}" in links_of(admin.get(f"identity/entity/name/?find={name}"))
 
 
 def test_a_token_that_may_only_use_names_stays_with_them(site, person):
@@ -150,7 +150,7 @@ def test_an_unknown_member_and_a_cycle_are_rejected(site, admin):
     cycle = admin.submit(path, "add-subgroup", {"name": name})
 
     assert (unknown.status_code, cycle.status_code) == (400, 400)
-    assert "No entity has this name." in text_of(unknown)
+    assert "There is no user, role or entity named" in text_of(unknown)
 
 
 def test_an_external_group_gets_an_alias_instead_of_members(site, admin):
@@ -160,3 +160,36 @@ def test_an_external_group_gets_an_alias_instead_of_members(site, admin):
 
     assert site.read(path)["alias"]["name"] == "ops"
     assert "Add the" not in text_of(page)
+
+
+def test_a_user_who_has_never_logged_in_becomes_a_member_after_a_review(site, admin):
+    mount, (path, _, _) = site.auth("userpass"), create(site, "group", policies=["team"])
+    site.write(f"auth/{mount}/users/ada", password="password")
+
+    review = admin.submit(path, "add-member", {"name": f"{mount}/ada"})
+    assert not site.read(path)["member_entity_ids"]
+    confirmed(admin, review)
+
+    assert site.write(f"auth/{mount}/login/ada", password="password")["auth"]["identity_policies"] == ["team"]
+
+
+def test_the_group_of_a_provider_becomes_a_member_after_a_review(site, admin):
+    mount, (path, _, _) = site.auth("oidc"), create(site, "group")
+
+    review = admin.submit(path, "add-provider-group", {"provider": f"auth/{mount}/", "name": "<b>ops"})
+    assert not site.read(path)["member_group_ids"]
+    page = confirmed(admin, review)
+
+    (member_id,) = site.read(path)["member_group_ids"]
+    assert site.read(f"identity/group/id/{member_id}")["alias"]["name"] == "<b>ops"
+    assert "<b>" not in review.text + page.text
+
+
+def test_the_groups_of_grants_are_neither_offered_nor_found(site, admin):
+    (path, _, name), (_, _, hidden) = create(site, "group"), create(site, "group", name=site.name("grants-group"))
+    searches = ["identity/group/id/?view=options&find=group-", "sys/search?query=group-"]
+
+    for page in map(admin.get, (path, *searches)):
+        assert "group-" in page.text
+        assert hidden not in page.text
+    assert name in admin.get(f"identity/group/id/?view=options&find={name}").text

@@ -95,6 +95,11 @@ def grant_access(reader):
     reader.see("Members")
     reader.press("Create the team", **{"field.name": "payments"})
     assert "secret/payments/" in text_of(reader.page)
+
+    reader.choose("secret/", "staging/", "Members")
+    reader.press("Add the member", **{"field.group": "payments"})
+    reader.press("Confirm")
+    assert "payments Group read Here" in text_of(reader.page)
     reader.choose("Approvals")
 
 

@@ -4,7 +4,7 @@ import pytest
 from playwright.sync_api import expect
 
 from conclave.core.leases.jobs import FAILING_ATTEMPTS
-from tests.e2e.ui.browser import confirm, faults_of
+from tests.e2e.ui.browser import confirm, faults_of, pick
 from tests.support.leased_secrets import leased_secret
 
 
@@ -114,7 +114,7 @@ def test_a_machine_logs_in_with_the_shown_ids_until_one_is_destroyed(site, page)
 def test_an_entity_gets_an_alias_a_twin_and_a_group(site, page):
     mount, name, twin, group = site.auth("userpass"), site.name("Ada"), site.name("twin"), site.name("operators")
     site.write("identity/entity", name=twin)
-    follow(page, "Entities")
+    follow(page, "People")
     assert faults_of(page) == []
 
     follow(page, "New entity")
@@ -133,12 +133,35 @@ def test_an_entity_gets_an_alias_a_twin_and_a_group(site, page):
     page.goto(f"{site.address}/ui/identity/group/id/?view=new")
     submit(page, "Create", {"Name": group})
     wait_for(page, "This group has no members.")
-    submit(page, "Add the member", {"Person or machine": name})
+    submit(page, "Add the member", {"Person or application": name})
     wait_for(page, f"Added {name}.")
     assert faults_of(page) == []
 
     entity = site.read(f"identity/entity/name/{name}")
     assert [len(entity[field]) for field in ("aliases", "merged_entity_ids", "group_ids")] == [1, 1, 1]
+
+
+@pytest.mark.ui
+def test_a_folder_gets_a_member_and_loses_it(site, page):
+    mount, group = site.mount("kv-v2"), site.name("payments")
+    site.write(f"{mount}/data/shop/db", data={"key": "value"})
+    site.write("identity/group", name=group)
+    page.goto(f"{site.address}/ui/{mount}/shop/")
+    follow(page, "Members")
+
+    submit(page, "Add the member", {"Or a group": "nobody"})
+    wait_for(page, "no group")
+    pick(page, "Or a group", group)
+    submit(page, "Add the member", {})
+    wait_for(page, "Nothing changes until you confirm.")
+    assert faults_of(page) == []
+    submit(page, "Confirm", {})
+    wait_for(page, "Members 1")
+    assert faults_of(page) == []
+
+    submit(page, "Remove", {})
+    submit(page, "Confirm", {})
+    wait_for(page, "Members 0")
 
 
 @pytest.mark.ui

@@ -53,7 +53,7 @@ def test_a_picker_searches_among_more_people_than_its_page_has(site, page):
     page.goto(f"{site.address}/ui/identity/group/name/ops?namespace={team}")
 
     with page.expect_response(lambda response: "view=options" in response.url):
-        pick(page, "Person or machine", "son-777")
+        pick(page, "Person or application", "son-777")
     page.keyboard.press("Enter")
 
     expect(page.get_by_text("Added person-777 (token).")).to_be_visible()

@@ -7,7 +7,7 @@ from starlette.responses import Response
 from conclave.api.ui import filters
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form
-from conclave.api.ui.mounts import mounts_of
+from conclave.api.ui.mounts import Mount, mounts_of
 from conclave.api.ui.pages.access import identities
 from conclave.api.ui.pages.access.identities import ENTITY, GROUP
 from conclave.api.ui.pages.access.related import Details
@@ -18,10 +18,11 @@ from conclave.sdk.fields.descriptions import Field
 class AliasForm(Form):
     """The form that adds an alias. People choose an auth method by its path; the API needs its accessor."""
 
-    def __init__(self, accessors: dict[str, str]) -> None:
+    def __init__(self, methods: list[Mount]) -> None:
+        accessors = {each.path: each.accessor for each in methods}
         method = Field("auth_method", is_required=True, choices=tuple(accessors))
         super().__init__([method, Field("alias", description="The name at that auth method.", is_required=True)])
-        self.accessors = accessors
+        self.methods, self.accessors = methods, accessors
 
     @classmethod
     async def fetch(cls, ctx: PageContext) -> "AliasForm":
@@ -29,7 +30,7 @@ class AliasForm(Form):
         can_list = (await ctx.api.permissions(["sys/auth"])).allows("sys/auth", "read")
         table = await ctx.api.try_read("sys/auth") if can_list else None
         mounts = await ctx.mounts.all("auth") if table is None else mounts_of({"auth": table, "secret": {}})
-        return cls({mount.path: mount.accessor for mount in mounts if mount.is_auth and mount.accessor})
+        return cls([mount for mount in mounts if mount.is_auth and mount.accessor])
 
     async def add(self, ctx: PageContext, record: Details) -> Response | None:
         """Add the submitted alias to a record; None if it is rejected."""

@@ -5,29 +5,42 @@ The API replaces a group's members as a whole. So each change starts from a fres
 
 from typing import Final
 
+from msgspec import structs
 from starlette.responses import Response
 
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form, references
+from conclave.api.ui.mounts import Mount
+from conclave.api.ui.pages import answers
 from conclave.api.ui.pages.access import identities, related
 from conclave.api.ui.pages.access.aliases import AliasForm
 from conclave.api.ui.pages.access.identities import ENTITY, GROUP, Kind
 from conclave.api.ui.pages.access.related import Details
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.descriptions import Field
+from conclave.sdk.fields.marks import GROUPS
 
 _MEMBERS: Final = {ENTITY: "member_entity_ids", GROUP: "member_group_ids"}
 _ADDED_BY: Final = {"add-member": ENTITY, "add-subgroup": GROUP}
+_ADD_MEMBER: Final = "sys/access/add-member"
+_WITH_GROUPS: Final = frozenset({"auth/github", "auth/jwt", "auth/ldap", "auth/oidc", "auth/okta"})
 
 
 @identities.record_page(GROUP)
 @identities.record_action("add-alias", GROUP)
 @identities.record_action("add-member", GROUP)
 @identities.record_action("add-subgroup", GROUP)
+@identities.record_action("add-provider-group", GROUP)
 async def show_group(ctx: PageContext, key: str) -> Response:
     group = await identities.read(ctx, key)
     alias_form, forms = await AliasForm.fetch(ctx), {kind: _member_form(kind) for kind in _MEMBERS}
-    if ctx.is_post:
+    provider_form = _provider_form(alias_form.methods)
+    if ctx.form.get("action") == "add-provider-group":
+        if (values := provider_form.take(ctx)) and (
+            sent := await answers.review(ctx, provider_form, _ADD_MEMBER, values | {"group": group["name"]})
+        ):
+            return sent
+    elif ctx.is_post:
         kind = _ADDED_BY.get(ctx.form["action"])
         if added := await (_add_member(ctx, group, kind, forms[kind]) if kind else alias_form.add(ctx, group)):
             return added
@@ -43,10 +56,11 @@ async def show_group(ctx: PageContext, key: str) -> Response:
         ctx,
         group,
         permissions,
-        status=max(alias_form.status, *(form.status for form in forms.values())),
+        status=max(form.status for form in (alias_form, provider_form, *forms.values())),
         alias_form=alias_form,
         member_form=forms[ENTITY],
         subgroup_form=forms[GROUP],
+        provider_form=provider_form,
         members=[(members[path], path.rpartition("/")[2], link) for path, link in links.items()],
         member_count=len(members),
         next_after=next_after,
@@ -67,8 +81,15 @@ async def _page_of_members(ctx: PageContext, group: Details) -> tuple[list[str],
 
 
 def _member_form(kind: Kind) -> Form:
-    label = "Person or machine" if kind is ENTITY else "Subgroup"
-    return Form([Field("name", label=label, is_required=True, refers_to=kind.reference)])
+    field = answers.MEMBER if kind is ENTITY else Field("name", label="Subgroup", refers_to=GROUPS)
+    return Form([structs.replace(field, is_required=True)])
+
+
+def _provider_form(mounts: list[Mount]) -> Form:
+    providers = tuple(each.path for each in mounts if each.kind in _WITH_GROUPS)
+    return Form(
+        [Field("provider", is_required=True, choices=providers), Field("name", label="Its group", is_required=True)]
+    )
 
 
 async def _add_member(ctx: PageContext, group: Details, kind: Kind, form: Form) -> Response | None:
@@ -81,8 +102,10 @@ async def _add_member(ctx: PageContext, group: Details, kind: Kind, form: Form) 
         form.reject(error, "name")
         return None
     before = _member_ids(await identities.read(ctx, group["name"]), kind)  # the search may have taken a while
+    if member is None and kind is ENTITY:  # A user or role that has never logged in needs an entity first.
+        return await answers.review(ctx, form, _ADD_MEMBER, values | {"group": group["name"]})
     if member is None:
-        form.reject(InvalidRequest(f"no {kind.name} has this name"), "name")
+        form.reject(InvalidRequest("no group has this name"), "name")
     elif member.id in before:
         form.reject(InvalidRequest(f"this {kind.name} is already a member"), "name")
     elif reply := await form.send(ctx, ctx.path, {_MEMBERS[kind]: [*before, member.id]}):

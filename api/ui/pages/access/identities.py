@@ -16,6 +16,8 @@ from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form, references
 from conclave.api.ui.forms.controls import Option
 from conclave.api.ui.mounts import Mount
+from conclave.api.ui.navigation import PERSON
+from conclave.api.ui.pages import answers
 from conclave.api.ui.pages.access import related
 from conclave.api.ui.pages.access.related import Details, Link
 from conclave.api.ui.routing import H, action, page
@@ -59,7 +61,7 @@ class Kind(NamedTuple):
         return f"{self.path}-alias"
 
 
-ENTITY: Final = Kind("entity", "Entities", "person", ENTITIES)
+ENTITY: Final = Kind("entity", "People", "person", ENTITIES)
 GROUP: Final = Kind("group", "Groups", "people", GROUPS)
 
 
@@ -91,16 +93,17 @@ def kind_of(ctx: PageContext) -> Kind:
 async def list_records(ctx: PageContext) -> Response:
     kind = kind_of(ctx)
     wanted, after = clean_value(ctx.query.get("find", "")), ctx.query.get("after", "")
+    permissions = await ctx.api.permissions([kind.list_path, kind.names_path, PERSON])
+    if kind is ENTITY and permissions.allows(PERSON, "read") and not _list_address(ctx, kind, permissions):
+        return ctx.redirect(ctx.url(PERSON))
     found = await summaries_of(ctx, kind, after=after, search=wanted)
     shown = found[:PAGE_NAMES]
-    permissions = await ctx.api.permissions([kind.path, *(path for path, _ in shown)])
+    permissions = await ctx.api.permissions([kind.path, PERSON, *(path for path, _ in shown)])
     return ctx.render(
         "access/identities.html",
         kind=kind,
-        rows=[
-            (summary, aliases_of(summary), permissions.allows(path, "read") and ctx.url(path))
-            for path, summary in shown
-        ],
+        rows=[(each, aliases_of(each), answers.identity_address(ctx, permissions, path)) for path, each in shown],
+        typed_address=answers.person_address(ctx, permissions, wanted if kind is ENTITY else ""),
         next_after=shown[-1][1].get("sort_key", shown[-1][1]["name"]) if len(found) > PAGE_NAMES else "",
         has_records=bool(shown or wanted or after),
         has_overview=await ctx.mounts.at(_MOUNT.path) is not None,
@@ -114,7 +117,7 @@ async def search_options(ctx: PageContext) -> Response:
     """Respond with the matches for a picker."""
     reference, text = kind_of(ctx).reference, clean_value(ctx.query.get("find", ""))
     options = await references.options_of(ctx, ctx.path, reference, PAGE_NAMES, by_name="true", search=text)
-    return ctx.render("access/options.html", options=options or ())
+    return ctx.render("access/options.html", options=references.worth_offering(reference, options or ()))
 
 
 async def summaries_of(

@@ -64,6 +64,7 @@ async def record_page(record: Record) -> Response:
         rows=rows_of(values, record.fields),
         is_unset=is_unset,
         person_address=await _person_address(record),
+        members_address=place.ctx.members_url(place.ctx.path) if name and answers.main_use(place.ctx) else "",
         summary=endpoint.update.declared.summary if endpoint.update else "",
         edit_address=place.url(place.path, view="edit") if can_edit else "",
         read_address=place.url(place.path, view="operation") if is_read_on_request else "",

@@ -5,7 +5,7 @@ from typing import Any, Final
 from starlette.responses import Response
 
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.navigation import WHO
+from conclave.api.ui.navigation import POLICIES, WHO
 from conclave.api.ui.pages import answers
 from conclave.api.ui.pages.policies.findings import findings_of, lines_of
 from conclave.api.ui.routing import action, page
@@ -15,7 +15,6 @@ from conclave.core.policy.store import CEILING
 from conclave.sdk.errors import NotFound
 from conclave.sdk.names import DEFAULT, ROOT
 
-POLICIES: Final = "sys/policies/acl/"
 POLICY: Final = POLICIES + "{name...}"
 ACCESS: Final = "sys/policies/access"
 EXPLAIN: Final = "sys/policies/explain"

@@ -9,8 +9,9 @@ from starlette.responses import Response
 
 from conclave.api.ui import filters
 from conclave.api.ui.context import PageContext
+from conclave.api.ui.navigation import POLICIES
 from conclave.api.ui.pages import answers
-from conclave.api.ui.pages.policies.documents import POLICIES, POLICY, read_policy
+from conclave.api.ui.pages.policies.documents import POLICY, read_policy
 from conclave.api.ui.pages.policies.findings import Finding, findings_of, lines_of
 from conclave.api.ui.routing import action, page
 from conclave.core.policy.store import RESERVED

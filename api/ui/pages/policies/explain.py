@@ -9,9 +9,9 @@ from starlette.responses import Response
 from conclave.api.ui import filters
 from conclave.api.ui.client import encode_json
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.navigation import PERSON, WHO
+from conclave.api.ui.navigation import PERSON, POLICIES, WHO
 from conclave.api.ui.pages import answers
-from conclave.api.ui.pages.policies.documents import ACCESS, EXPLAIN, POLICIES
+from conclave.api.ui.pages.policies.documents import ACCESS, EXPLAIN
 from conclave.api.ui.routing import page
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Operation

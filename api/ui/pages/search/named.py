@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.mounts import Mount, mount_at
+from conclave.api.ui.navigation import POLICIES
 from conclave.api.ui.pages.declared.outline import Collection, outline_of
 from conclave.api.ui.rules import granted_below
 from conclave.core.policy.rule_index import is_pattern
@@ -19,7 +20,6 @@ NAMES_MAX: Final = 5000
 CHECKED_PATHS_MAX: Final = 500
 """The lists, and the matches, whose capabilities are queried."""
 RULES_AT_ONCE: Final = 256
-_POLICIES: Final = "sys/policies/acl/"
 
 
 class Named(NamedTuple):
@@ -36,7 +36,7 @@ async def policies_and_roles(ctx: PageContext, words: Sequence[str], prefix: str
     for kind, mount in {mount.kind: mount for mount in mounts}.items():
         await mount.load_engine()
         roles[kind] = list(_roles(mount))
-    folders = [_POLICIES, *(mount.path + each.list_path for mount in mounts for each in roles[mount.kind])]
+    folders = [POLICIES, *(mount.path + each.list_path for mount in mounts for each in roles[mount.kind])]
     folders = [each for each in folders if each.startswith(prefix) or prefix.startswith(each)]
     permissions = await ctx.api.permissions(folders[:CHECKED_PATHS_MAX])
     if not permissions.is_known:  # Trying would fill the audit log with denials.
@@ -77,4 +77,4 @@ def _names_one(mounts: Sequence[Mount], rule: str) -> bool:
         return False
     outline = outline_of(mount.engine)
     found = outline.endpoint_at(rule.removeprefix(mount.path))
-    return rule.startswith(_POLICIES) or (found is not None and outline.owner_of(found[0]) in list(_roles(mount)))
+    return rule.startswith(POLICIES) or (found is not None and outline.owner_of(found[0]) in list(_roles(mount)))

@@ -11,6 +11,8 @@ from conclave.api.ui import filters
 from conclave.api.ui.client import Permissions
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import references
+from conclave.api.ui.navigation import PERSON
+from conclave.api.ui.pages import answers
 from conclave.api.ui.pages.search.named import policies_and_roles
 from conclave.api.ui.routing import page
 from conclave.core.search.entries import fold
@@ -101,13 +103,12 @@ async def _people(ctx: PageContext, query: str, words: list[str], prefix: str, l
     for reference, suffix in ((ENTITIES, ""), (GROUPS, " (group)")):
         if (folder := references.list_path(reference)).startswith(prefix):
             options = await references.options_of(ctx, ctx.path, reference, limit, search=query)
-            labels |= {folder + each.id: each.label + suffix for each in options or ()}
-    permissions = await ctx.api.permissions(labels)
-    return [
-        Hit(_marked(labels[path], words), ctx.url(path), [], [], 0)
-        for path in labels
-        if permissions.allows(path, "read")
-    ]
+            labels |= {
+                folder + each.id: each.label + suffix for each in references.worth_offering(reference, options or ())
+            }
+    permissions = await ctx.api.permissions([PERSON, *labels] if labels else [])
+    addresses = {path: answers.identity_address(ctx, permissions, path) for path in labels}
+    return [Hit(_marked(labels[path], words), address, [], [], 0) for path, address in addresses.items() if address]
 
 
 def _pages_of(result: dict[str, Any]) -> list[str]:

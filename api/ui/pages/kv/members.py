@@ -1,0 +1,86 @@
+"""Who has which level at a kv folder or secret, a role or a key. The address has the path as a grant names it."""
+
+from starlette.responses import Response
+
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.forms import Form, references
+from conclave.api.ui.navigation import PERSON, POLICIES, WHO
+from conclave.api.ui.pages import answers
+from conclave.api.ui.pages.kv.store import KINDS, Store, is_folder
+from conclave.api.ui.routing import ANY_ENGINE, action, page
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.descriptions import Field
+from conclave.sdk.fields.marks import GROUPS
+from conclave.sdk.names import GRANT_POLICIES
+
+
+@page("{name...}", view="members", engine=ANY_ENGINE)
+@action("{name...}", "grant", engine=ANY_ENGINE)
+@action("{name...}", "remove-grant", engine=ANY_ENGINE)
+async def show_members(ctx: PageContext, name: str) -> Response:
+    path = ctx.mount.path + name
+    found = await ctx.api.read("sys/access/grants", path=path)
+    form, removal = _form(found["levels"]), Form([])
+    if ctx.form.get("action") == "grant" and (sent := await _grant(ctx, form, path)):
+        return sent
+    if ctx.form.get("action") == "remove-grant" and (sent := await _remove(ctx, removal, path)):
+        return sent
+    await form.load(ctx)
+    any_grant = POLICIES + GRANT_POLICIES
+    permissions = await ctx.api.permissions([WHO, PERSON, any_grant])
+    store = Store(ctx) if ctx.mount.kind in KINDS else None
+    others = answers.Answer()
+    if (use := answers.main_use(ctx)) and permissions.is_known and permissions.allows(WHO, "read"):
+        others = await answers.ask(ctx, WHO, {**use, "limit": answers.ROWS_MAX})
+    holders, granting = others.data.get("holders", ()), {each["policy"] for each in found["grants"]}
+    return ctx.render(
+        "kv/members.html",
+        status=max(form.status, removal.status),
+        path=path,
+        name=name,
+        store=store,
+        secret=await store.secret(name) if store and not is_folder(name) else None,
+        crumbs=(await store.crumbs_below(name))[:-1] if store else [*ctx.mount_trail(), (name, ctx.url(path))],
+        answer=answers.Answer(found),
+        grants=sorted(found["grants"], key=lambda each: (each["path"] != path, each["path"])),
+        form=form,
+        removal=removal,
+        others=others,
+        holders=[each for each in holders if any(way["policy"] not in granting for way in each["through"])],
+        can_grant=permissions.allows(any_grant, "create", "update"),
+        can_show_people=permissions.allows(PERSON, "read"),
+    )
+
+
+def _form(levels: list[str]) -> Form:
+    meaning = "Only `manage` deletes for good." if "write" in levels else ""
+    fields = [
+        answers.MEMBER,
+        Field("group", label="Or a group", refers_to=GROUPS),
+        Field("level", description=meaning, choices=tuple(levels), is_required=True),
+        Field(
+            "approval",
+            label="Approving group",
+            description="Optional. One of them must approve each use.",
+            refers_to=GROUPS,
+        ),
+        Field("ttl", label="Lifetime", description="Optional. The access then ends by itself.", is_seconds=True),
+    ]
+    return Form(fields, first=[each.name for each in fields], proposed={"level": next(iter(levels), "")})
+
+
+async def _grant(ctx: PageContext, form: Form, path: str) -> Response | None:
+    values = form.take(ctx)
+    if values is None:
+        return None
+    if ("name" in values) == ("group" in values):
+        form.reject(InvalidRequest("enter either a person or application, or a group"), "name")
+        return None
+    if "name" in values:
+        values["name"] = references.name_in(values["name"])
+    return await answers.review(ctx, form, "sys/access/grant", values | {"path": path})
+
+
+async def _remove(ctx: PageContext, form: Form, path: str) -> Response | None:
+    field = "group" if ctx.form.get("kind") == "group" else "name"
+    return await answers.review(ctx, form, "sys/access/remove", {field: ctx.form.get("subject", ""), "path": path})

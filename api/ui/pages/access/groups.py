@@ -19,11 +19,11 @@ from conclave.api.ui.pages.access.related import Details
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.descriptions import Field
 from conclave.sdk.fields.marks import GROUPS
+from conclave.sdk.names import METHODS_WITH_GROUPS
 
 _MEMBERS: Final = {ENTITY: "member_entity_ids", GROUP: "member_group_ids"}
 _ADDED_BY: Final = {"add-member": ENTITY, "add-subgroup": GROUP}
 _ADD_MEMBER: Final = "sys/access/add-member"
-_WITH_GROUPS: Final = frozenset({"auth/github", "auth/jwt", "auth/ldap", "auth/oidc", "auth/okta"})
 
 
 @identities.record_page(GROUP)
@@ -86,7 +86,7 @@ def _member_form(kind: Kind) -> Form:
 
 
 def _provider_form(mounts: list[Mount]) -> Form:
-    providers = tuple(each.path for each in mounts if each.kind in _WITH_GROUPS)
+    providers = tuple(each.path for each in mounts if each.kind.removeprefix("auth/") in METHODS_WITH_GROUPS)
     return Form(
         [Field("provider", is_required=True, choices=providers), Field("name", label="Its group", is_required=True)]
     )

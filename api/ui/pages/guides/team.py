@@ -23,11 +23,11 @@ from conclave.core.policy.store import RESERVED
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.fields import marks
 from conclave.sdk.fields.descriptions import Field
+from conclave.sdk.names import METHODS_WITH_GROUPS
 
 PATH: Final = "sys/guides/team"
 OWN_ENGINE: Final = "A new engine with the team's name"
 _NO_PROVIDER: Final = "None"
-_WITH_GROUPS: Final = frozenset({"auth/github", "auth/jwt", "auth/ldap", "auth/oidc", "auth/okta"})
 
 
 @page(PATH)
@@ -45,7 +45,7 @@ async def onboard(ctx: PageContext) -> Response:
 
 def _form(mounts: list[Mount]) -> Form:
     engines = (*stores_of(mounts), OWN_ENGINE)
-    providers = tuple(each.path for each in mounts if each.kind in _WITH_GROUPS)
+    providers = tuple(each.path for each in mounts if each.kind.removeprefix("auth/") in METHODS_WITH_GROUPS)
     fields = [
         Field("name", description="Of the team's group, such as `payments`.", is_required=True),
         Field("members", "array", "string", "People appear here after their first login.", refers_to=marks.ENTITIES),

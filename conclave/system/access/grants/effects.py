@@ -5,8 +5,8 @@ In a policy, the narrowest rule decides alone. Say that Alice may write `shop/`,
 where both rules merge. Otherwise the new grant is refused.
 """
 
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
-from itertools import takewhile
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import islice, takewhile
 from typing import Any, Final
 
 from msgspec import Struct, json, structs
@@ -48,8 +48,7 @@ class Case(Struct):
 
     @property
     def who(self) -> str:
-        first, *others = self.names
-        return f"{first} and {len(others)} more" if others else first
+        return _listed(self.names)
 
     def acl(self, replaced: Mapping[str, Policy] | None = None, added: Sequence[str] = ()) -> Acl:
         """Return the permissions, with other documents for some policies, and with further policies."""
@@ -108,10 +107,13 @@ class Difference(Comparison):
             if _is_served(self._reader.ctx, capability_of(name), path)
         }
 
-    def missing(self, wanted: Acl, path: str) -> list[str]:
-        """Return the rights that an ACL has at a path, but the changed one lacks."""
+    def missing(self, wanted: Acl, path: str) -> str:
+        """Return words for the rights that an ACL has at a path, but the changed one lacks; empty for none."""
         found = self.rights(self._after, path)
-        return sorted(it for it in self.rights(wanted, path) if it not in found and capability_of(it) not in found)
+        lacking = {capability_of(it) for it in self.rights(wanted, path) if it not in found} - {*found, "subscribe"}
+        guarded = lacking.intersection(map(capability_of, found))
+        parts = {"withholds": lacking - guarded, "guards": guarded}
+        return " and ".join(f"{verb} {', '.join(sorted(names))}" for verb, names in parts.items() if names)
 
     def covering(self, path: str, *, is_before: bool = False) -> list[Covering]:
         return (self._before if is_before else self._after).covering(target_at(self._reader.view, path))
@@ -154,6 +156,11 @@ def named(rule: Covering, besides: str = "") -> str:
     sources = rule.permissions.sources
     policies = " and ".join(sorted(granting(sources, "deny") or {each.policy for each in sources} - {besides}))
     return f"the rule for {rule.path} in the policy {policies}".replace("\0", "{{...}}")
+
+
+def _listed(names: Collection[str]) -> str:
+    more = len(names) - NAMES_SHOWN_MAX
+    return ", ".join(islice(names, NAMES_SHOWN_MAX)) + f" and {more} more" * (more > 0)
 
 
 def _is_served(ctx: RequestContext, capability: str, path: str) -> bool:
@@ -204,7 +211,7 @@ class Report:
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
         self._rows: dict[bytes, tuple[dict[str, Any], dict[str, None]]] = {}
-        self.notes: dict[str, None] = {}
+        self._notes: dict[str, dict[str, None]] = {}  # each with the names that end it
 
     def add(self, case: Case, rows: list[dict[str, Any]]) -> None:
         if case.holder.caveat and case.holder.kind != "role":  # All who can use a role get its rights.
@@ -213,10 +220,14 @@ class Report:
             self._rows.setdefault(json.encode(row), (row, {}))[1].update(case.names)
 
     def note(self, *sentences: str) -> None:
-        self.notes.update(dict.fromkeys(filter(None, sentences)))
+        self._notes |= {each: {} for each in sentences if each}
+
+    def note_about(self, case: Case, start: str) -> None:
+        """Add a sentence that ends with the names of all holders for whom it is true."""
+        self._notes.setdefault(start, {}).update(case.names)
 
     def data(self, name: str, summary: str, *, is_changed: bool) -> dict[str, Any]:
-        notes = list(self.notes)
+        notes = [f"{text} {_listed(names)}." if names else text for text, names in self._notes.items()]
         notes[NOTES_MAX:] = [f"There are {len(notes) - NOTES_MAX} more such notes."] * (len(notes) > NOTES_MAX)
         changes = [row | {"who": list(who)[:NAMES_SHOWN_MAX], "count": len(who)} for row, who in self._rows.values()]
         about = {"name": name, "summary": summary, "changed": is_changed}

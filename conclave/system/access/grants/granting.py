@@ -202,12 +202,10 @@ class Change:
             async for path in cooperatively(paths * case.is_included, 1):
                 if missing := difference.missing(wanted, path):
                     rule, place = difference.covering(path)[0], re.sub(r"\*(/\*)+$", "*", pattern_of(path))
-                    text = (
-                        f"{case.who} does not get {', '.join(missing)} at {place}, because of {named(rule, new.name)}"
-                    )
-                    if case.is_subject and rule.path == place and place == own[0]:
-                        raise _refusal(text)
-                    self._report.note(f"{text}.", "Such a rule restricts only the routes that it names.")
+                    text = f"{named(rule, new.name)} {missing} at {place} for"
+                    if case.is_subject and rule.path == place == own[0]:
+                        raise _refusal(f"{text} {case.who}")
+                    self._report.note_about(case, f"Exception: {text}")
             self._report.add(case, rows)
 
     async def _let_approve(self, approvers: Subject, name: str, ttl_seconds: int) -> None:
@@ -236,10 +234,9 @@ class Change:
                 for source in difference.covering(path + "/" * (rights <= LISTINGS))[0].permissions.sources:
                     left[source.policy].update(each for each in rights if capability_of(each) in source.capabilities)
         for policy, rights in sorted(left.items()):
-            through = f"the policy {policy}" + (
-                f", a grant at {it.header.path}" if (it := self._grant_named(policy)) else ""
-            )
-            self._report.note(f"{case.who} still has {', '.join(sorted(rights))} there, by {through}." * bool(rights))
+            source = f"A grant at {it.header.path}" if (it := self._grant_named(policy)) else f"The policy {policy}"
+            if rights:
+                self._report.note_about(case, f"{source} still gives {', '.join(sorted(rights))} there to")
 
     async def _ending(self, grant: Grant) -> list[Planned]:
         """Return the deletion of a grant's policies, and of its approvers' assignment."""

@@ -1,7 +1,7 @@
 """Adds a person or a provider's group to a group, or removes it. The group's other members stay, even under a race."""
 
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 from msgspec import structs
 
@@ -13,6 +13,7 @@ from conclave.core.routing.mounts import Mount, normalize
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Feature
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.names import METHODS_WITH_GROUPS
 from conclave.system.access.grants.documents import new_name
 from conclave.system.access.grants.effects import Case, Difference, Report, named
 from conclave.system.access.grants.subjects import Subject, find_group
@@ -20,8 +21,6 @@ from conclave.system.access.grants.writes import Planned, Write, fixed, require
 from conclave.system.access.holders import Holder, holders_of, of_groups
 from conclave.system.access.people import find_person
 from conclave.system.access.reader import Reader
-
-_WITH_GROUPS: Final = frozenset({"github", "jwt", "ldap", "oidc", "okta"})
 
 
 class Membership:
@@ -104,7 +103,7 @@ class Membership:
     def _provider(self, typed: str) -> Mount:
         path = normalize(typed.strip().removeprefix("auth/"), is_auth=True)
         mount = self._reader.view.router.locate(path).mount
-        if mount is None or mount.path != path or mount.type not in _WITH_GROUPS:
+        if mount is None or mount.path != path or mount.type not in METHODS_WITH_GROUPS:
             raise InvalidRequest(f"there is no auth method at {path} that reports groups")
         return mount
 

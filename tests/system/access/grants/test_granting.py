@@ -224,7 +224,7 @@ def test_a_repeat_in_a_temporary_grant_ends_with_it(vault, alice):
         (rule("secret/+/shop/*", "deny"), "would lift"),
         (rule("secret/data/*", "read", "leads"), "would lift"),
         ('path "secret/data/*" { capabilities = ["read"], min_wrapping_ttl = 1 }', "would lift"),
-        (rule("secret/data/shop/*", "deny"), "alice does not get read"),
+        (rule("secret/data/shop/*", "deny"), "withholds read at secret/data/shop/"),
     ],
 )
 @pytest.mark.parametrize("who", ["alice", "@staff"])
@@ -232,7 +232,7 @@ def test_a_repeat_in_a_temporary_grant_ends_with_it(vault, alice):
 def test_a_grant_that_would_take_a_right_or_lift_a_guard_is_refused(vault, own, cause, who):
     put_policy(vault, "of-alice", own)
     join(vault, "staff", "alice")
-    if who == "@staff" and "does not get" in cause:
+    if who == "@staff" and "withholds" in cause:
         assert cause in grant(vault, who, "read", "secret/shop/")["notes"][0]
     else:
         refused(vault, cause, who, "read", "secret/shop/")
@@ -257,9 +257,9 @@ def test_a_denial_that_the_client_may_not_read_is_not_lifted(vault):
 def test_a_narrower_denial_stays_and_is_named(vault, alice):
     put_policy(vault, "of-alice", rule("secret/data/shop/prod/*", "deny"))
 
-    note, _ = grant(vault, "alice", "read", "secret/shop/")["notes"]
+    (note,) = grant(vault, "alice", "read", "secret/shop/")["notes"]
 
-    assert "alice does not get read" in note
+    assert note.endswith("in the policy of-alice withholds read at secret/data/shop/prod/* for alice.")
     assert (tried(alice, "read", "shop/db"), tried(alice, "read", "shop/prod/db")) == ("yes", "no")
 
 
@@ -382,7 +382,7 @@ def test_a_removal_names_the_policies_that_still_permit_access(vault):
     put_policy(vault, "of-alice", rule("secret/data/shop/dev/*", "read"))
     grant(vault, "alice", "write", "secret/shop/")
 
-    assert remove(vault, "alice", "secret/shop/")["notes"] == ["alice still has read there, by the policy of-alice."]
+    assert remove(vault, "alice", "secret/shop/")["notes"] == ["The policy of-alice still gives read there to alice."]
 
 
 def test_a_removal_without_the_last_slash_is_not_guessed(vault):

@@ -84,7 +84,7 @@ def _jobs(cluster: Cluster, stack: ExitStack) -> dict[str, Callable[[], object]]
             connection.milliseconds("POST", "sys/access/grant", subject | {"level": "write", "path": next(folders)})
 
     def page() -> None:
-        assert "app-0" not in person.get("secret/team-0/?view=members", timeout=120).raise_for_status().text
+        assert "secret/team-0/" in person.get("secret/team-0/?view=members", timeout=120).raise_for_status().text
 
     return {
         "a grant to a person": partial(grant, name="app-0"),

@@ -65,6 +65,7 @@ from conclave.sdk.fields.marks import (
 )
 from conclave.sdk.hints import hints
 from conclave.sdk.names import table_path_of
+from conclave.system.access.grants.documents import require_none_in
 from conclave.system.external_keys.records import KeyTable
 
 MIGRATIONS_MAX: Final = 32
@@ -536,6 +537,7 @@ def _tune(ctx: RequestContext, jobs: JobRunner, path: str, body: Tune) -> Respon
     _index_mount(ctx, ctx.view, changed)
     emit_mount(ctx.view, "auth/tune" if mount.is_auth else "mount/tune", changed)
     if changed.engine_key != mount.engine_key:
+        require_none_in(ctx.view, mount.path)
         if mount.type == GENERIC or ctx.view.mount_storage(mount.uuid).directory.count(limit=1):
             ctx.require(Feature.KV_UPGRADE)
         context = jobs.context(changed, ctx.view)

@@ -1,21 +1,25 @@
 """The text of a grant's policy: a comment that says what it grants, and one paragraph for each rule. Pure."""
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from hashlib import sha256
-from json import dumps
+from json import dumps, loads
 from typing import Final
 
 from msgspec import DecodeError, Struct, json, structs
 
 from conclave.core.policy.language import parse_policy
 from conclave.core.policy.rules import Policy, Rule
-from conclave.core.policy.store import StoredPolicy
+from conclave.core.policy.store import PolicyStore, StoredPolicy
+from conclave.core.state.view import StateView
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.names import GRANT_POLICIES
 
 APPROVING: Final = 'path "sys/control-group/authorize" { capabilities = ["update"] }\n'
 """The policy that the approvers of a grant get with it."""
+POLICY_NAME: Final = re.compile(GRANT_POLICIES + ".*-[0-9a-f]{8}(-approvers)?")
 _TITLE: Final = "# Written by `conclave access grant`, which leaves this policy alone once you edit it.\n# "
 _REPEATED: Final = "# Repeated here because of a narrower rule in the policy "
 
@@ -26,6 +30,7 @@ class Header(Struct, frozen=True, omit_defaults=True):
     level: str
     path: str  # as for `kv get`
     approval: str = ""  # a group's name
+    role: str = ""  # the path of a shared role, whose tokens keep the policy even if the role loses it
     by: str = ""
     checksum: str = ""
 
@@ -69,9 +74,13 @@ class Grant(Struct, frozen=True):
             self, paragraphs=(*(it for it in self.paragraphs if it not in repeats), *sorted(repeats))
         )
 
-    def without_repeats(self, causes: Sequence[str]) -> "Grant":
-        starts = tuple(f"{_REPEATED}{dumps(each)}." for each in causes)
-        return structs.replace(self, paragraphs=tuple(each for each in self.paragraphs if not each.startswith(starts)))
+    def without_repeats(self, is_gone: Callable[[str], bool]) -> "Grant":
+        """Return it without the repeats that some policies have caused."""
+
+        def stays(text: str) -> bool:
+            return not (text.startswith(_REPEATED) and is_gone(loads(text[len(_REPEATED) : text.index(".\n")])))
+
+        return structs.replace(self, paragraphs=tuple(filter(stays, self.paragraphs)))
 
 
 def grant_in(stored: StoredPolicy | None) -> Grant | None:
@@ -83,11 +92,25 @@ def grant_in(stored: StoredPolicy | None) -> Grant | None:
     return None
 
 
+def require_none_in(view: StateView, mount_path: str) -> None:
+    """Raise `InvalidRequest` if a mount has a grant. In another version of kv, `old/*` would include `old/destroy/`."""
+    for each in (view, *map(view.above, view.namespace.ancestors)):
+        store, start = PolicyStore.of(each), view.namespace.path.removeprefix(each.namespace.path) + mount_path
+        for grant in (grant_in(store.read(name)) for name in store.names() if POLICY_NAME.fullmatch(name)):
+            if grant and not grant.is_edited and grant.header.path.startswith(start):
+                raise InvalidRequest(
+                    f"the rules of grants would mean something else afterwards, such as those of the policy {grant.name}. "
+                    f"Remove the grants that `conclave access grants {start}` lists, and give them again after the upgrade"
+                )
+
+
 def paragraph(rule: Rule) -> str:
     """Return a rule of a grant in HCL."""
     lines = [f"capabilities = {dumps(sorted(rule.capabilities))}"]
     if rule.event_types:
         lines.append(f"subscribe_event_types = {dumps(sorted(rule.event_types))}")
+    if rule.expires_ns:
+        lines.append(f'expiration = "{rfc3339(rule.expires_ns)}"')
     for factor in rule.control_group.factors if rule.control_group else ():
         lines += [
             'control_group = {\n    factor "approvers" {',

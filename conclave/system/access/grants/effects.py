@@ -3,9 +3,12 @@
 In a policy, the narrowest rule decides alone. Say that Alice may write `shop/`, and her group now gets to read
 `shop/prod/`. The new rule would take her writes there. If a grant gave her those, it *repeats* its rule at `shop/prod/`,
 where both rules merge. Otherwise the new grant is refused.
+
+A grant with an approval has a rule for each route of the highest level, and controls even what it does not give. So whatever
+a wider grant repeats there needs the approval, too.
 """
 
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 from itertools import islice, takewhile
 from typing import Any, Final
 
@@ -27,7 +30,7 @@ from conclave.sdk.engine.recovery import SecretStore
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.names import DEFAULT, ROOT
 from conclave.system.access.changes import Budget, Comparison, Spent, inputs_of
-from conclave.system.access.grants.documents import Grant
+from conclave.system.access.grants.documents import POLICY_NAME, Grant
 from conclave.system.access.grants.levels import LISTINGS
 from conclave.system.access.grants.subjects import Subject
 from conclave.system.access.holders import Holder
@@ -125,6 +128,15 @@ class Difference(Comparison):
             return None
         return next((each for each in found[1:] if not _keeps(found[0].permissions, each.permissions)), None)
 
+    def hidden(self, path: str) -> Covering | None:
+        """Return a wider rule of a grant that has capabilities which the deciding one lacks."""
+        found = self.covering(path)
+        for wider in found[1:] if found and found[0].permissions.only_grants else ():
+            for source in wider.permissions.sources:
+                if POLICY_NAME.fullmatch(source.policy) and source.capabilities - found[0].permissions.capabilities:
+                    return wider
+        return None
+
     def wider_rules(self, own: Rule, grants: Mapping[str, Grant]) -> Iterator[tuple[Grant, Rule]]:
         """Yield the rules of these grants that a new rule would override, each as it must be repeated."""
         for wider in self.covering(examples(own.path)[0], is_before=True)[:1]:
@@ -133,14 +145,17 @@ class Difference(Comparison):
                     if rule.path in wider.written and (rule.control_group or rule.capabilities - own.capabilities):
                         yield grant, structs.replace(rule, path=own.path)
 
-    async def narrower_rules(self, own: Rule) -> AsyncIterator[tuple[str, Rule]]:
-        """Yield each policy whose plain rule would hide a new one below its folder, and the repeat that prevents that."""
+    async def narrower_rules(self, own: Rule, grants: Container[str]) -> AsyncIterator[tuple[str, Rule]]:
+        """Yield each policy whose rule would hide a new one below its folder, and the repeat that prevents that.
+
+        Only a plain rule and the approval of one of these grants get a repeat, which could weaken any other restriction.
+        """
         if own.control_group or not own.path.endswith("*"):
             return
         async for path in cooperatively(self._after.rules.by_path, PIECE):
             if path.startswith(own.path[:-1]) and path.isprintable():  # A template's unknown value is not.
                 found = list(takewhile(lambda each: own.path not in each.written, self.covering(examples(path)[0])))
-                if found and all(each.permissions.only_grants for each in found):
+                if found and all(_takes_repeats(each.permissions, grants) for each in found):
                     for source in self._after.rules.by_path[path].sources:
                         if own.capabilities - source.capabilities:
                             yield source.policy, structs.replace(own, path=path)
@@ -190,9 +205,14 @@ def _approvers(group: ControlGroup | None) -> set[object]:
     )
 
 
+def _takes_repeats(rule: Permissions, grants: Container[str]) -> bool:
+    return rule.only_grants or (bool(rule.control_group) and all(each.policy in grants for each in rule.sources))
+
+
 def _keeps(rule: Permissions, wider: Permissions) -> bool:
     """Tell whether a rule has all restrictions of a wider one."""
-    if not wider.grants or (any(_conditions(wider)) and _conditions(wider) != _conditions(rule)):
+    is_closed = wider.is_denied or not (wider.capabilities or wider.control_group)
+    if is_closed or (any(_conditions(wider)) and _conditions(wider) != _conditions(rule)):
         return False
     return all(
         _approvers(wider.control_group.of(each)) <= _approvers(rule.control_group and rule.control_group.of(each))

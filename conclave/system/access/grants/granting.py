@@ -3,7 +3,7 @@
 import re
 from collections import defaultdict
 from collections.abc import Container, Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from msgspec import structs
 
@@ -29,6 +29,12 @@ from conclave.system.access.patterns import examples, pattern_of
 from conclave.system.access.people import display_name
 from conclave.system.access.reader import PIECE, Reader, Unrestricted
 
+CHECKS_MAX: Final = 50_000
+"""Limit of a grant's rules times its different holders. A template can cause a repeat for each holder."""
+_ONE_ROUTE: Final = "An exception covers only the route that it names. One for data/ does not stop delete/ or destroy/."
+_LATER_NS: Final = 60 * 10**9
+"""By so much a repeat outlives its cause, whose lifetime starts only with the last write."""
+
 
 class Change:
     """One grant or removal. Get it from `open`; then `writes` has what it needs."""
@@ -49,17 +55,20 @@ class Change:
 
     async def grant(self, level: str, approval: str, ttl_seconds: int) -> dict[str, Any]:
         """Plan a grant, and return the response; raises `InvalidRequest` if it would do more or less than it says."""
-        subject, found = self._subject, await object_at(self._reader, self._path)
-        rules = found.rules(level)
+        subject = self._subject
         self._require(subject.assignment(self._ctx, [GRANT_POLICIES]))
+        rules = (found := await object_at(self._reader, self._path)).rules(level)
         approvers = await find_group(self._reader, approval) if approval else None
-        header = Header(level, self._path, approvers.name if approvers else "")
-        before = next((each for each in subject.grants(self._ctx) if _is_same(each, header)), None)
+        header = Header(
+            level, self._path, approvers.name if approvers else "", subject.role.path if subject.role else ""
+        )
+        held = [each for each in subject.grants(self._ctx) if each.header.path == self._path]
+        before = next((each for each in held if _is_same(each, header)), None)
         stored = before.stored if before else None
         if stored and ttl_seconds and not stored.expires_ns:
             raise InvalidRequest(f"{subject.name} has this grant without an end; remove it first")
         self._report.note(await doubt_about(self._reader, found))
-        cases = await self._cases(subject, rules)
+        cases = await self._cases(subject, found.all_rules if approvers else rules)
         if approvers:
             rules = self._guarded(found, rules, cases[0], approvers.name)
         name = (
@@ -67,20 +76,33 @@ class Change:
             if before
             else new_name(GRANT_POLICIES, f"{subject.name} {level} {self._path}", self._ctx.random(4))
         )
-        header = before.header if before else structs.replace(header, by=_client_name(self._ctx))
+        header = (
+            before.header
+            if before and stored and not stored.expires_ns
+            else structs.replace(header, by=_client_name(self._ctx))
+        )
         grant = Grant(name, header, tuple(map(paragraph, rules)), stored)
         if [each.path for each in grant.policy.rules] != [each.path for each in rules]:
             raise InvalidRequest(f"a policy cannot name the path {self._path!r}")
-        (whole, *wider), known = await self._with_repeats(grant, cases), 0
+        end_ns = ttl_seconds and self._ctx.now_ns + ttl_seconds * 10**9
+        (whole, *wider), known = await self._with_repeats(grant, end_ns, cases), 0
         while len(wider) > known:  # A repeat can hide a further grant from the other holders of its policy.
             known, cases = len(wider), await self._cases(subject, rules, [each.name for each in wider])
-            whole, *wider = await self._with_repeats(grant, cases)
+            whole, *wider = await self._with_repeats(grant, end_ns, cases)
         await self._check(cases, whole.policy, {each.name: each.policy for each in wider})
         self.writes = [*subject.assignment(self._ctx, [name]), *self._rewriting(wider)]
         self.writes += _writing(name, whole.text, stored, ttl_seconds)
         if approvers:
             await self._let_approve(approvers, grant.approvers_policy, ttl_seconds)
         self._note_subject()
+        self._report.note(
+            "The present grant loses its end." * bool(stored and stored.expires_ns and not ttl_seconds),
+            *(f"The grant to {it.header.level} stays; to lower a level, remove both." for it in held if it != before),
+            *(
+                f"{it.name} repeats its rules here. A later deny for its holders must name this path, too."
+                for it in wider
+            ),
+        )
         terms = f" with an approval by {header.approval}" * bool(approvers)
         terms += f" for {format_short(ttl_seconds)}" * bool(ttl_seconds)
         return self._data(f"{subject.name} may {level} {self._path}{terms}.") | {"policy": name, "document": whole.text}
@@ -88,20 +110,24 @@ class Change:
     async def remove(self) -> dict[str, Any]:
         """Plan the removal of the subject's grants at the path, and return the response."""
         subject, held = self._subject, self._subject.grants(self._ctx)
+        self._require(subject.assignment(self._ctx, [GRANT_POLICIES]))
+        every = [it async for each in cooperatively(self._store.names(), PIECE) if (it := self._grant_named(each))]
+        held += [each for each in every if subject.role and each.header.role == subject.role.path and each not in held]
         gone = [each for each in held if each.header.path == self._path]
         names = [each.name for each in gone]
-        self._require(subject.assignment(self._ctx, [GRANT_POLICIES]))
         if not gone and (similar := [it for it in held if it.header.path.strip("/") == self._path.strip("/")]):
             raise InvalidRequest(f"{subject.name} has no grant at {self._path}, but at {similar[0].header.path}")
         rules = [rule for each in gone if each.stored for rule in each.stored.parsed.rules]
         if not gone:
             found = await object_at(self._reader, self._path)
-            rules = found.rules(list(found.kind.levels)[-1])
+            rules = found.all_rules
+            if all(map(self._store.exists, subject.assigned(self._ctx))):  # Otherwise a grant has left its assignment.
+                self._report.note(await doubt_about(self._reader, found))
             paths = sorted({each.header.path for each in held})
             self._report.note(f"The grants of {subject.name} are at {', '.join(paths[:10])}." * bool(paths))
-        causes = [*names, *(each for each in subject.assigned(self._ctx) if not self._store.exists(each))]
-        others = (self._grant_named(each) async for each in cooperatively(self._store.names() if causes else (), PIECE))
-        kept = (each.without_repeats(causes) async for each in others if each and each.name not in names)
+        ending = {each.name for each in gone if not self._is_borrowed(each)}
+        others = (each async for each in cooperatively(every, PIECE) if each.name not in names)
+        kept = (each.without_repeats(lambda it: it in ending or not self._store.exists(it)) async for each in others)
         wider = [each async for each in kept if each.is_edited]
         replaced = {each.name: each.policy for each in wider} | {each: Policy(each, ()) for each in names}
         for case in await self._cases(subject, rules, [each.name for each in wider]):
@@ -110,6 +136,7 @@ class Change:
             self.writes += await self._ending(each)
         self.writes += [*self._rewriting(wider), *subject.assignment(self._ctx, (), names)]
         levels = " and ".join(each.header.level for each in gone)
+        self._report.note("Credentials that were issued by it stay valid until they end." * (levels == "use"))
         summary = f"loses the grant to {levels} {self._path}" if gone else f"has no grant at {self._path}"
         return self._data(f"{subject.name} {summary}.")
 
@@ -130,14 +157,10 @@ class Change:
 
     async def _cases(self, subject: Subject, rules: Sequence[Rule], rewritten: Container[str] = ()) -> list[Case]:
         """Return the subject's holders, and those of the grants that get or lose a repeat."""
+        found = await subject.holders(self._reader)
         if rewritten:
-            found = [
-                each
-                async for each in holders(self._reader)
-                if subject.includes(each) or any(name in rewritten for name, _ in each.grants)
-            ]
-        else:
-            found = await subject.holders(self._reader)
+            others = (each async for each in holders(self._reader) if not subject.includes(each))
+            found += [each async for each in others if any(name in rewritten for name, _ in each.grants)]
 
         def is_far(name: str) -> bool:
             return (grant := self._grant_named(name)) is not None and not grant.is_near(self._path)
@@ -148,39 +171,53 @@ class Change:
         """Return rules that need an approval. They leave out what the subject may do without one, and so keep it."""
         acl, guarded = own.acl(), []
         descriptions = [found.rule_path(each) for each in found.kind.descriptions]
-        for rule in rules:
+        given = {each.path: each for each in rules}
+        for highest in found.all_rules:
+            rule = given.get(highest.path, Rule(highest.path, frozenset()))
             unguarded = {*LISTINGS, "subscribe", *["read"] * (rule.path in descriptions)}
             free = Difference(self._reader, acl, acl).rights(acl, examples(rule.path)[0]).keys() - unguarded
-            controlled = tuple(sorted(rule.capabilities - unguarded - free))
+            controlled = tuple(sorted(highest.capabilities - unguarded - free))
             group = (
                 ControlGroup((Factor("", controlled, (approvers,), 1),), TTL_SECONDS_DEFAULT) if controlled else None
             )
-            if rule.capabilities - free:
+            if rule.capabilities - free or not free:
                 guarded.append(structs.replace(rule, capabilities=rule.capabilities - free, control_group=group))
-        if not any(each.control_group for each in guarded):
+        if not any(each.capabilities.intersection(it.capabilities) for each in guarded for it in _factors(each)):
             raise InvalidRequest(
                 f"{own.who} needs no approval for this, by {named(acl.covering(examples(rules[0].path)[0])[0])}, and a "
                 "grant takes no right away. Remove that access, and grant this. A wider grant afterwards keeps the approval"
             )
         return guarded
 
-    async def _with_repeats(self, grant: Grant, cases: list[Case]) -> list[Grant]:
+    async def _with_repeats(self, grant: Grant, end_ns: int, cases: list[Case]) -> list[Grant]:
         """Return a grant, and the wider ones that change. No grant may hide another; see `effects.py`."""
         policy, repeats = grant.policy, defaultdict[str, list[tuple[str, Rule]]](list, {grant.name: []})
         above = {name: each for name, each in self._grants.items() if each and each.header.path != self._path}
+        ends = {name: each.stored.expires_ns for name, each in above.items() if each.stored} | {grant.name: end_ns}
+
+        def add(name: str, cause: str, rule: Rule) -> None:
+            """A repeated approval never expires, because a step of the clock must not lift it."""
+            last_ns = 0 if rule.control_group else self._ctx.to_wall(ends.get(cause, 0), self._ctx.now_ns)
+            repeats[name].append((cause, structs.replace(rule, expires_ns=last_ns and last_ns + _LATER_NS)))
+
         for case in cases:
             difference = Difference(self._reader, case.acl(), case.acl({grant.name: policy}, [grant.name]))
             async for own in cooperatively(policy.rules, 1):
                 if case.is_included:
-                    repeats[grant.name] += [each async for each in difference.narrower_rules(own)]
+                    async for cause, rule in difference.narrower_rules(own, above):
+                        add(grant.name, cause, rule)
                 for wider, rule in difference.wider_rules(own, above):
-                    repeats[wider.name].append((grant.name, rule))
-        own_grant, *others = (above.get(name, grant).repeating(each) for name, each in repeats.items())
+                    add(wider.name, grant.name, rule)
+        own_grant, *others = (
+            above.get(name, grant).without_repeats(grant.name.__eq__).repeating(each) for name, each in repeats.items()
+        )
         return [own_grant, *(each for each in others if each.is_edited)]
 
     async def _check(self, cases: list[Case], new: Policy, wider: Mapping[str, Policy]) -> None:
         """Report what a new policy does; raise `InvalidRequest` if that is more or less than it says."""
         wanted, own = Acl.compile([new]), [each.path for each in new.rules]
+        if len(cases) * len(own) > CHECKS_MAX:
+            raise _refusal("too many holders have narrower rules of their own; write a policy")
         for case in cases:
             after = case.acl({**wider, new.name: new}, [new.name] * case.is_included)
             difference = Difference(self._reader, case.acl(), after)
@@ -188,14 +225,13 @@ class Change:
             async for path in cooperatively(paths, 1):
                 if guard := difference.lifted(path):
                     raise _refusal(f"for {case.who}, it would lift {named(guard, new.name)}, which restricts access")
+            _refuse_losses(difference, rows, f"{case.who} would lose")
+            others = {it: Policy(it, ()) for it in case.holder.policies if it != new.name and self._grant_named(it)}
+            if others and case.is_included:
+                alone = Difference(self._reader, case.acl(others), case.acl({**others, new.name: new}, [new.name]))
+                _refuse_losses(alone, (await alone.listed())[0], f"once their other grants end, {case.who} would lose")
             for row in rows:
                 path = examples(row["path"])[0]
-                if row["loses"]:
-                    rule = difference.covering(path + "/" * (row["loses"][0] in LISTINGS), is_before=True)[0]
-                    raise _refusal(
-                        f"{case.who} would lose {', '.join(row['loses'])} at {row['path']}, because a narrower rule "
-                        f"replaces {named(rule)}. Grant a level that includes this, leave them out, or change that policy"
-                    )
                 given = map(capability_of, difference.rights(wanted, path) if case.is_included else ())
                 if more := set(map(capability_of, row["gains"])).difference(given):
                     raise _refusal(f"{case.who} would also gain {', '.join(sorted(more))} at {row['path']}")
@@ -206,6 +242,8 @@ class Change:
                     if case.is_subject and rule.path == place == own[0]:
                         raise _refusal(f"{text} {case.who}")
                     self._report.note_about(case, f"Exception: {text}")
+                    if "/data/" in place and not any(self._grant_named(it.policy) for it in rule.permissions.sources):
+                        self._report.note(_ONE_ROUTE)
             self._report.add(case, rows)
 
     async def _let_approve(self, approvers: Subject, name: str, ttl_seconds: int) -> None:
@@ -234,14 +272,19 @@ class Change:
                 for source in difference.covering(path + "/" * (rights <= LISTINGS))[0].permissions.sources:
                     left[source.policy].update(each for each in rights if capability_of(each) in source.capabilities)
         for policy, rights in sorted(left.items()):
-            source = f"A grant at {it.header.path}" if (it := self._grant_named(policy)) else f"The policy {policy}"
+            giver = f"grant {policy} at {it.header.path}" if (it := self._grant_named(policy)) else f"policy {policy}"
             if rights:
-                self._report.note_about(case, f"{source} still gives {', '.join(sorted(rights))} there to")
+                self._report.note_about(case, f"The {giver} still gives {', '.join(sorted(rights))} there to")
+
+    def _is_borrowed(self, grant: Grant) -> bool:
+        """Tell whether a role has the policy of another, as after a copy of that role."""
+        return self._subject.role is not None and grant.header.role != self._subject.role.path
 
     async def _ending(self, grant: Grant) -> list[Planned]:
         """Return the deletion of a grant's policies, and of its approvers' assignment."""
-        if grant.is_edited:
-            self._report.note(f"The policy {grant.name} stays, because somebody has edited it.")
+        if grant.is_edited or self._is_borrowed(grant):
+            cause = "somebody has edited it" if grant.is_edited else "it was written for another role"
+            self._report.note(f"The policy {grant.name} stays, because {cause}.")
             if self._subject.role:
                 self._report.note("The role's present tokens keep that policy until they end.")
             return []
@@ -271,6 +314,21 @@ def _writing(name: str, text: str, stored: StoredPolicy | None, ttl_seconds: int
         return []
     fields = {"policy": text, "cas": stored.version if stored else -1} | ({"ttl": ttl_seconds} if ttl_seconds else {})
     return [fixed(Write(policy_path(name), fields))]
+
+
+def _refuse_losses(difference: Difference, rows: Sequence[Mapping[str, Any]], start: str) -> None:
+    for row in rows:
+        if row["loses"]:
+            path = examples(row["path"])[0] + "/" * (row["loses"][0] in LISTINGS)
+            raise _refusal(
+                f"{start} {', '.join(row['loses'])} at {row['path']}, because a narrower rule replaces "
+                f"{named(difference.covering(path, is_before=True)[0])}. "
+                "Grant a level that includes this, leave them out, or change that policy"
+            )
+
+
+def _factors(rule: Rule) -> tuple[Factor, ...]:
+    return rule.control_group.factors if rule.control_group else ()
 
 
 def _is_same(grant: Grant, header: Header) -> bool:

@@ -32,6 +32,11 @@ class Object(Struct, frozen=True):
     def is_folder(self) -> bool:
         return self.path.endswith("/")
 
+    @property
+    def all_rules(self) -> list[Rule]:
+        """Those of the highest level."""
+        return self.rules(list(self.kind.levels)[-1])
+
     def rule_path(self, pattern: str) -> str:
         return self.start + PLACEHOLDER.sub(lambda _: self.name + "*" * self.is_folder, pattern)
 

@@ -46,6 +46,8 @@ class Membership:
         if provider:
             mount, name = self._provider(provider), name.strip()
             own = _external_id(self._ctx, mount, name)
+            if not own and not self._joins:
+                raise InvalidRequest(f"{mount.path} has no group {name!r} here; spell it as the provider does")
             before, direct = [Holder(reader, "group", name, "", ())], groups.parent_ids(own) if own else []
             writes: list[Planned] = [
                 *([] if own else self._external(mount, name)),
@@ -69,7 +71,10 @@ class Membership:
             require(self._ctx, each(self._ctx))
         if group:
             await self._compare(before, direct, group.id)
-        summary = f"{who} is {'a' if self._joins else 'no'} member of {self._name}.{when * self._joins}"
+        summary = (
+            f"{who} is {'a' if self._joins else 'no direct'} member of {'the new group ' * (not group)}{self._name}."
+        )
+        summary += when * self._joins
         return self._report.data(who, summary, is_changed=bool(self.writes))
 
     async def _compare(self, holders: list[Holder], direct: list[str], group_id: str) -> None:
@@ -95,10 +100,13 @@ class Membership:
             async for path in cooperatively(paths * self._joins, 1):
                 if guard := difference.lifted(path):
                     self._report.note(f"For {holder.name}, a rule of the group lifts {named(guard)}.")
+                if wider := difference.hidden(path):
+                    policies = ", ".join(sorted(each.policy for each in wider.permissions.sources))
+                    self._report.note(
+                        f"For {holder.name}, a narrower rule hides a part of {policies}. Repeat that grant afterwards."
+                    )
             if self._joins and any(each["loses"] for each in rows):
-                self._report.note(
-                    f"{holder.name} loses rights. If a wider grant gave them, repeat that grant afterwards."
-                )
+                self._report.note(f"{holder.name} loses rights, because the narrowest rule decides alone.")
 
     def _provider(self, typed: str) -> Mount:
         path = normalize(typed.strip().removeprefix("auth/"), is_auth=True)

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator
 from functools import partial
 from typing import Any, Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from conclave.client.spelling import CHOICES_MAX, nearest
 from conclave.core.context.equivalents import permits
@@ -17,8 +17,8 @@ from conclave.core.state.view import AREA_IDENTITY
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest, permission_denied
-from conclave.sdk.names import GRANT_GROUPS, GRANT_POLICIES
-from conclave.system.access.grants.documents import Grant, grant_in, new_name
+from conclave.sdk.names import GRANT_GROUPS
+from conclave.system.access.grants.documents import POLICY_NAME, Grant, grant_in, new_name
 from conclave.system.access.grants.writes import Planned, Write, fixed, policy_path
 from conclave.system.access.holders import GRANTS_OF, Holder, carries_grants, group_holders, holders, holders_of
 from conclave.system.access.logins import Login
@@ -70,13 +70,21 @@ class Subject(Struct, frozen=True):
             below += [each for each in group.member_group_ids if each not in below]
             entity_ids.update([each async for piece in cooperatively(groups.members(group), 1) for each in piece])
         sources = (group_holders(reader, below), holders(reader, None if self.role else entity_ids))
-        return [each for source in sources async for each in source if self.includes(each)]
+        return [it for source in sources async for each in source if self.includes(it := self._with_role(each))]
+
+    def _with_role(self, holder: Holder) -> Holder:
+        """Let an entity with own policies use the role, if its alias does not tell which role it uses."""
+        role, login = self.role, holder.login
+        if not role or not login or login.mount != role.mount or login.path or holder.grants == login.grants:
+            return holder
+        grants = role.grants + holder.grants[len(login.grants) :]
+        return structs.replace(holder, name=f"{holder.name} (if it uses this role)", login=role, grants=grants)
 
     def assigned(self, ctx: RequestContext) -> list[str]:
         """Return the names of the policies that grants have assigned to it."""
         if self.role:
-            return [each for each in _record(ctx, self.role)["token_policies"] if each.startswith(GRANT_POLICIES)]
-        return [name for each in self._carriers(ctx) for name in each.policies if name.startswith(GRANT_POLICIES)]
+            return list(filter(POLICY_NAME.fullmatch, _record(ctx, self.role)["token_policies"]))
+        return [name for each in self._carriers(ctx) for name in each.policies if POLICY_NAME.fullmatch(name)]
 
     def grants(self, ctx: RequestContext) -> list[Grant]:
         return list(filter(None, map(grant_in, map(PolicyStore.of(ctx.view).read, self.assigned(ctx)))))

@@ -257,8 +257,9 @@ def test_a_denial_that_the_client_may_not_read_is_not_lifted(vault):
 def test_a_narrower_denial_stays_and_is_named(vault, alice):
     put_policy(vault, "of-alice", rule("secret/data/shop/prod/*", "deny"))
 
-    (note,) = grant(vault, "alice", "read", "secret/shop/")["notes"]
+    note, routes = grant(vault, "alice", "read", "secret/shop/")["notes"]
 
+    assert "only the route that it names" in routes
     assert note.endswith("in the policy of-alice withholds read at secret/data/shop/prod/* for alice.")
     assert (tried(alice, "read", "shop/db"), tried(alice, "read", "shop/prod/db")) == ("yes", "no")
 
@@ -300,6 +301,116 @@ def test_a_reader_can_get_writes_that_need_an_approval(vault, alice):
 
     assert [tried(alice, each, "shop/prod/db") for each in ("read", "put")] == ["yes", "approval"]
     refused(vault, "needs no approval", "alice", "read", "secret/shop/dev/", approval="leads")
+
+
+@pytest.mark.parametrize("level", ["read", "write"])
+def test_a_wider_grant_needs_the_approval_for_each_change_below_it(vault, alice, level):
+    join(vault, "leads", "bob")
+    grant(vault, "alice", level, "secret/shop/prod/", approval="leads")
+    assert tried(alice, "destroy", "shop/prod/db") == "no"
+
+    grant(vault, "alice", "manage", "secret/shop/")
+
+    assert {tried(alice, each, "shop/prod/db") for each in TRIES if each != "describe"} == {"approval"}
+    assert allowed(alice, "shop/db") == set(TRIES)
+
+
+def test_a_member_with_an_approval_cannot_destroy_by_a_grant_of_the_group(vault, alice, bob):
+    join(vault, "leads", "bob")
+    join(vault, "staff", "bob")
+    grant(vault, "@staff", "manage", "secret/shop/")
+    grant(vault, "alice", "read", "secret/shop/prod/", approval="leads")
+
+    join(vault, "staff", "alice")
+
+    assert (allowed(alice, "shop/prod/db"), allowed(bob, "shop/prod/db")) == ({"describe"}, set(TRIES))
+
+
+def test_a_repeat_ends_with_its_cause_and_defeats_no_denial_afterwards(vault, alice):
+    for name in ("alice", "bob"):
+        join(vault, "staff", name)
+    grant(vault, "@staff", "write", "secret/shop/")
+    before = records(vault)
+    grant(vault, "alice", "read", "secret/shop/prod/", ttl="60s")
+    (note,) = grant(vault, "alice", "read", "secret/shop/prod/", ttl="600s")["notes"]
+    assert "A later deny" in note
+
+    vault.advance(590)
+    assert allowed(alice, "shop/prod/db") == WRITING
+    vault.advance(80)
+    put_policy(vault, "of-alice", rule("secret/data/shop/*", "deny"))
+    assert tried(alice, "read", "shop/prod/db") == "no"
+
+    vault.delete("sys/policies/acl/of-alice")
+    remove(vault, "alice", "secret/shop/prod/")
+    assert records(vault)[0] == {name: text for name, text in before[0].items() if name != "of-alice"}
+
+
+def test_a_right_that_only_another_grant_would_keep_counts_as_lost(vault):
+    put_policy(vault, "of-alice", rule("secret/data/*", "read update"))
+    grant(vault, "alice", "manage", "secret/shop/", ttl="1h")
+
+    refused(vault, "once their other grants end, alice would lose update", "alice", "read", "secret/shop/prod/")
+
+
+@pytest.fixture
+def role(vault):
+    vault.enable_auth("kubernetes")
+    bounds = {"bound_service_account_names": "shop", "bound_service_account_namespaces": "shop"}
+    vault.write("auth/kubernetes/role/shop", bounds | {"token_policies": "grant-by-hand"})
+    return vault.read("auth/kubernetes/role/shop").data
+
+
+@pytest.mark.usefixtures("role")
+def test_a_grant_to_a_role_lifts_no_denial_of_an_entity_that_may_use_it(vault):
+    put_policy(vault, "closed", rule("secret/data/*", "deny"))
+    entity = vault.write("identity/entity", {"name": "pod", "policies": "closed"}).data["id"]
+    accessor = vault.read("sys/auth").data["kubernetes/"]["accessor"]
+    vault.write("identity/entity-alias", {"name": "uid", "canonical_id": entity, "mount_accessor": accessor})
+
+    refused(
+        vault, r"pod \(if it uses this role\), it would lift|uid \(if it", "kubernetes/shop", "read", "secret/shop/"
+    )
+
+
+@pytest.mark.usefixtures("role")
+def test_a_removal_finds_the_policy_that_a_role_has_lost_and_its_tokens_still_have(vault):
+    before = records(vault)
+    grant(vault, "kubernetes/shop", "read", "secret/shop/")
+    assert "grant-by-hand" in vault.read("auth/kubernetes/role/shop").data["token_policies"]
+    vault.write("auth/kubernetes/role/shop", {"token_policies": "other"})
+
+    assert remove(vault, "kubernetes/shop", "secret/shop/")["changed"]
+    assert records(vault) == before
+
+
+@pytest.mark.usefixtures("role")
+def test_a_removal_from_a_copy_of_a_role_leaves_the_grant_of_the_original(vault):
+    grant(vault, "kubernetes/shop", "read", "secret/shop/")
+    vault.write("auth/kubernetes/role/copy", vault.read("auth/kubernetes/role/shop").data)
+
+    remove(vault, "kubernetes/copy", "secret/shop/")
+
+    assert [each["subject"] for each in listed(vault)] == ["auth/kubernetes/role/shop"]
+
+
+def test_a_mount_with_grants_is_not_upgraded_to_versions(vault):
+    vault.mount("kv", "old")
+    grant(vault, "alice", "write", "old/")
+    grant(vault, "alice", "write", "secret/")
+
+    with pytest.raises(InvalidRequest, match="access grants old/"):
+        vault.write("sys/mounts/old/tune", {"options": {"version": "2"}})
+    assert vault.read("sys/mounts/old").data["options"] != {"version": "2"}
+    remove(vault, "alice", "old/")
+    vault.write("sys/mounts/old/tune", {"options": {"version": "2"}})
+
+
+def test_a_removal_at_the_path_of_the_api_is_an_error(vault):
+    grant(vault, "alice", "read", "secret/shop/")
+
+    with pytest.raises(InvalidRequest, match="as for `kv get`"):
+        remove(vault, "alice", "secret/data/shop/")
 
 
 def test_a_temporary_grant_ends_and_leaves_nothing_after_the_next_change(vault, alice):

@@ -42,13 +42,26 @@ def test_a_providers_group_gets_an_external_group_once(vault):
     assert not vault.read("identity/group/name/staff").data["member_group_ids"]
 
 
-def test_a_removal_of_an_unknown_providers_group_creates_nothing(vault):
+def test_a_removal_of_an_unknown_providers_group_is_an_error(vault):
     vault.enable_auth("oidc")
     join(vault, "staff", "alice")
     before = records(vault)
 
-    assert not leave(vault, "staff", "unknown", provider="oidc")["changed"]
+    with pytest.raises(InvalidRequest, match="has no group 'unknown'"):
+        leave(vault, "staff", "unknown", provider="oidc")
     assert records(vault) == before
+
+
+def test_a_new_member_is_told_which_grant_to_repeat(vault, alice):
+    join(vault, "staff", "bob")
+    grant(vault, "@staff", "write", "secret/shop/")
+    grant(vault, "alice", "read", "secret/shop/prod/")
+
+    (note,) = join(vault, "staff", "alice")["notes"]
+    assert "hides a part of grant-staff-write-secret-shop-" in note
+    grant(vault, "@staff", "write", "secret/shop/")
+
+    assert "put" in allowed(alice, "shop/prod/db")
 
 
 def test_a_dry_run_warns_of_a_lifted_denial_and_of_a_loss(vault, alice):

@@ -185,3 +185,13 @@ def test_an_empty_answer_says_what_it_has_checked(shell, log):
         "No requests found. Searched the log from 1970-01-01T00:00:01Z to 1970-01-01T00:00:03Z. "
         "Covered every request that counts as delete at secret/shop/db."
     )
+
+
+def test_the_table_says_what_a_change_of_members_did(shell, root):
+    root.write("identity/entity", {"name": "gina"})
+    root.write("sys/access/add-member", {"group": "payments", "name": "gina", "create": True})
+
+    lines = shell("audit", "search", "-path=sys/access/").out.splitlines()
+
+    assert lines[0].endswith("Detail")
+    assert lines[2].endswith("gina is a member of payments.")

@@ -147,7 +147,8 @@ def search(call: Call) -> int:
         with doing("Error searching the audit log"):
             answer = ask(call, "GET", "sys/audit-search", given)
     rows, columns = answer["requests"], (*_IN_TABLE, *["count"] * fields["summary"])
-    if not show_answer(call, answer, (*columns, "version", "node", "entity_id", "request_id"), rows):
+    if not show_answer(call, answer, (*columns, "version", "node", "entity_id", "request_id", "detail"), rows):
+        columns += ("detail",) * any(row.get("detail") for row in rows)
         short = [row | {"time": row["time"][:19] + "Z"} for row in rows]
         show_table(call, answer, rows_table(columns, short) if rows else "", "No requests found.")
     return EXIT_OK

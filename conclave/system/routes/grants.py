@@ -123,7 +123,8 @@ class GrantOperations:
                     else change.remove()
                 )
                 planned = change.writes
-            await writes.perform(ctx, [] if body.dry_run else planned)
+            for number, each in enumerate([] if body.dry_run else planned, 1):
+                await writes.perform_audited(self.node, ctx, each, f"{ctx.request.id}.{number}")
         ctx.keep_response_out_of_log()  # It can be larger than an entry.
         return Response(data | {"dry_run": body.dry_run, "summary": "Dry run: " * body.dry_run + data["summary"]})
 

@@ -332,3 +332,11 @@ def test_a_holder_by_another_route_is_shown_with_that_request(site, admin, ada):
     page = admin.get(EXPLAIN, params={"path": f"secret/{ada.team}", "operation": "delete"})
 
     assert f"from group {ada.team} by delete secret/metadata/{ada.team} Yes" in text_of(page)
+
+
+def test_the_audit_page_says_what_a_grant_did(site, admin, ada):
+    site.write("sys/access/grant", name=ada.name, level="read", path="secret/audited/", dry_run=True)
+
+    page = admin.get(SEARCH, params={"path": "sys/access/grant"})
+
+    assert f"{ada.name} may read secret/audited/." in text_of(page).partition("Dry run: ")[2]

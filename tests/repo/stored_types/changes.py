@@ -9,6 +9,7 @@ from typing import Final
 from tests.repo.stored_types.rules import Change, Harmless, NotStored
 
 CHANGES: Final[dict[str, Change]] = {
+    "core.audit.search.query:Row.detail": Harmless("only sent; an older member serves no grants"),
     "core.audit.search.query:Row.first_ns": Harmless("only sent; without it, a group counts as its last request"),
     "core.audit.search.query:Row.fingerprints": Harmless("only sent; without it, a secret is not checked"),
     "core.audit.search.query:Row.versions": Harmless("only sent; without it, a group has only its highest version"),
@@ -23,6 +24,7 @@ CHANGES: Final[dict[str, Change]] = {
     "sdk.messages:Request.follows_handshake": Harmless("only sent; without it, an older leader delays no login"),
     "methods.kubernetes.method:_Review": NotStored("it was only sent within `Request.prefetched`"),
     "core.audit.search.parsing:_Request": NotStored("it only reads the lines of a log"),
+    "core.audit.search.parsing:_Data.summary": Harmless("it only reads the lines of a log"),
     **dict.fromkeys(
         (
             f"core.audit.search.query:{name}"

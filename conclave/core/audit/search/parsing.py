@@ -24,6 +24,7 @@ _KV_TYPES: Final = ("kv", "generic", "cubbyhole", "ns_cubbyhole")
 _KV_SECTION: Final = re.compile(r"/(data|metadata|detailed-metadata|subkeys|delete|undelete|destroy|rotate)/")
 _LOGIN: Final = re.compile(r"auth/.+/(login|callback|auth_url)(/|$)|sys/mfa/validate$")
 _NAMED_LOGIN: Final = re.compile(r"auth/(.+)/login/([^/]+)")
+_GRANTING: Final = re.compile(r"sys/access/(grant|remove|add-member|remove-member)")
 _ISSUING: Final = re.compile(r"/(issue|sign|sign-verbatim|sign-intermediate)(/|$)")
 _STORED: Final = re.compile(r"/((static-)?roles?|config|keys?|certs?|users|groups|name|id|acl|policy)/[^/]+$")
 """A read here has data unless the object is missing. Elsewhere, a certificate or a snapshot is logged without data."""
@@ -77,6 +78,7 @@ class _Data(Struct, frozen=True):
     http_status_code: Any = None
     secret_id_accessor: Any = ""
     serial_number: Any = ""
+    summary: Any = ""
 
 
 class _Wrapping(Struct, frozen=True):
@@ -210,6 +212,7 @@ class Record(Struct):
             created=created,
             handle=handle,
             mount_accessor=request.mount_accessor,
+            detail=str(data.summary) if data.summary and _GRANTING.fullmatch(request.path) else "",
         )
 
     def _outcome(self, data: _Data, version: int) -> Outcome:

@@ -44,7 +44,7 @@ class Grouping(Enum):
     READS = "reads"  # a path's successful reads with a version, those without one, or its writes
     REQUESTS = "requests"  # the served requests with the same entity, policies, operation and path
     PEOPLE = "people"  # the requests of one login of an entity
-    SUMMARY = "summary"  # the requests with the same client, operation, path and outcome
+    SUMMARY = "summary"  # the requests with the same client, operation, path, outcome and detail
 
 
 class Route(Struct, frozen=True):
@@ -103,14 +103,13 @@ class Row(Struct, kw_only=True, omit_defaults=True, gc=False):
     versions: tuple[int, ...] = ()  # of a group, sorted: the lowest `Row.VERSIONS_MAX`
     mount_accessor: str = ""
     fingerprints: tuple[str, ...] = ()  # of all data in a group of `READS`; none if a part is unknown
+    detail: str = ""  # the summary in the response to a change of grants or members
 
     VERSIONS_MAX: ClassVar = 64
 
     @property
     def characters(self) -> int:
-        return (
-            len(self.path) + len(self.name) + len(self.display_name) + sum(map(len, self.policies + self.fingerprints))
-        )
+        return sum(map(len, (self.path, self.name, self.display_name, self.detail, *self.policies, *self.fingerprints)))
 
     @property
     def is_failed_login(self) -> bool:
@@ -131,6 +130,7 @@ class Row(Struct, kw_only=True, omit_defaults=True, gc=False):
             "entity_id": self.entity_id,
             "request_id": self.request_id,
             "count": self.count,
+            "detail": self.detail,
         }
 
 
@@ -216,7 +216,7 @@ def _key(grouping: Grouping, row: Row) -> Hashable:
             return (
                 None
                 if row.outcome is Outcome.UNKNOWN
-                else (client, row.namespace, row.path, row.operation, row.outcome)
+                else (client, row.namespace, row.path, row.operation, row.outcome, row.detail)
             )
         case Grouping.CREATED if not row.created:
             return None

@@ -9,8 +9,10 @@ from msgspec import json, structs
 
 from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext, core_context
-from conclave.sdk.engine import MountContext, Operation
-from conclave.sdk.errors import InvalidRequest, permission_denied
+from conclave.core.local_node import LocalNode
+from conclave.core.request.request_audit import RequestAudit
+from conclave.sdk.engine import MountContext, Operation, Response
+from conclave.sdk.errors import InvalidRequest, RequestError, permission_denied
 from conclave.system.access.reader import run_handler
 
 
@@ -40,6 +42,28 @@ def require(ctx: RequestContext, write: Write) -> Operation:
     if not permits(ctx, write.path, operation, write.fields):
         raise permission_denied(f"this needs {operation.value!r} on {write.path}")
     return operation
+
+
+async def perform_audited(node: LocalNode, ctx: RequestContext, planned: Planned, request_id: str) -> None:
+    """Make a write between two audit records, like a request. They lack its fields, which can list a whole group."""
+    audit, pipeline = RequestAudit(node.audit_broker), node.pipeline
+
+    def recorded(step: RequestContext) -> Write:
+        write = planned(step)
+        if audit.subject is None:  # A write with several steps is planned again.
+            operation = Operation.DELETE if write.fields is None else Operation.UPDATE
+            request = structs.replace(step.request, id=request_id, operation=operation, path=write.path, body=b"")
+            plan = pipeline.planner.plan(request, step.view)
+            audit.authorized(partial(pipeline.authorizer.subject, plan, request, step.view, None), step.token_record)
+        return write
+
+    try:
+        await perform(ctx, [recorded])
+    except RequestError as error:
+        audit.recorded(error)
+        raise
+    if isinstance(failure := audit.recorded(Response()), RequestError):
+        raise failure
 
 
 async def perform(ctx: RequestContext, writes: Sequence[Planned]) -> None:

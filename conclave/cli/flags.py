@@ -40,6 +40,7 @@ class Flag(NamedTuple):
         default: the value if it is not given; None lets the server decide.
         variable: the environment variable that replaces it, without the prefix BAO_ or VAULT_.
         aliases: other names of the same flag.
+        needs_value: whether a blank value is an error. An unset shell variable must not lift a restriction.
     """
 
     name: str
@@ -48,6 +49,7 @@ class Flag(NamedTuple):
     default: Value = None
     variable: str = ""
     aliases: tuple[str, ...] = ()
+    needs_value: bool = False
 
 
 DURATION_ADVICE: Final = "\nA duration looks like 90s, 15m, 1h30m or 7d."
@@ -189,6 +191,8 @@ def _take(by_name: Mapping[str, Flag], words: list[str], values: dict[str, Value
             text, rest = rest[0], rest[1:]
         else:
             raise UsageError(f"flag needs an argument: -{name}")
+    if flag.needs_value and not text.strip():
+        raise UsageError(f"-{name} must not be empty; give it a value, or leave the flag out")
     _store(flag, name, text, values, given)
     return rest
 

@@ -54,6 +54,7 @@ _SHAPES: Final = {
     **dict.fromkeys(("address", "issuer"), _ADDRESS),
     "repository": (r"[\w.-]+(?:/[\w.-]+)+", "one repository, such as example/shop"),
     "repository_id": (r"[0-9]+", "a number"),
+    "networks": (r"(?s).*\w.*", "at least one network, such as 10.0.0.0/24"),
     "ca_certificate": (
         r"(?:-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\n]+-----END CERTIFICATE-----\n*)+",
         "certificates in PEM, and nothing else",

@@ -21,7 +21,9 @@ _COMMON: Final = {
     "folder": "The folder in that engine that the application may read; NAME by default.",
     "auth_path": "The auth method is enabled here, unless it exists; the platform's name by default.",
 }
-_FLAGS: Final = {name: Flag(name.replace("_", "-"), text) for name, text in (_COMMON | _QUESTIONS).items()}
+_FLAGS: Final = {
+    name: Flag(name.replace("_", "-"), text, needs_value=True) for name, text in (_COMMON | _QUESTIONS).items()
+}
 _PLACE: Final = ("server", "address", "ca-cert", "namespace")
 """The flags that the shown commands need, too."""
 

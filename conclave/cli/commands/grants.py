@@ -13,15 +13,17 @@ from conclave.formats.text import printable
 _GRANTS: Final = ("path", "name", "kind", "login", "level", "approval", "expire_time", "granted_by", "remark")
 _CHANGES: Final = ("who", "path", "gains", "loses", "except")
 _ASKING: Final = (YES, Flag("dry-run", "Only show what would change.", Kind.BOOLEAN), FORMAT)
-_GROUP: Final = Flag("group", "A group, instead of NAME.")
-_PROVIDER: Final = Flag("provider", "The path of an auth method, such as oidc. NAME is then a group at its provider.")
+_GROUP: Final = Flag("group", "A group, instead of NAME.", needs_value=True)
+_PROVIDER: Final = Flag(
+    "provider", "The path of an auth method, such as oidc. NAME is then a group at its provider.", needs_value=True
+)
 
 
 @command(
     "access grant [options] NAME LEVEL PATH",
     _GROUP,
-    Flag("approval", "The group that must approve each use. Its members get the right to approve."),
-    Flag("ttl", "End the grant after this time.", Kind.DURATION),
+    Flag("approval", "The group that must approve each use. Its members get the right to approve.", needs_value=True),
+    Flag("ttl", "End the grant after this time.", Kind.DURATION, needs_value=True),
     *_ASKING,
     arguments=(2, 3),
     has_trailing_flags=True,

@@ -1,5 +1,7 @@
 """The commands for grants and members. `tests/system/access/grants/` has the server's part."""
 
+import json
+
 import pytest
 
 
@@ -20,3 +22,19 @@ def test_an_empty_flag_is_rejected_before_any_request(shell, server, line, flag,
 
     assert [(run.code, f"{flag} must not be empty" in run.err) for run in runs] == [(1, True)] * 2
     assert not server.seen
+
+
+@pytest.mark.servers
+def test_only_the_removal_of_a_grant_is_a_success(served):
+    served("write", "identity/entity", "name=leaver")
+    served("access", "grant", "-yes", "leaver", "read", "two/kept/")
+    lost = json.loads(served("access", "grant", "-yes", "-format=json", "leaver", "read", "two/lost/").out)
+    served("policy", "delete", lost["policy"])  # To a removal, that is the same as its expiry.
+
+    runs = [served("access", "remove", "-yes", "leaver", f"two/{each}/") for each in ("lost", "lost", "kept")]
+
+    assert [run.out.splitlines()[-1] for run in runs] == [
+        "leaver has no grant at two/lost/.",
+        "Nothing had to change: leaver has no grant at two/lost/.",
+        "Success! leaver loses the grant to read two/kept/.",
+    ]

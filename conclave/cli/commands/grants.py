@@ -120,7 +120,9 @@ def _change(call: Call, verb: str, fields: dict[str, Any], asks: Callable[[dict[
                 call.confirm([*_details(answer), "Then " + answer["summary"].removeprefix("Dry run: ")])
         answer = ask(call, "POST", f"sys/access/{verb}", fields | {"dry_run": is_dry})
     if not show_document(call, record(**answer)):
-        start = "" if is_dry else "Success! " if answer["changed"] else "Nothing had to change: "
+        # A removal that finds no grant still changes records if it drops expired ones.
+        success = "" if answer["summary"].startswith(f"{answer['name']} has no grant at ") else "Success! "
+        start = "" if is_dry else success if answer["changed"] else "Nothing had to change: "
         call.out("\n".join([*([] if is_shown else _details(answer)), start + printable(answer["summary"])]))
     return EXIT_OK
 

@@ -185,3 +185,13 @@ def test_a_grant_stays_in_its_namespace(site, admin):
 
     assert "devs Group write Here" in text_of(page)
     assert len(site.read(f"{namespace}/sys/access/grants")["grants"]) == 1
+
+
+def test_the_grant_of_a_deleted_member_has_a_remark_and_no_button(site, admin, shop):
+    site.write("sys/access/grant", group=shop.group, level="read", path=shop.folder)
+    site.api("DELETE", f"identity/group/name/{shop.group}")
+
+    text = text_of(admin.get(shop.page))
+
+    assert re.search(f"{shop.group} read The member of grants-\\S+ was deleted. Here", text)
+    assert "Remove" not in text

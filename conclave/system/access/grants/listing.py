@@ -1,15 +1,19 @@
 """The response of `sys/access/grants`. A policy counts as a grant only while it is assigned."""
 
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncIterator, Iterable
+from contextlib import suppress
 from typing import Any
 
+from conclave.core.context.targets import located
+from conclave.core.identity.groups import Group
+from conclave.core.policy.rules import Policy
 from conclave.core.policy.store import PolicyStore
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.errors import InvalidRequest
-from conclave.system.access.grants.documents import grant_in
+from conclave.system.access.grants.documents import Header, grant_in
 from conclave.system.access.grants.levels import checked_path, doubt_about, object_at
-from conclave.system.access.holders import carries_grants
+from conclave.system.access.holders import GRANTS_OF, carries_grants
 from conclave.system.access.logins import Logins
 from conclave.system.access.people import person_of
 from conclave.system.access.reader import PIECE, Reader
@@ -34,27 +38,42 @@ async def listed(reader: Reader, path: str) -> dict[str, Any]:
 async def _rows(reader: Reader, path: str) -> AsyncIterator[dict[str, Any]]:
     logins, groups = await Logins.read(reader), reader.identities.groups
     async for login in cooperatively(logins, PIECE):
-        for row in _grants(reader, (name for name, _ in login.grants), path):
+        async for row in _grants(reader, (name for name, _ in login.grants), path):
             yield {"kind": "role", "name": login.name, "subject": login.path, "login": login.spelling} | row
     async for group_id in reader.ids("group", "groups"):
         head = groups.head(group_id)
-        rows = list(_grants(reader, head.policies, path)) if head and carries_grants(head) else []
-        group = groups.find(group_id) if rows and reader.may("groups", f"identity/group/id/{group_id}") else None
-        for member in await reader.groups(group.member_group_ids) if group else ():
-            for row in rows if group and member.id in group.member_group_ids else ():
-                yield {"kind": "group", "name": member.name, "subject": member.name, "login": ""} | row
-        for entity in filter(None, map(reader.entity, group.member_entity_ids if group else ())):
-            person = person_of(reader, logins, entity)
-            usable = ", ".join(each.spelling for each in person.logins if each.is_usable)
-            remark = "disabled" if entity.is_disabled else "" if usable else "has no login"
-            for row in rows:
-                about = {"kind": "person", "name": person.name, "subject": entity.id, "login": usable}
-                yield about | row | {"remark": row["remark"] or remark}
+        rows = [each async for each in _grants(reader, head.policies, path)] if head and carries_grants(head) else []
+        if rows and reader.may("groups", f"identity/group/id/{group_id}") and (group := groups.find(group_id)):
+            async for kind, name, subject, login_names, remark in _members(reader, logins, group):
+                about = {"kind": kind, "name": name, "subject": subject, "login": login_names}
+                for row in rows:
+                    yield about | row | {"remark": "; ".join(filter(None, (row["remark"], remark)))}
 
 
-def _grants(reader: Reader, policies: Iterable[str], path: str) -> Iterator[dict[str, Any]]:
-    for grant in filter(None, map(grant_in, map(PolicyStore.of(reader.view).read, policies))):
-        if (not path or grant.is_near(path)) and (policy := reader.policy(grant.name)):
+async def _members(reader: Reader, logins: Logins, group: Group) -> AsyncIterator[tuple[str, str, str, str, str]]:
+    """Yield the kind, name, subject, logins and remark of each member. A hidden member is not a deleted one."""
+    identities, entity_ids, group_ids = reader.identities, group.member_entity_ids, group.member_group_ids
+    if not any(map(identities.resolve_entity, entity_ids)) and not any(map(identities.groups.head, group_ids)):
+        yield "", (group.metadata or {}).get(GRANTS_OF, ""), "", "", f"the member of {group.name} was deleted"
+    for member in await reader.groups(group_ids):
+        if member.id in group_ids:
+            yield "group", member.name, member.name, "", ""
+    for entity in filter(None, map(reader.entity, entity_ids)):
+        person = person_of(reader, logins, entity)
+        kind = "application" if {each.kind for each in person.logins} == {"role"} else "person"
+        usable = ", ".join(each.spelling for each in person.logins if each.is_usable)
+        yield (
+            kind,
+            person.name,
+            entity.id,
+            usable,
+            "disabled" if entity.is_disabled else "" if usable else "has no login",
+        )
+
+
+async def _grants(reader: Reader, policies: Iterable[str], path: str) -> AsyncIterator[dict[str, Any]]:
+    async for grant in cooperatively(map(grant_in, map(PolicyStore.of(reader.view).read, policies)), PIECE):
+        if grant and (not path or grant.is_near(path)) and (policy := reader.policy(grant.name)):
             end_ns, header = policy.expires_ns, grant.header
             yield {
                 "level": header.level,
@@ -63,5 +82,15 @@ def _grants(reader: Reader, policies: Iterable[str], path: str) -> Iterator[dict
                 "expire_time": rfc3339(reader.ctx.to_wall(end_ns, reader.ctx.now_ns)) if end_ns else None,
                 "granted_by": header.by,
                 "policy": grant.name,
-                "remark": "edited by hand" if grant.is_edited else "",
+                "remark": "edited by hand" if grant.is_edited else await _engine_remark(reader, header, policy),
             }
+
+
+async def _engine_remark(reader: Reader, header: Header, policy: Policy) -> str:
+    """Return a remark unless a policy's first rule is still one of its level. An approval can leave out any of those."""
+    with suppress(InvalidRequest):
+        if located(reader.view, header.path)[1].mount:  # Otherwise `object_at` would search for a similar name.
+            paths = {each.path for each in (await object_at(reader, header.path)).rules(header.level)}
+            if policy.rules and policy.rules[0].path in paths:
+                return ""
+    return "its engine is gone, or needs other rules"

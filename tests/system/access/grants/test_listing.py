@@ -1,0 +1,67 @@
+"""The kinds and remarks of `sys/access/grants`, and expired grants in `sys/access/show`."""
+
+import pytest
+
+from tests.support.grants import add_user, grant, join, log_in, put_policy, rule
+
+STALE = "its engine is gone, or needs other rules"
+
+
+def listed(client, *fields):
+    return [tuple(row[each] for each in fields) for row in client.read("sys/access/grants").data["grants"]]
+
+
+def test_an_approle_is_an_application(vault):
+    vault.enable_auth("approle")
+    vault.write("auth/approle/role/shop", {})
+    vault.write("identity/entity", {"name": "newcomer"})
+    for name in ("shop", "alice", "newcomer"):
+        grant(vault, name, "read", "secret/shop/")
+
+    assert listed(vault, "kind", "name") == [("application", "shop"), ("person", "alice"), ("person", "newcomer")]
+
+
+@pytest.mark.parametrize(("kind", "who"), [("entity", "gone"), ("group", "@gone")])
+def test_the_grant_of_a_deleted_member_names_the_group_that_is_left(vault, kind, who):
+    vault.write(f"identity/{kind}", {"name": "gone"})
+    grant(vault, who, "read", "secret/shop/")
+
+    vault.delete(f"identity/{kind}/name/gone")
+
+    (left,) = vault.list("identity/group/name")
+    assert listed(vault, "name", "subject", "remark") == [("gone", "", f"the member of {left} was deleted")]
+
+
+def test_a_hidden_member_is_not_called_deleted(vault):
+    grant(vault, "alice", "read", "secret/shop/")
+    put_policy(vault, "auditor", rule("sys/policies/acl/*", "read list"), rule("identity/group/*", "read list"))
+    add_user(vault, "carol", "auditor")
+
+    assert listed(log_in(vault, "carol"), "remark") == []
+
+
+def test_a_grant_without_its_mount_has_a_remark(vault):
+    grant(vault, "alice", "read", "secret/shop/")
+
+    vault.delete("sys/mounts/secret")
+
+    assert listed(vault, "remark") == [(STALE,)]
+
+
+@pytest.mark.parametrize(("engine", "remark"), [("kv", STALE), ("transit", STALE), ("kv-v2", "")])
+def test_a_grant_has_a_remark_if_a_new_engine_needs_other_rules(vault, engine, remark):
+    grant(vault, "alice", "read", "secret/shop/")
+
+    vault.delete("sys/mounts/secret")
+    vault.mount(engine, "secret")
+
+    assert listed(vault, "remark") == [(remark,)]
+
+
+def test_an_approval_that_leaves_out_the_first_rule_of_its_level_has_no_remark(vault):
+    join(vault, "leads", "bob")
+    grant(vault, "alice", "write", "secret/shop/")
+
+    grant(vault, "alice", "manage", "secret/shop/", approval="leads")
+
+    assert listed(vault, "remark") == [("",), ("",)]

@@ -1,6 +1,7 @@
 """The commands for grants and members. `tests/system/access/grants/` has the server's part."""
 
 import json
+import re
 
 import pytest
 
@@ -38,3 +39,12 @@ def test_only_the_removal_of_a_grant_is_a_success(served):
         "Nothing had to change: leaver has no grant at two/lost/.",
         "Success! leaver loses the grant to read two/kept/.",
     ]
+
+
+@pytest.mark.parametrize("form", ["table", "csv"])
+def test_access_show_marks_an_expired_policy(shell, server, form):
+    person = {"name": "ada", "entity_id": "", "disabled": False, "logins": [], "groups": [], "tokens": [], "leases": []}
+    policies = [{"name": "grant-ada", "sources": ["group grants-ada"], "remark": "expired"}]
+    server.respond("GET /v1/sys/access/show?name=ada", body={"data": person | {"policies": policies}})
+
+    assert re.search("grant-ada.*expired", shell("access", "show", f"-format={form}", "ada").out)

@@ -13,7 +13,7 @@ _HOLDERS: Final = ("name", "kind", "login", "namespace", "access", "through", "a
 _SECTIONS: Final = {
     "logins": ("login", "type", "usable", "policies"),
     "groups": ("name", "type", "direct"),
-    "policies": ("name", "sources"),
+    "policies": ("name", "sources", "remark"),
     "tokens": ("accessor", "relation", "namespace", "policies", "expire_time"),
     "leases": ("lease_id", "expire_time"),
 }
@@ -28,6 +28,7 @@ _HELD: Final = (
     "namespace",
     "policies",
     "expire_time",
+    "remark",
 )
 
 
@@ -91,4 +92,4 @@ def show(call: Call) -> int:
 
 
 def _table(columns: tuple[str, ...], rows: list[dict[str, Any]]) -> str:
-    return rows_table([name for name in columns if any(row[name] not in ("", []) for row in rows)], rows)
+    return rows_table([name for name in columns if any(row.get(name, "") not in ("", []) for row in rows)], rows)

@@ -5,11 +5,13 @@ from typing import Any
 
 from msgspec import Raw
 
+from conclave.core.policy.store import PolicyStore
 from conclave.core.request.outcomes import json_text
 from conclave.core.routing.mounts import TOKEN_PATH
 from conclave.core.tokens.store import TokenRecord
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.engine import Operation
 from conclave.system.access.holders import holders_of, sources_of
 from conclave.system.access.logins import Login, Logins
 from conclave.system.access.namesakes import note_namesakes
@@ -47,7 +49,9 @@ async def described(reader: Reader, person: Person) -> dict[str, Any]:
         "groups": [
             {"name": each.name, "id": each.id, "type": each.type, "direct": each.id in direct} for each in groups
         ],
-        "policies": [{"name": name, "sources": sources[name]} for name in sorted(sources)],
+        "policies": [
+            {"name": name, "sources": sources[name], "remark": _remark(reader, name)} for name in sorted(sources)
+        ],
         "tokens": tokens,
         "leases": leases,
     }
@@ -63,6 +67,13 @@ async def _note_directory_groups(reader: Reader, person: Person) -> None:
             f"This leaves out the policies from {', '.join(groups[:SPELLINGS_SHOWN_MAX])} or other groups of the "
             "directory, because their members are not stored. Give policies to external groups instead."
         )
+
+
+def _remark(reader: Reader, policy: str) -> str:
+    """An expired policy stays assigned, but gives nothing."""
+    valid, stored = PolicyStore.of(reader.view), PolicyStore.of(reader.view, with_expired=True)
+    is_expired = not valid.exists(policy) and stored.exists(policy)
+    return "expired" if is_expired and reader.permits(f"sys/policies/acl/{policy}", Operation.READ) else ""
 
 
 def _login(login: Login) -> dict[str, Any]:

@@ -81,7 +81,7 @@ def test_a_token_keeps_the_policies_of_its_deleted_role_and_no_answer_has_the_ro
     found, shown, explained = who(vault), show(vault), explain(vault, name="approle/shop")
 
     assert names(found) == [("token", "root"), ("token", "shop")]
-    assert {"name": "reader", "sources": ["token"]} in shown["policies"]
+    assert {"name": "reader", "sources": ["token"], "remark": ""} in shown["policies"]
     assert (explained["allowed"], auth.accessor in explained["reason"]) == (True, True)
     assert "the-role-id" not in repr((found, shown, explained))
 

@@ -65,3 +65,12 @@ def test_an_approval_that_leaves_out_the_first_rule_of_its_level_has_no_remark(v
     grant(vault, "alice", "manage", "secret/shop/", approval="leads")
 
     assert listed(vault, "remark") == [("",), ("",)]
+
+
+def test_a_person_s_expired_grant_is_shown_as_expired(vault):
+    ended, kept = grant(vault, "alice", "read", "secret/shop/", ttl=60), grant(vault, "alice", "read", "secret/hr/")
+
+    vault.advance(61)
+
+    remarks = {it["name"]: it["remark"] for it in vault.read("sys/access/show", {"name": "alice"}).data["policies"]}
+    assert remarks == {ended["policy"]: "expired", kept["policy"]: "", "default": "", "of-alice": ""}

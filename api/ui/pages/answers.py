@@ -4,7 +4,7 @@ These routes search all entities, tokens or logs. So a page calls one only when 
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from starlette.responses import Response
@@ -14,7 +14,7 @@ from conclave.api.ui.addresses import address_of
 from conclave.api.ui.client import Permissions
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form, references
-from conclave.api.ui.navigation import AUDIT_SEARCH, PEOPLE, PERSON, WHO
+from conclave.api.ui.navigation import AUDIT_SEARCH, PEOPLE, PERSON, POLICIES, WHO
 from conclave.formats.spreadsheet import csv_lines
 from conclave.sdk.engine import PLACEHOLDER, compile_pattern
 from conclave.sdk.errors import InvalidRequest
@@ -60,6 +60,13 @@ async def ask(ctx: PageContext, path: str, fields: Mapping[str, Any]) -> Answer:
     except InvalidRequest as error:
         return Answer(error=filters.message(error))
     return Answer(reply.data, [each for each in reply.warnings if each not in reply.data.get("incomplete", ())])
+
+
+async def grants_of(ctx: PageContext, subjects: Container[str]) -> list[dict[str, Any]]:
+    """Return the grants of some entity ids, group names and paths of roles; none if the token may not list them."""
+    may_list = (await ctx.api.permissions([POLICIES])).allows(POLICIES, "list")
+    found = await ctx.api.try_read("sys/access/grants") if may_list else None
+    return [each for each in found["grants"] if each["subject"] in subjects] if found else []
 
 
 async def download(answer: Answer, name: str) -> Response:

@@ -6,6 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from conclave.api.ui.client import PAGE_NAMES
+from tests.support.harness import wait_until
 from tests.support.ui import confirmed, links_of, text_of
 
 pytestmark = pytest.mark.servers
@@ -195,3 +197,50 @@ def test_the_grant_of_a_deleted_member_has_a_remark_and_no_button(site, admin, s
 
     assert re.search(f"{shop.group} read The member of grants-\\S+ was deleted. Here", text)
     assert "Remove" not in text
+
+
+def test_the_pages_of_a_person_and_of_a_group_show_grants_instead_of_their_records(site, admin, shop):
+    leads = site.write("identity/group", name=site.name("leads"))["data"]["name"]
+    site.write("sys/access/grant", name=shop.name, level="write", path=f"{shop.mount}/own/")
+    site.write("sys/access/grant", group=shop.group, level="read", path=shop.folder, approval=leads, ttl="4h")
+    site.write("sys/access/grant", group=leads, level="read", path=f"{shop.mount}/other/")
+    terms = f"read after an approval by {leads} Expires in [34] hours"
+
+    own, group = admin.get(f"sys/access/show?name={shop.name}"), admin.get(f"identity/group/name/{shop.group}")
+
+    assert re.search(f"Grants 2 .*/own/ write {shop.folder} through the group {shop.group} {terms}", text_of(own))
+    assert "is in 1 group." in text_of(own)
+    assert re.search(f"Grants 1 Where Level {shop.folder} {terms}", text_of(group))
+    for page in (own, group):
+        assert f"/ui/{shop.page}" in links_of(page)
+        assert not re.search(f"grants?-({shop.name}|{shop.group})", text_of(page))
+
+
+def test_a_token_that_may_not_list_grants_sees_their_records(site, person, shop):
+    site.write("sys/access/grant", group=shop.group, level="read", path=shop.folder)
+    paths = ("identity/*", "auth/*", "sys/access/show")
+    visitor = person(site.token("".join(f'path "{each}" {{ capabilities = ["read", "list"] }}\n' for each in paths)))
+
+    assert f"grant-{shop.group}" in text_of(visitor.get(f"sys/access/show?name={shop.name}"))
+    assert f"grants-{shop.group}" in text_of(visitor.get(f"identity/group/name/{shop.group}"))
+
+
+def test_a_person_s_page_says_that_a_grant_has_expired(site, admin, shop):
+    policy = site.write("sys/access/grant", name=shop.name, level="read", path=shop.folder, ttl=1)["data"]["policy"]
+
+    wait_until(lambda: shop.status() == 403, "the grant expires")
+
+    assert f"{policy} (expired)" in text_of(admin.get(f"sys/access/show?name={shop.name}"))
+
+
+def test_the_list_of_groups_skips_more_than_a_page_of_those_that_hold_grants(site, admin):
+    namespace = site.name("team")
+    site.write(f"sys/namespaces/{namespace}")
+    for name in ("admins", "staff", *(f"grants-{number}" for number in range(PAGE_NAMES + 1))):
+        site.write(f"{namespace}/identity/group", name=name)
+
+    page = admin.get(f"identity/group/id/?namespace={namespace}")
+
+    assert re.findall("admins|staff|grants-", text_of(page)) == ["admins", "staff"]
+    (address,) = [each for each in links_of(page) if "find=grants-" in each]
+    assert "grants-0" in text_of(admin.get(site.address + address))

@@ -6,6 +6,7 @@ names.
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from itertools import takewhile
 from typing import Any, Final, NamedTuple
 
 from starlette.responses import Response
@@ -25,6 +26,7 @@ from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
 from conclave.sdk.fields.descriptions import Field
 from conclave.sdk.fields.marks import ENTITIES, GROUPS, Reference
+from conclave.sdk.names import GRANT_GROUPS
 
 _MOUNT: Final = Mount("identity/", "identity")
 _NAME: Final = Field("name", description="Unique in this namespace, regardless of case.", is_required=True)
@@ -97,6 +99,9 @@ async def list_records(ctx: PageContext) -> Response:
     if kind is ENTITY and permissions.allows(PERSON, "read") and not _list_address(ctx, kind, permissions):
         return ctx.redirect(ctx.url(PERSON))
     found = await summaries_of(ctx, kind, after=after, search=wanted)
+    plain = list(takewhile(lambda each: not each[1]["name"].lower().startswith(GRANT_GROUPS), found))
+    if skips_grants := kind is GROUP and not wanted and plain != found:  # They can fill many pages. "~" sorts last.
+        found = plain + await summaries_of(ctx, kind, after=f"{GRANT_GROUPS}~")
     shown = found[:PAGE_NAMES]
     permissions = await ctx.api.permissions([kind.path, PERSON, *(path for path, _ in shown)])
     return ctx.render(
@@ -105,6 +110,7 @@ async def list_records(ctx: PageContext) -> Response:
         rows=[(each, aliases_of(each), answers.identity_address(ctx, permissions, path)) for path, each in shown],
         typed_address=answers.person_address(ctx, permissions, wanted if kind is ENTITY else ""),
         next_after=shown[-1][1].get("sort_key", shown[-1][1]["name"]) if len(found) > PAGE_NAMES else "",
+        skips_grants=skips_grants,
         has_records=bool(shown or wanted or after),
         has_overview=await ctx.mounts.at(_MOUNT.path) is not None,
         can_create=permissions.allows(kind.path, "update"),

@@ -26,12 +26,8 @@ async def show_person(ctx: PageContext) -> Response:
     person, grants = answer.data, []
     policies = [each["name"] for each in person.get("policies", ())]
     if any(each.startswith(GRANT_POLICIES) for each in policies):
-        subjects = {
-            person["entity_id"],
-            *(it["name"] for it in person["groups"]),
-            *(it["path"] for it in person["logins"]),
-        }
-        grants = await answers.grants_of(ctx, subjects - {""})
+        others = {it["name"] for it in person["groups"]} | {it["path"] for it in person["logins"]}
+        grants = await answers.grants_of(ctx, {person["entity_id"], *others} - {""})
     policies = sorted(set(policies).difference(each["policy"] for each in grants))
     links = await related.policy_links(ctx, await ctx.api.permissions(related.policy_paths(policies)), policies)
     return ctx.render(

@@ -2,10 +2,10 @@
 
 from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
+from itertools import product
 from typing import Any
 
 from conclave.core.context.targets import located
-from conclave.core.identity.groups import Group
 from conclave.core.policy.rules import Policy
 from conclave.core.policy.store import PolicyStore
 from conclave.formats.timestamps import rfc3339
@@ -43,32 +43,21 @@ async def _rows(reader: Reader, path: str) -> AsyncIterator[dict[str, Any]]:
     async for group_id in reader.ids("group", "groups"):
         head = groups.head(group_id)
         rows = [each async for each in _grants(reader, head.policies, path)] if head and carries_grants(head) else []
-        if rows and reader.may("groups", f"identity/group/id/{group_id}") and (group := groups.find(group_id)):
-            async for kind, name, subject, login_names, remark in _members(reader, logins, group):
-                about = {"kind": kind, "name": name, "subject": subject, "login": login_names}
-                for row in rows:
-                    yield about | row | {"remark": "; ".join(filter(None, (row["remark"], remark)))}
-
-
-async def _members(reader: Reader, logins: Logins, group: Group) -> AsyncIterator[tuple[str, str, str, str, str]]:
-    """Yield the kind, name, subject, logins and remark of each member. A hidden member is not a deleted one."""
-    identities, entity_ids, group_ids = reader.identities, group.member_entity_ids, group.member_group_ids
-    if not any(map(identities.resolve_entity, entity_ids)) and not any(map(identities.groups.head, group_ids)):
-        yield "", (group.metadata or {}).get(GRANTS_OF, ""), "", "", f"the member of {group.name} was deleted"
-    for member in await reader.groups(group_ids):
-        if member.id in group_ids:
-            yield "group", member.name, member.name, "", ""
-    for entity in filter(None, map(reader.entity, entity_ids)):
-        person = person_of(reader, logins, entity)
-        kind = "application" if {each.kind for each in person.logins} == {"role"} else "person"
-        usable = ", ".join(each.spelling for each in person.logins if each.is_usable)
-        yield (
-            kind,
-            person.name,
-            entity.id,
-            usable,
-            "disabled" if entity.is_disabled else "" if usable else "has no login",
-        )
+        if not (rows and reader.may("groups", f"identity/group/id/{group_id}") and (group := groups.find(group_id))):
+            continue
+        entity_ids, group_ids = group.member_entity_ids, group.member_group_ids
+        members = [("group", it.name, it.name, "", "") for it in await reader.groups(group_ids) if it.id in group_ids]
+        for entity in filter(None, map(reader.entity, entity_ids)):
+            person = person_of(reader, logins, entity)
+            kind = "application" if {each.kind for each in person.logins} == {"role"} else "person"
+            usable = ", ".join(each.spelling for each in person.logins if each.is_usable)
+            remark = "disabled" if entity.is_disabled else "" if usable else "has no login"
+            members.append((kind, person.name, entity.id, usable, remark))
+        if not any([*map(reader.identities.resolve_entity, entity_ids), *map(groups.head, group_ids)]):
+            members = [("", (group.metadata or {})[GRANTS_OF], "", "", f"the member of {group.name} was deleted")]
+        for (kind, name, subject, usable, remark), row in product(members, rows):
+            about = {"kind": kind, "name": name, "subject": subject, "login": usable}
+            yield about | row | {"remark": "; ".join(filter(None, (row["remark"], remark)))}
 
 
 async def _grants(reader: Reader, policies: Iterable[str], path: str) -> AsyncIterator[dict[str, Any]]:

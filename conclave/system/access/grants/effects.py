@@ -138,11 +138,20 @@ class Difference(Comparison):
         return None
 
     def wider_rules(self, own: Rule, grants: Mapping[str, Grant]) -> Iterator[tuple[Grant, Rule]]:
-        """Yield the rules of these grants that a new rule would override, each as it must be repeated."""
-        for wider in self.covering(examples(own.path)[0], is_before=True)[:1]:
+        """Yield the rules of these grants that a new rule would override, each as it must be repeated.
+
+        That includes a plain rule which adds nothing to the deciding one, because the deciding one may end first.
+        """
+        found = self.covering(examples(own.path)[0], is_before=True)
+        plain = (each for each in found[1:] if each.permissions.only_grants)
+        for wider in (
+            *found[:1],
+            *(it for it in plain if it.permissions.capabilities <= found[0].permissions.capabilities),
+        ):
             for grant in filter(None, (grants.get(each.policy) for each in wider.permissions.sources)):
                 for rule in grant.stored.parsed.rules if grant.stored else ():
-                    if rule.path in wider.written and (rule.control_group or rule.capabilities - own.capabilities):
+                    is_needed = wider.permissions.control_group or rule.capabilities - own.capabilities
+                    if rule.path in wider.written and is_needed:
                         yield grant, structs.replace(rule, path=own.path)
 
     async def narrower_rules(self, own: Rule, grants: Container[str]) -> AsyncIterator[tuple[str, Rule]]:

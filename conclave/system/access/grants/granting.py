@@ -3,6 +3,7 @@
 import re
 from collections import defaultdict
 from collections.abc import Container, Mapping, Sequence
+from itertools import starmap
 from typing import Any, Final
 
 from msgspec import structs
@@ -32,6 +33,9 @@ from conclave.system.access.reader import PIECE, Reader, Unrestricted
 CHECKS_MAX: Final = 50_000
 """Limit of a grant's rules times its different holders. A template can cause a repeat for each holder."""
 _ONE_ROUTE: Final = "An exception covers only the route that it names. One for data/ does not stop delete/ or destroy/."
+_APPROVAL_FIRST: Final = (
+    "A grant takes no right away. Remove that access, and grant this. A wider grant afterwards keeps the approval"
+)
 _LATER_NS: Final = 60 * 10**9
 """By so much a repeat outlives its cause, whose lifetime starts only with the last write."""
 
@@ -90,7 +94,7 @@ class Change:
             known, cases = len(wider), await self._cases(subject, rules, [each.name for each in wider])
             whole, *wider = await self._with_repeats(grant, end_ns, cases)
         await self._check(cases, whole.policy, {each.name: each.policy for each in wider})
-        self.writes = [*subject.assignment(self._ctx, [name]), *self._rewriting(wider)]
+        self.writes = [*subject.assignment(self._ctx, [name]), *reversed(self._rewriting(wider))]
         self.writes += _writing(name, whole.text, stored, ttl_seconds)
         if approvers:
             await self._let_approve(approvers, grant.approvers_policy, ttl_seconds)
@@ -125,10 +129,7 @@ class Change:
                 self._report.note(await doubt_about(self._reader, found))
             paths = sorted({each.header.path for each in held})
             self._report.note(f"The grants of {subject.name} are at {', '.join(paths[:10])}." * bool(paths))
-        ending = {each.name for each in gone if not self._is_borrowed(each)}
-        others = (each async for each in cooperatively(every, PIECE) if each.name not in names)
-        kept = (each.without_repeats(lambda it: it in ending or not self._store.exists(it)) async for each in others)
-        wider = [each async for each in kept if each.is_edited]
+        wider = await self._without_repeats(every, gone)
         replaced = {each.name: each.policy for each in wider} | {each: Policy(each, ()) for each in names}
         for case in await self._cases(subject, rules, [each.name for each in wider]):
             await self._note_removal(case, replaced, rules)
@@ -150,10 +151,10 @@ class Change:
 
     def _grant_named(self, name: str) -> Grant | None:
         """Return a grant that nobody has edited."""
-        if name not in self._grants:
-            grant = grant_in(self._store.read(name)) if name.startswith(GRANT_POLICIES) else None
+        if name not in self._grants and name.startswith(GRANT_POLICIES):
+            grant = grant_in(self._store.read(name))
             self._grants[name] = grant if grant and not grant.is_edited else None
-        return self._grants[name]
+        return self._grants.get(name)
 
     async def _cases(self, subject: Subject, rules: Sequence[Rule], rewritten: Container[str] = ()) -> list[Case]:
         """Return the subject's holders, and those of the grants that get or lose a repeat."""
@@ -169,23 +170,28 @@ class Change:
 
     def _guarded(self, found: Object, rules: list[Rule], own: Case, approvers: str) -> list[Rule]:
         """Return rules that need an approval. They leave out what the subject may do without one, and so keep it."""
-        acl, guarded = own.acl(), []
+        acl, guarded, kept = own.acl(), [], set[str]()
         descriptions = [found.rule_path(each) for each in found.kind.descriptions]
         given = {each.path: each for each in rules}
         for highest in found.all_rules:
             rule = given.get(highest.path, Rule(highest.path, frozenset()))
             unguarded = {*LISTINGS, "subscribe", *["read"] * (rule.path in descriptions)}
-            free = Difference(self._reader, acl, acl).rights(acl, examples(rule.path)[0]).keys() - unguarded
+            rights = Difference(self._reader, acl, acl).rights(acl, examples(rule.path)[0])
+            free = {each for each in rights if not each.endswith(" with approval")} - unguarded
             controlled = tuple(sorted(highest.capabilities - unguarded - free))
             group = (
                 ControlGroup((Factor("", controlled, (approvers,), 1),), TTL_SECONDS_DEFAULT) if controlled else None
             )
+            kept |= rule.capabilities & free
             if rule.capabilities - free or not free:
                 guarded.append(structs.replace(rule, capabilities=rule.capabilities - free, control_group=group))
+        by = "".join(f", by {named(each)}" for each in acl.covering(examples(rules[0].path)[0])[:1])
         if not any(each.capabilities.intersection(it.capabilities) for each in guarded for it in _factors(each)):
-            raise InvalidRequest(
-                f"{own.who} needs no approval for this, by {named(acl.covering(examples(rules[0].path)[0])[0])}, and a "
-                "grant takes no right away. Remove that access, and grant this. A wider grant afterwards keeps the approval"
+            raise InvalidRequest(f"{own.who} needs no approval for this{by}. {_APPROVAL_FIRST}")
+        if kept:
+            self._report.note(
+                f"{own.who} still needs no approval to {', '.join(sorted(kept))}{by}. "
+                "This grant leaves that out, so repeat it when that access ends."
             )
         return guarded
 
@@ -193,25 +199,49 @@ class Change:
         """Return a grant, and the wider ones that change. No grant may hide another; see `effects.py`."""
         policy, repeats = grant.policy, defaultdict[str, list[tuple[str, Rule]]](list, {grant.name: []})
         above = {name: each for name, each in self._grants.items() if each and each.header.path != self._path}
-        ends = {name: each.stored.expires_ns for name, each in above.items() if each.stored} | {grant.name: end_ns}
-
-        def add(name: str, cause: str, rule: Rule) -> None:
-            """A repeated approval never expires, because a step of the clock must not lift it."""
-            last_ns = 0 if rule.control_group else self._ctx.to_wall(ends.get(cause, 0), self._ctx.now_ns)
-            repeats[name].append((cause, structs.replace(rule, expires_ns=last_ns and last_ns + _LATER_NS)))
-
+        guarded: set[str] = set()  # the paths with a repeated approval
         for case in cases:
             difference = Difference(self._reader, case.acl(), case.acl({grant.name: policy}, [grant.name]))
             async for own in cooperatively(policy.rules, 1):
                 if case.is_included:
-                    async for cause, rule in difference.narrower_rules(own, above):
-                        add(grant.name, cause, rule)
+                    async for name, rule in difference.narrower_rules(own, above):
+                        # Repeats at one path must end together. A plain one that stayed would lift an approval.
+                        causes = it.causes_at(rule.path) if (it := self._grant_named(name)) else []
+                        guarded.update([rule.path] * bool(causes and it and it.header.approval))
+                        repeats[grant.name] += [(each, rule) for each in causes or [name]]
                 for wider, rule in difference.wider_rules(own, above):
-                    add(wider.name, grant.name, rule)
+                    guarded.update([rule.path] * bool(rule.control_group))
+                    repeats[wider.name].append((grant.name, rule))
+
+        def ending(cause: str, rule: Rule) -> tuple[str, Rule]:
+            """No repeat expires beside a repeated approval, because a step of the clock must not lift that."""
+            stored = it.stored if (it := self._grant_named(cause)) else None
+            last_ns = 0 if rule.path in guarded else end_ns if cause == grant.name else stored and stored.expires_ns
+            last_ns = self._ctx.to_wall(last_ns, self._ctx.now_ns) + _LATER_NS if last_ns else 0
+            return cause, structs.replace(rule, expires_ns=last_ns)
+
         own_grant, *others = (
-            above.get(name, grant).without_repeats(grant.name.__eq__).repeating(each) for name, each in repeats.items()
+            above.get(name, grant).without_repeats(grant.name.__eq__).repeating(starmap(ending, each))
+            for name, each in repeats.items()
         )
         return [own_grant, *(each for each in others if each.is_edited)]
+
+    async def _without_repeats(self, every: Sequence[Grant], gone: Sequence[Grant]) -> list[Grant]:
+        """Return the grants that lose repeats, because their causes end now or have expired."""
+        ending = {each.name for each in gone if not self._is_borrowed(each)}
+        edited = [it.text for name, each in self._grants.items() if not each and (it := self._store.read(name))]
+
+        def cleaned(grant: Grant) -> Grant:
+            """An edited grant keeps its repeats, so an approval beside them must stay."""
+            texts = edited if grant.header.approval else []
+            return grant.without_repeats(
+                lambda cause: (
+                    (cause in ending or not self._store.exists(cause)) and not any(cause in it for it in texts)
+                )
+            )
+
+        kept = (cleaned(each) async for each in cooperatively(every, PIECE) if each not in gone)
+        return [each async for each in kept if each.is_edited]
 
     async def _check(self, cases: list[Case], new: Policy, wider: Mapping[str, Policy]) -> None:
         """Report what a new policy does; raise `InvalidRequest` if that is more or less than it says."""
@@ -224,7 +254,8 @@ class Change:
             rows, paths = await difference.listed(own * case.is_included)
             async for path in cooperatively(paths, 1):
                 if guard := difference.lifted(path):
-                    raise _refusal(f"for {case.who}, it would lift {named(guard, new.name)}, which restricts access")
+                    at = difference.covering(path)[0].path
+                    raise _refusal(f"for {case.who}, it would lift {named(guard, new.name)}, which restricts {at}")
             _refuse_losses(difference, rows, f"{case.who} would lose")
             others = {it: Policy(it, ()) for it in case.holder.policies if it != new.name and self._grant_named(it)}
             if others and case.is_included:
@@ -240,9 +271,11 @@ class Change:
                     rule, place = difference.covering(path)[0], re.sub(r"\*(/\*)+$", "*", pattern_of(path))
                     text = f"{named(rule, new.name)} {missing} at {place} for"
                     if case.is_subject and rule.path == place == own[0]:
-                        raise _refusal(f"{text} {case.who}")
+                        raise _refusal(f"{text} {case.who}. Remove or change that policy first")
                     self._report.note_about(case, f"Exception: {text}")
-                    if "/data/" in place and not any(self._grant_named(it.policy) for it in rule.permissions.sources):
+                    if any(self._grant_named(it.policy) for it in rule.permissions.sources):
+                        self._report.note("An exception by a grant ends with that grant.")
+                    elif "/data/" in place:
                         self._report.note(_ONE_ROUTE)
             self._report.add(case, rows)
 
@@ -267,6 +300,8 @@ class Change:
         difference = Difference(self._reader, case.acl(), after)
         rows, paths = await difference.listed([each.path for each in rules] * case.is_included)
         self._report.add(case, rows)
+        if any(capability_of(each) in row["gains"] for row in rows for each in row["loses"]):
+            self._report.note_about(case, "Warning: a wider rule then applies without the approval, to")
         async for path in cooperatively(paths * case.is_included, 1):
             if rights := difference.rights(after, path).keys() - {"subscribe"}:
                 for source in difference.covering(path + "/" * (rights <= LISTINGS))[0].permissions.sources:
@@ -298,8 +333,9 @@ class Change:
         return [*writes, fixed(Write(policy_path(grant.name)))]
 
     def _rewriting(self, grants: Sequence[Grant]) -> list[Planned]:
+        """Return the writes, those of approvals last. At no moment may a plain repeat stand without the guarded one."""
         writes = []
-        for grant in grants:
+        for grant in sorted(grants, key=lambda each: bool(each.header.approval)):
             assert grant.stored is not None, "it was read"
             end_ns = grant.stored.expires_ns and self._ctx.to_wall(grant.stored.expires_ns, self._ctx.now_ns)
             fields = {"policy": grant.text, "cas": grant.stored.version} | (
@@ -320,10 +356,11 @@ def _refuse_losses(difference: Difference, rows: Sequence[Mapping[str, Any]], st
     for row in rows:
         if row["loses"]:
             path = examples(row["path"])[0] + "/" * (row["loses"][0] in LISTINGS)
+            is_guarded = any(capability_of(each) in map(capability_of, row["loses"]) for each in row["gains"])
             raise _refusal(
                 f"{start} {', '.join(row['loses'])} at {row['path']}, because a narrower rule replaces "
                 f"{named(difference.covering(path, is_before=True)[0])}. "
-                "Grant a level that includes this, leave them out, or change that policy"
+                + (_APPROVAL_FIRST if is_guarded else "Grant a level that includes this, or change that policy")
             )
 
 

@@ -58,7 +58,7 @@ def test_a_grant_to_a_shared_role_is_found_at_the_role(vault, alice):
 def test_a_dry_run_is_marked_and_logs_no_write(vault):
     join(vault, "payments", "bob", dry_run=True)
 
-    assert found(vault, "sys/access/", "detail") == [("Dry run: bob is a member of payments.",)]
+    assert found(vault, "sys/access/", "detail") == [("Dry run: bob is a member of the new group payments.",)]
     assert found(vault, "identity/", "path") == []
 
 
@@ -98,7 +98,7 @@ def test_a_write_in_a_namespace_is_found_there(vault):
     join(team, "payments", "erin")
 
     assert found(vault, f"team/{GROUP}", "path") == [(f"team/{GROUP}",)] * 2
-    assert found(vault, "team/sys/access/", "detail") == [("erin is a member of payments.",)]
+    assert found(vault, "team/sys/access/", "detail") == [("erin is a member of the new group payments.",)]
 
 
 def test_a_rejected_write_is_logged_as_failed(vault, monkeypatch):

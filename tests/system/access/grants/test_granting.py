@@ -297,8 +297,9 @@ def test_a_reader_can_get_writes_that_need_an_approval(vault, alice):
     join(vault, "leads", "bob")
     grant(vault, "alice", "read", "secret/shop/")
 
-    grant(vault, "alice", "write", "secret/shop/prod/", approval="leads")
+    notes = grant(vault, "alice", "write", "secret/shop/prod/", approval="leads")["notes"]
 
+    assert any("still needs no approval to read, by" in each for each in notes)
     assert [tried(alice, each, "shop/prod/db") for each in ("read", "put")] == ["yes", "approval"]
     refused(vault, "needs no approval", "alice", "read", "secret/shop/dev/", approval="leads")
 
@@ -313,6 +314,45 @@ def test_a_wider_grant_needs_the_approval_for_each_change_below_it(vault, alice,
 
     assert {tried(alice, each, "shop/prod/db") for each in TRIES if each != "describe"} == {"approval"}
     assert allowed(alice, "shop/db") == set(TRIES)
+
+
+@pytest.mark.parametrize("is_wider_last", [True, False])
+@pytest.mark.parametrize("end", ["removal", "expiry", "edit"])
+def test_an_approval_outlives_another_s_grant_below_it(vault, alice, is_wider_last, end):
+    join(vault, "leads", "bob")
+    for name in ("alice", "bob"):
+        join(vault, "staff", name)
+    grant(vault, "@staff", "read", "secret/shop/prod/", approval="leads")
+    wider = "" if is_wider_last else grant(vault, "@staff", "write", "secret/shop/")["policy"]
+    grant(vault, "bob", "manage", "secret/shop/prod/db", approval="leads", ttl="60s")
+    wider = wider or grant(vault, "@staff", "write", "secret/shop/")["policy"]
+
+    if end == "edit":
+        put_policy(vault, wider, records(vault)[0][wider], "# ours now\n")
+    vault.advance(200 if end == "expiry" else 0)
+    assert tried(alice, "put", "shop/prod/db") == "approval"
+    remove(vault, "bob", "secret/shop/prod/db")
+
+    assert [tried(alice, each, "shop/prod/db") for each in ("read", "put")] == ["approval"] * 2
+
+
+def test_a_grant_stays_whole_when_one_between_it_and_a_narrower_one_ends(vault, alice):
+    for level, path in (("manage", "shop/"), ("manage", "shop/prod/"), ("read", "shop/prod/db")):
+        grant(vault, "alice", level, f"secret/{path}")
+
+    remove(vault, "alice", "secret/shop/prod/")
+
+    assert allowed(alice, "shop/prod/db") == set(TRIES)
+
+
+def test_the_removal_of_an_approval_warns_if_a_wider_grant_remains(vault):
+    join(vault, "leads", "bob")
+    grant(vault, "alice", "read", "secret/shop/prod/", approval="leads")
+    grant(vault, "alice", "read", "secret/shop/")
+
+    notes = remove(vault, "alice", "secret/shop/prod/")["notes"]
+
+    assert "Warning: a wider rule then applies without the approval, to alice." in notes
 
 
 def test_a_member_with_an_approval_cannot_destroy_by_a_grant_of_the_group(vault, alice, bob):

@@ -55,8 +55,8 @@ class Given(NamedTuple):
 class World:
     """Its people are in the root namespace or in `team/`, and its secrets there or in `team/`."""
 
-    def __init__(self, root, seed):
-        self.random = Random(seed)
+    def __init__(self, root, seed, rules_max=2):
+        self.random, self.rules_max = Random(seed), rules_max
         root.write("sys/namespaces/team")
         team = root.in_namespace("team")
         self.vault, self.mount = (team if seed % 3 == 1 else root), "team/secret/" if seed % 3 == 2 else "secret/"
@@ -83,7 +83,7 @@ class World:
 
     def _hand_written(self, name, people):
         texts = ["# by hand\n"]
-        for path in self.random.sample(RULE_PATHS, self.random.choice((0, 1, 1, 2))):
+        for path in self.random.sample(RULE_PATHS, min(self.random.choice((0, 1, 1, 2)), self.rules_max)):
             capabilities = self.random.choice(CAPABILITIES)
             approvers = "leads" if capabilities != "deny" and self.random.random() < 0.25 else ""
             texts.append(rule(self.mount + path, capabilities, approvers))
@@ -159,7 +159,7 @@ def play(seed):
             remove(vault, given.who, world.mount + given.place)
             del live[given]
             now = world.results()
-            assert all(now[key] == "yes" for keys in live.values() for key in keys), f"removing {given} harms others"
+            assert not [key for keys in live.values() for key in keys if now[key] != "yes"], f"removing {given} harms"
         assert now == initial
         assert records(vault) == first
     return counts
@@ -168,3 +168,35 @@ def play(seed):
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_grant_gives_its_level_and_nothing_else_and_its_removal_restores_all(seed):
     assert sum(play(each)["given"] for each in range(seed, seed + 3)) > 3
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_an_approval_holds_through_all_other_grants_removals_and_expiries(seed):
+    places = ["", "shop/", "shop/prod/", "shop/prod/eu/", "shop/prod/db", "shop/prod/eu/db"]
+    with Server() as root:
+        world = World(root, seed, rules_max=0)
+        vault, random, guarded, lasting = world.vault, world.random, {}, {}
+        for step in range(20):
+            has_approval = random.random() < (0.9 if step < 4 else 0.2)
+            place = random.choice(places[1:] if has_approval else places[:2] + places)
+            given = Given(random.choice(sorted(world.members)), random.choice(LEVELS), place, "leads" * has_approval)
+            ttl = random.choice(("", "", "1h"))
+            if step > 5 and guarded and random.random() < 0.4:
+                gone = random.choice(sorted(guarded))
+                remove(vault, gone.who, world.mount + gone.place)
+                del guarded[gone], lasting[gone]
+            elif step == 12:
+                vault.advance(4000)
+                guarded = {each: keys for each, keys in guarded.items() if lasting[each]}
+            elif all((each.who, each.place) != (given.who, given.place) for each in guarded):
+                try:
+                    grant(vault, given.who, given.level, world.mount + place, approval=given.approval, ttl=ttl or 0)
+                except InvalidRequest:
+                    continue
+                guarded[given], lasting[given] = None, not ttl
+            now = world.results()
+            for each, keys in guarded.items():
+                if keys is None:
+                    meant = (it for it in now if it[0] in world.members[each.who] and each.covers("read", it[2]))
+                    guarded[each] = [it for it in meant if each.approval and it[1] != "describe" and now[it] != "yes"]
+                assert not [it for it in guarded[each] if now[it] == "yes"], f"step {step} lifts {each}"

@@ -48,3 +48,13 @@ def test_access_show_marks_an_expired_policy(shell, server, form):
     server.respond("GET /v1/sys/access/show?name=ada", body={"data": person | {"policies": policies}})
 
     assert re.search("grant-ada.*expired", shell("access", "show", f"-format={form}", "ada").out)
+
+
+@pytest.mark.servers
+def test_a_wrapped_request_gives_no_grant(served):
+    served("write", "identity/entity", "name=wrapped")
+
+    run = served("access", "grant", "-yes", "-wrap-ttl=1m", "wrapped", "read", "two/wrapped/")
+
+    assert (run.code, "do not wrap it" in run.err) == (2, True)
+    assert "two/wrapped/" not in served("access", "grants").out

@@ -46,6 +46,7 @@ def _subject(who):
 
 def grant(client, who, level, path, **fields):
     """Give a grant. A group's name starts with "@"."""
+    fields = {name: value for name, value in fields.items() if value != ""}
     return client.write("sys/access/grant", {**_subject(who), "level": level, "path": path, **fields}).data
 
 

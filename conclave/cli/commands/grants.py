@@ -39,7 +39,9 @@ def grant(call: Call) -> int:
     $ conclave access grant -group=payments read secret/shop/prod/ -approval=leads
     $ conclave access grant shop use database/roles/orders
     """
-    fields = _subject(call, 2) | {"level": call.arguments[-2], "approval": call.flags.text("approval")}
+    fields = _subject(call, 2) | {"level": call.arguments[-2]}
+    if approval := call.flags.text("approval"):
+        fields["approval"] = approval
     if call.flags.is_given("ttl"):
         fields["ttl"] = f"{call.flags.integer('ttl')}ns"
     return _change(call, "grant", fields)
@@ -79,13 +81,13 @@ def list_grants(call: Call) -> int:
 def add_member(call: Call) -> int:
     """Add a person, an application or a provider's group to a group.
 
-    It asks only if the member would lose a right, or get around a denial or an approval.
+    It asks only if the member would lose a right, or get around a denial or an approval, or if it cannot check that.
 
     $ conclave group add-member payments alice
     $ conclave group add-member -create -provider=oidc payments team-payments
     """
     fields = _member(call) | {"create": call.flags.boolean("create")}
-    return _change(call, "add-member", fields, lambda answer: bool(answer["notes"]))
+    return _change(call, "add-member", fields, lambda it: bool(it["notes"] or it["incomplete"] != it["caveats"]))
 
 
 @command("group remove-member [options] GROUP NAME", _PROVIDER, *_ASKING, arguments=(2, 2), has_trailing_flags=True)
@@ -117,12 +119,11 @@ def _change(call: Call, verb: str, fields: dict[str, Any], asks: Callable[[dict[
         if not (is_dry or call.flags.boolean(YES.name)):
             answer = ask(call, "POST", f"sys/access/{verb}", fields | {"dry_run": True})
             if is_shown := answer["changed"] and asks(answer):
-                call.confirm([*_details(answer), "Then " + answer["summary"].removeprefix("Dry run: ")])
+                call.confirm([*_details(answer), answer["summary"].replace("Dry run: ", "Result: ", 1)])
         answer = ask(call, "POST", f"sys/access/{verb}", fields | {"dry_run": is_dry})
     if not show_document(call, record(**answer)):
         # A removal that finds no grant still changes records if it drops expired ones.
-        success = "" if answer["summary"].startswith(f"{answer['name']} has no grant at ") else "Success! "
-        start = "" if is_dry else success if answer["changed"] else "Nothing had to change: "
+        start = "Success! " * (answer["changed"] and not is_dry and " has no grant at " not in answer["summary"])
         call.out("\n".join([*([] if is_shown else _details(answer)), start + printable(answer["summary"])]))
     return EXIT_OK
 

@@ -74,6 +74,8 @@ class GrantOperations:
         _require(ctx, f"sys/policies/acl/{GRANT_POLICIES}", Operation.UPDATE, policy="", cas=-1)
         if body.ttl is not None and body.ttl <= 0:
             raise InvalidRequest("ttl must be at least one second")
+        if ctx.request.parameters().get("approval") is not None and not body.approval.strip():
+            raise InvalidRequest("approval must not be empty; name a group, or leave the field out")
         return await self._change(ctx, body)
 
     @_changing("access/remove", RemoveGrant)
@@ -102,6 +104,8 @@ class GrantOperations:
         """Wait for the namespace's other changes, because two grants that pass alone can hide each other."""
         if unknown := sorted(ctx.request.parameters().keys() - set(body.__struct_fields__)):
             raise InvalidRequest(f"unknown field {unknown[0]!r}")  # A misspelt `ttl` must not grant for ever.
+        if ctx.request.wrap_ttl_seconds:
+            raise InvalidRequest("this response has no secret, and must be read; do not wrap it")
         if isinstance(body, RemoveMember):
             _require(ctx, f"identity/group/name/{body.group.strip()}", Operation.UPDATE)
         await load_modules("conclave.system.access.grants.granting", "conclave.system.access.grants.members")
@@ -126,7 +130,8 @@ class GrantOperations:
             for number, each in enumerate([] if body.dry_run else planned, 1):
                 await writes.perform_audited(self.node, ctx, each, f"{ctx.request.id}.{number}")
         ctx.keep_response_out_of_log()  # It can be larger than an entry.
-        return Response(data | {"dry_run": body.dry_run, "summary": "Dry run: " * body.dry_run + data["summary"]})
+        start = "Dry run: " if body.dry_run else "" if data["changed"] else "Nothing had to change: "
+        return Response(data | {"dry_run": body.dry_run, "summary": start + data["summary"]})
 
 
 async def _list(ctx: RequestContext, path: str) -> Response:

@@ -69,7 +69,7 @@ def test_other_paths_approvals_and_lifetimes_are_shown(site, admin, shop):
 
     page = admin.get(shop.page)
 
-    assert f"{leads}-auditor read Has no login. Inherited from {shop.mount}/ " in text_of(page)
+    assert f"{leads}-auditor read Has no login; its tokens keep this. Inherited from {shop.mount}/ " in text_of(page)
     assert re.search(f"read after an approval by {leads} Expires in [34] hours Only {shop.folder}prod/", text_of(page))
     assert f"/ui/{shop.folder}prod/?view=members" in links_of(page)
     assert "Remove" not in text_of(page)
@@ -189,13 +189,22 @@ def test_a_grant_stays_in_its_namespace(site, admin):
     assert len(site.read(f"{namespace}/sys/access/grants")["grants"]) == 1
 
 
+def test_a_group_that_got_a_grant_s_policy_by_hand_is_among_the_others(site, admin, shop):
+    policy = site.write("sys/access/grant", group=shop.group, level="read", path=shop.folder)["data"]["policy"]
+    copier = site.write("identity/group", name=site.name("copier"), policies=[policy])["data"]["name"]
+
+    assert copier in text_of(admin.get(shop.page)).partition("Access from other policies")[2]
+
+
 def test_the_grant_of_a_deleted_member_has_a_remark_and_no_button(site, admin, shop):
     site.write("sys/access/grant", group=shop.group, level="read", path=shop.folder)
     site.api("DELETE", f"identity/group/name/{shop.group}")
 
     text = text_of(admin.get(shop.page))
 
-    assert re.search(f"{shop.group} read The member of grants-\\S+ was deleted. Here", text)
+    assert re.search(
+        f"{shop.group} read The member of grants-\\S+ was deleted; delete that group and its policies. Here", text
+    )
     assert "Remove" not in text
 
 
@@ -210,7 +219,7 @@ def test_the_pages_of_a_person_and_of_a_group_show_grants_instead_of_their_recor
 
     assert re.search(f"Grants 2 .*/own/ write {shop.folder} through the group {shop.group} {terms}", text_of(own))
     assert "is in 1 group." in text_of(own)
-    assert re.search(f"Grants 1 Where Level {shop.folder} {terms}", text_of(group))
+    assert re.search(f"Its own grants 1 Where Level {shop.folder} {terms}", text_of(group))
     for page in (own, group):
         assert f"/ui/{shop.page}" in links_of(page)
         assert not re.search(f"grants?-({shop.name}|{shop.group})", text_of(page))

@@ -1,5 +1,7 @@
 """Who has which level at a kv folder or secret, a role or a key. The address has the path as a grant names it."""
 
+from typing import Any
+
 from starlette.responses import Response
 
 from conclave.api.ui.context import PageContext
@@ -11,7 +13,7 @@ from conclave.api.ui.routing import ANY_ENGINE, action, page
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.descriptions import Field
 from conclave.sdk.fields.marks import GROUPS
-from conclave.sdk.names import GRANT_POLICIES
+from conclave.sdk.names import GRANT_GROUPS, GRANT_POLICIES
 
 
 @page("{name...}", view="members", engine=ANY_ENGINE)
@@ -32,7 +34,14 @@ async def show_members(ctx: PageContext, name: str) -> Response:
     others = answers.Answer()
     if (use := answers.main_use(ctx)) and permissions.is_known and permissions.allows(WHO, "read"):
         others = await answers.ask(ctx, WHO, {**use, "limit": answers.ROWS_MAX})
-    holders, granting = others.data.get("holders", ()), {each["policy"] for each in found["grants"]}
+    granting = {each["policy"] for each in found["grants"]}
+    of_roles = {each["policy"] for each in found["grants"] if each["kind"] == "role"}
+
+    def is_listed(way: dict[str, Any]) -> bool:
+        """Somebody can also assign a grant's policy by hand, which makes no member."""
+        is_carried = any(each.startswith(f"group {GRANT_GROUPS}") for each in way["sources"])
+        return way["policy"] in (granting if is_carried else of_roles)
+
     return ctx.render(
         "kv/members.html",
         status=max(form.status, removal.status),
@@ -46,7 +55,7 @@ async def show_members(ctx: PageContext, name: str) -> Response:
         form=form,
         removal=removal,
         others=others,
-        holders=[each for each in holders if any(way["policy"] not in granting for way in each["through"])],
+        holders=[each for each in others.data.get("holders", ()) if not all(map(is_listed, each["through"]))],
         can_grant=permissions.allows(any_grant, "create", "update"),
         can_show_people=permissions.allows(PERSON, "read"),
     )

@@ -76,20 +76,11 @@ class Grant(Struct, frozen=True):
 
     def without_repeats(self, is_gone: Callable[[str], bool]) -> "Grant":
         """Return it without the repeats that some policies have caused."""
-        kept = (each for each in self.paragraphs if not ((cause := _cause_of(each)) and is_gone(cause)))
-        return structs.replace(self, paragraphs=tuple(kept))
 
-    def causes_at(self, path: str) -> list[str]:
-        """Return the policies because of which it repeats a rule at a path."""
-        return [cause for each in self.paragraphs if _opening(path) in each and (cause := _cause_of(each))]
+        def stays(text: str) -> bool:
+            return not (text.startswith(_REPEATED) and is_gone(loads(text[len(_REPEATED) : text.index(".\n")])))
 
-
-def _cause_of(text: str) -> str:
-    return str(loads(text[len(_REPEATED) : text.index(".\n")])) if text.startswith(_REPEATED) else ""
-
-
-def _opening(path: str) -> str:
-    return f"path {dumps(path, ensure_ascii=False)} {{"
+        return structs.replace(self, paragraphs=tuple(filter(stays, self.paragraphs)))
 
 
 def grant_in(stored: StoredPolicy | None) -> Grant | None:
@@ -127,7 +118,7 @@ def paragraph(rule: Rule) -> str:
             f"    identity {{ group_names = {dumps(factor.group_names, ensure_ascii=False)}, approvals = 1 }}",
             "  }\n  }",
         ]
-    return "\n  ".join([_opening(rule.path), *lines]) + "\n}"
+    return "\n  ".join([f"path {dumps(rule.path, ensure_ascii=False)} {{", *lines]) + "\n}"
 
 
 def new_name(start: str, words: str, random: bytes) -> str:

@@ -5,7 +5,7 @@ In a policy, the narrowest rule decides alone. Say that Alice may write `shop/`,
 where both rules merge. Otherwise the new grant is refused.
 
 A grant with an approval has a rule for each route of the highest level, and controls even what it does not give. So whatever
-a wider grant repeats there needs the approval, too.
+a wider grant repeats there needs the approval, too. No grant may have a rule below an approval, which is never repeated.
 """
 
 from collections.abc import AsyncIterator, Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
@@ -122,11 +122,21 @@ class Difference(Comparison):
         return (self._before if is_before else self._after).covering(target_at(self._reader.view, path))
 
     def lifted(self, path: str) -> Covering | None:
-        """Return a wider denial, approval or condition that a changed rule overrides at a path."""
+        """Return a wider denial, approval or condition that a changed rule overrides at a path.
+
+        Over a grant's rule, it also counts if the restriction is what has changed.
+        """
         found = self.covering(path)
-        if not found or not found[0].permissions.grants or not any(map(self._is_changed, found[0].written)):
+        if not found or not found[0].permissions.grants:
             return None
-        return next((each for each in found[1:] if not _keeps(found[0].permissions, each.permissions)), None)
+        for wider in found[1:]:
+            changed = (*found[0].written, *wider.written) if _has_grant(found[0]) else found[0].written
+            is_nested = _has_grant(found[0]) and is_granted_approval(wider)
+            if any(map(self._is_changed, changed)) and (
+                is_nested or not _keeps(found[0].permissions, wider.permissions)
+            ):
+                return wider
+        return None
 
     def hidden(self, path: str) -> Covering | None:
         """Return a wider rule of a grant that has capabilities which the deciding one lacks."""
@@ -150,8 +160,7 @@ class Difference(Comparison):
         ):
             for grant in filter(None, (grants.get(each.policy) for each in wider.permissions.sources)):
                 for rule in grant.stored.parsed.rules if grant.stored else ():
-                    is_needed = wider.permissions.control_group or rule.capabilities - own.capabilities
-                    if rule.path in wider.written and is_needed:
+                    if rule.path in wider.written and not rule.control_group and rule.capabilities - own.capabilities:
                         yield grant, structs.replace(rule, path=own.path)
 
     async def narrower_rules(self, own: Rule, grants: Container[str]) -> AsyncIterator[tuple[str, Rule]]:
@@ -179,7 +188,16 @@ def named(rule: Covering, besides: str = "") -> str:
     """Return the words for a rule in a message. Of a denial, they name only the policies that deny."""
     sources = rule.permissions.sources
     policies = " and ".join(sorted(granting(sources, "deny") or {each.policy for each in sources} - {besides}))
-    return f"the rule for {rule.path} in the policy {policies}".replace("\0", "{{...}}")
+    owner = f"the policy {policies}" if policies else "this grant"
+    return f"the rule for {rule.path} in {owner}".replace("\0", "{{...}}")
+
+
+def is_granted_approval(rule: Covering) -> bool:
+    return bool(rule.permissions.control_group) and _has_grant(rule)
+
+
+def _has_grant(rule: Covering) -> bool:
+    return any(POLICY_NAME.fullmatch(each.policy) for each in rule.permissions.sources)
 
 
 def _listed(names: Collection[str]) -> str:

@@ -3,7 +3,6 @@
 import re
 from collections import defaultdict
 from collections.abc import Container, Mapping, Sequence
-from itertools import starmap
 from typing import Any, Final
 
 from msgspec import structs
@@ -21,11 +20,20 @@ from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.names import GRANT_GROUPS, GRANT_POLICIES
 from conclave.system.access.grants.documents import APPROVING, Grant, Header, grant_in, new_name, paragraph
-from conclave.system.access.grants.effects import Case, Difference, Report, capability_of, cases_of, named
+from conclave.system.access.grants.effects import (
+    Case,
+    Difference,
+    Report,
+    capability_of,
+    cases_of,
+    is_granted_approval,
+    named,
+)
 from conclave.system.access.grants.levels import LISTINGS, Object, checked_path, doubt_about, object_at
 from conclave.system.access.grants.subjects import Subject, find_group, find_subject
 from conclave.system.access.grants.writes import Planned, Write, fixed, policy_path, require
 from conclave.system.access.holders import holders
+from conclave.system.access.namesakes import namesakes
 from conclave.system.access.patterns import examples, pattern_of
 from conclave.system.access.people import display_name
 from conclave.system.access.reader import PIECE, Reader, Unrestricted
@@ -43,9 +51,9 @@ _LATER_NS: Final = 60 * 10**9
 class Change:
     """One grant or removal. Get it from `open`; then `writes` has what it needs."""
 
-    def __init__(self, reader: Reader, subject: Subject, path: str) -> None:
+    def __init__(self, reader: Reader, subject: Subject, path: str, who: str) -> None:
         self._reader, self._ctx, self._subject, self._path = reader, reader.ctx, subject, path
-        self._store = PolicyStore.of(reader.view)
+        self._store, self._who = PolicyStore.of(reader.view), who
         self._grants: dict[str, Grant | None] = {}
         self._report = Report(reader)
         self.writes: list[Planned] = []
@@ -55,7 +63,9 @@ class Change:
         """Find the subject. The checks must see every rule, so nothing else is shown before `_require`."""
         path, unrestricted = checked_path(path), await Unrestricted.open(reader.ctx)
         may_assign = reader.permits(f"identity/group/name/{GRANT_GROUPS}", Operation.UPDATE)
-        return cls(unrestricted, await find_subject(unrestricted if may_assign else reader, name, group), path)
+        subject = await find_subject(unrestricted if may_assign else reader, name, group)
+        who = f"The group {subject.name}" if subject.group else name.strip() if "/" in name else subject.name
+        return cls(unrestricted, subject, path, who)
 
     async def grant(self, level: str, approval: str, ttl_seconds: int) -> dict[str, Any]:
         """Plan a grant, and return the response; raises `InvalidRequest` if it would do more or less than it says."""
@@ -94,7 +104,7 @@ class Change:
             known, cases = len(wider), await self._cases(subject, rules, [each.name for each in wider])
             whole, *wider = await self._with_repeats(grant, end_ns, cases)
         await self._check(cases, whole.policy, {each.name: each.policy for each in wider})
-        self.writes = [*subject.assignment(self._ctx, [name]), *reversed(self._rewriting(wider))]
+        self.writes = [*subject.assignment(self._ctx, [name]), *self._rewriting(wider)]
         self.writes += _writing(name, whole.text, stored, ttl_seconds)
         if approvers:
             await self._let_approve(approvers, grant.approvers_policy, ttl_seconds)
@@ -109,7 +119,7 @@ class Change:
         )
         terms = f" with an approval by {header.approval}" * bool(approvers)
         terms += f" for {format_short(ttl_seconds)}" * bool(ttl_seconds)
-        return self._data(f"{subject.name} may {level} {self._path}{terms}.") | {"policy": name, "document": whole.text}
+        return self._data(f"{self._who} may {level} {self._path}{terms}.") | {"policy": name, "document": whole.text}
 
     async def remove(self) -> dict[str, Any]:
         """Plan the removal of the subject's grants at the path, and return the response."""
@@ -129,7 +139,10 @@ class Change:
                 self._report.note(await doubt_about(self._reader, found))
             paths = sorted({each.header.path for each in held})
             self._report.note(f"The grants of {subject.name} are at {', '.join(paths[:10])}." * bool(paths))
-        wider = await self._without_repeats(every, gone)
+        ending = {each.name for each in gone if not self._is_borrowed(each)}
+        others = (each async for each in cooperatively(every, PIECE) if each.name not in names)
+        kept = (each.without_repeats(lambda it: it in ending or not self._store.exists(it)) async for each in others)
+        wider = [each async for each in kept if each.is_edited]
         replaced = {each.name: each.policy for each in wider} | {each: Policy(each, ()) for each in names}
         for case in await self._cases(subject, rules, [each.name for each in wider]):
             await self._note_removal(case, replaced, rules)
@@ -139,7 +152,21 @@ class Change:
         levels = " and ".join(each.header.level for each in gone)
         self._report.note("Credentials that were issued by it stay valid until they end." * (levels == "use"))
         summary = f"loses the grant to {levels} {self._path}" if gone else f"has no grant at {self._path}"
-        return self._data(f"{subject.name} {summary}.")
+        await self._note_former_role_ids()
+        return self._data(f"{self._who} {summary}.")
+
+    async def _note_former_role_ids(self) -> None:
+        """Each role id of an AppRole has its own entity, whose tokens keep its grants."""
+        person = self._subject.person
+        if person and (roles := {each.spelling for each in person.logins if each.mount.type == "approle"}):
+            async for other in namesakes(self._reader, person):
+                entity, logins = other.person.entity, {each.spelling for each in other.person.logins}
+                if entity and other.reader is self._reader and roles & logins:
+                    held = Subject("", person=other.person).grants(self._ctx)
+                    if any(each.header.path == self._path for each in held):
+                        self._reader.note(
+                            f"Tokens from another role id keep their grant here. Repeat this with the name {entity.id}."
+                        )
 
     def _require(self, writes: Sequence[Planned]) -> None:
         for each in writes:
@@ -151,10 +178,10 @@ class Change:
 
     def _grant_named(self, name: str) -> Grant | None:
         """Return a grant that nobody has edited."""
-        if name not in self._grants and name.startswith(GRANT_POLICIES):
-            grant = grant_in(self._store.read(name))
+        if name not in self._grants:
+            grant = grant_in(self._store.read(name)) if name.startswith(GRANT_POLICIES) else None
             self._grants[name] = grant if grant and not grant.is_edited else None
-        return self._grants.get(name)
+        return self._grants[name]
 
     async def _cases(self, subject: Subject, rules: Sequence[Rule], rewritten: Container[str] = ()) -> list[Case]:
         """Return the subject's holders, and those of the grants that get or lose a repeat."""
@@ -191,7 +218,7 @@ class Change:
         if kept:
             self._report.note(
                 f"{own.who} still needs no approval to {', '.join(sorted(kept))}{by}. "
-                "This grant leaves that out, so repeat it when that access ends."
+                "This grant leaves that out. To include it, remove that access, and repeat this grant."
             )
         return guarded
 
@@ -199,49 +226,24 @@ class Change:
         """Return a grant, and the wider ones that change. No grant may hide another; see `effects.py`."""
         policy, repeats = grant.policy, defaultdict[str, list[tuple[str, Rule]]](list, {grant.name: []})
         above = {name: each for name, each in self._grants.items() if each and each.header.path != self._path}
-        guarded: set[str] = set()  # the paths with a repeated approval
+        ends = {name: each.stored.expires_ns for name, each in above.items() if each.stored} | {grant.name: end_ns}
+
+        def add(name: str, cause: str, rule: Rule) -> None:
+            last_ns = self._ctx.to_wall(ends.get(cause, 0), self._ctx.now_ns)
+            repeats[name].append((cause, structs.replace(rule, expires_ns=last_ns and last_ns + _LATER_NS)))
+
         for case in cases:
             difference = Difference(self._reader, case.acl(), case.acl({grant.name: policy}, [grant.name]))
             async for own in cooperatively(policy.rules, 1):
                 if case.is_included:
-                    async for name, rule in difference.narrower_rules(own, above):
-                        # Repeats at one path must end together. A plain one that stayed would lift an approval.
-                        causes = it.causes_at(rule.path) if (it := self._grant_named(name)) else []
-                        guarded.update([rule.path] * bool(causes and it and it.header.approval))
-                        repeats[grant.name] += [(each, rule) for each in causes or [name]]
+                    async for cause, rule in difference.narrower_rules(own, above):
+                        add(grant.name, cause, rule)
                 for wider, rule in difference.wider_rules(own, above):
-                    guarded.update([rule.path] * bool(rule.control_group))
-                    repeats[wider.name].append((grant.name, rule))
-
-        def ending(cause: str, rule: Rule) -> tuple[str, Rule]:
-            """No repeat expires beside a repeated approval, because a step of the clock must not lift that."""
-            stored = it.stored if (it := self._grant_named(cause)) else None
-            last_ns = 0 if rule.path in guarded else end_ns if cause == grant.name else stored and stored.expires_ns
-            last_ns = self._ctx.to_wall(last_ns, self._ctx.now_ns) + _LATER_NS if last_ns else 0
-            return cause, structs.replace(rule, expires_ns=last_ns)
-
+                    add(wider.name, grant.name, rule)
         own_grant, *others = (
-            above.get(name, grant).without_repeats(grant.name.__eq__).repeating(starmap(ending, each))
-            for name, each in repeats.items()
+            above.get(name, grant).without_repeats(grant.name.__eq__).repeating(each) for name, each in repeats.items()
         )
         return [own_grant, *(each for each in others if each.is_edited)]
-
-    async def _without_repeats(self, every: Sequence[Grant], gone: Sequence[Grant]) -> list[Grant]:
-        """Return the grants that lose repeats, because their causes end now or have expired."""
-        ending = {each.name for each in gone if not self._is_borrowed(each)}
-        edited = [it.text for name, each in self._grants.items() if not each and (it := self._store.read(name))]
-
-        def cleaned(grant: Grant) -> Grant:
-            """An edited grant keeps its repeats, so an approval beside them must stay."""
-            texts = edited if grant.header.approval else []
-            return grant.without_repeats(
-                lambda cause: (
-                    (cause in ending or not self._store.exists(cause)) and not any(cause in it for it in texts)
-                )
-            )
-
-        kept = (cleaned(each) async for each in cooperatively(every, PIECE) if each not in gone)
-        return [each async for each in kept if each.is_edited]
 
     async def _check(self, cases: list[Case], new: Policy, wider: Mapping[str, Policy]) -> None:
         """Report what a new policy does; raise `InvalidRequest` if that is more or less than it says."""
@@ -254,8 +256,9 @@ class Change:
             rows, paths = await difference.listed(own * case.is_included)
             async for path in cooperatively(paths, 1):
                 if guard := difference.lifted(path):
-                    at = difference.covering(path)[0].path
-                    raise _refusal(f"for {case.who}, it would lift {named(guard, new.name)}, which restricts {at}")
+                    narrower = named(difference.covering(path)[0], new.name)
+                    advice = ". No grant may be below an approval" if is_granted_approval(guard) else ""
+                    raise _refusal(f"for {case.who}, {narrower} would lift {named(guard, new.name)}{advice}")
             _refuse_losses(difference, rows, f"{case.who} would lose")
             others = {it: Policy(it, ()) for it in case.holder.policies if it != new.name and self._grant_named(it)}
             if others and case.is_included:
@@ -333,9 +336,8 @@ class Change:
         return [*writes, fixed(Write(policy_path(grant.name)))]
 
     def _rewriting(self, grants: Sequence[Grant]) -> list[Planned]:
-        """Return the writes, those of approvals last. At no moment may a plain repeat stand without the guarded one."""
         writes = []
-        for grant in sorted(grants, key=lambda each: bool(each.header.approval)):
+        for grant in grants:
             assert grant.stored is not None, "it was read"
             end_ns = grant.stored.expires_ns and self._ctx.to_wall(grant.stored.expires_ns, self._ctx.now_ns)
             fields = {"policy": grant.text, "cas": grant.stored.version} | (

@@ -51,10 +51,18 @@ async def _rows(reader: Reader, path: str) -> AsyncIterator[dict[str, Any]]:
             person = person_of(reader, logins, entity)
             kind = "application" if {each.kind for each in person.logins} == {"role"} else "person"
             usable = ", ".join(each.spelling for each in person.logins if each.is_usable)
-            remark = "disabled" if entity.is_disabled else "" if usable else "has no login"
+            remark = "disabled" if entity.is_disabled else "" if usable else "has no login; its tokens keep this"
             members.append((kind, person.name, entity.id, usable, remark))
         if not any([*map(reader.identities.resolve_entity, entity_ids), *map(groups.head, group_ids)]):
-            members = [("", (group.metadata or {})[GRANTS_OF], "", "", f"the member of {group.name} was deleted")]
+            members = [
+                (
+                    "",
+                    (group.metadata or {})[GRANTS_OF],
+                    "",
+                    "",
+                    f"the member of {group.name} was deleted; delete that group and its policies",
+                )
+            ]
         for (kind, name, subject, usable, remark), row in product(members, rows):
             about = {"kind": kind, "name": name, "subject": subject, "login": usable}
             yield about | row | {"remark": "; ".join(filter(None, (row["remark"], remark)))}

@@ -13,7 +13,7 @@ from conclave.core.routing.mounts import Mount, normalize
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Feature
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.names import METHODS_WITH_GROUPS
+from conclave.sdk.names import GRANT_GROUPS, METHODS_WITH_GROUPS
 from conclave.system.access.grants.documents import new_name
 from conclave.system.access.grants.effects import Case, Difference, Report, named
 from conclave.system.access.grants.subjects import Subject, find_group
@@ -38,6 +38,8 @@ class Membership:
             raise InvalidRequest("missing group or name")
         group = None
         if creates and not groups.has_name(self._name):
+            if self._name.lower().startswith(GRANT_GROUPS):
+                raise InvalidRequest(f"names that start with {GRANT_GROUPS!r} are for the groups that hold grants")
             self.writes.append(fixed(Write(path, {})))
         else:
             group = (await find_group(reader, self._name, "; -create makes a new one" * self._joins)).group
@@ -99,7 +101,7 @@ class Membership:
             self._report.add(after, rows)
             async for path in cooperatively(paths * self._joins, 1):
                 if guard := difference.lifted(path):
-                    self._report.note(f"For {holder.name}, a rule of the group lifts {named(guard)}.")
+                    self._report.note(f"For {holder.name}, {named(difference.covering(path)[0])} lifts {named(guard)}.")
                 if wider := difference.hidden(path):
                     policies = ", ".join(sorted(each.policy for each in wider.permissions.sources))
                     self._report.note(

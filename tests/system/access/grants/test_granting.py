@@ -316,24 +316,47 @@ def test_a_wider_grant_needs_the_approval_for_each_change_below_it(vault, alice,
     assert allowed(alice, "shop/db") == set(TRIES)
 
 
-@pytest.mark.parametrize("is_wider_last", [True, False])
-@pytest.mark.parametrize("end", ["removal", "expiry", "edit"])
-def test_an_approval_outlives_another_s_grant_below_it(vault, alice, is_wider_last, end):
+@pytest.mark.parametrize("approval", ["", "leads"])
+@pytest.mark.parametrize("who", ["alice", "@staff"])
+def test_no_grant_may_be_below_an_approval_in_either_order(vault, who, approval):
     join(vault, "leads", "bob")
-    for name in ("alice", "bob"):
-        join(vault, "staff", name)
-    grant(vault, "@staff", "read", "secret/shop/prod/", approval="leads")
-    wider = "" if is_wider_last else grant(vault, "@staff", "write", "secret/shop/")["policy"]
-    grant(vault, "bob", "manage", "secret/shop/prod/db", approval="leads", ttl="60s")
-    wider = wider or grant(vault, "@staff", "write", "secret/shop/")["policy"]
+    join(vault, "staff", "alice")
+    grant(vault, "alice", "read", "secret/shop/prod/", approval="leads")
+    refused(vault, "below an approval", who, "write", "secret/shop/prod/eu/", approval=approval)
 
-    if end == "edit":
-        put_policy(vault, wider, records(vault)[0][wider], "# ours now\n")
-    vault.advance(200 if end == "expiry" else 0)
-    assert tried(alice, "put", "shop/prod/db") == "approval"
-    remove(vault, "bob", "secret/shop/prod/db")
+    remove(vault, "alice", "secret/shop/prod/")
+    grant(vault, who, "write", "secret/shop/prod/eu/", approval=approval)
 
-    assert [tried(alice, each, "shop/prod/db") for each in ("read", "put")] == ["approval"] * 2
+    refused(vault, "below an approval", "alice", "read", "secret/shop/prod/", approval="leads")
+
+
+@pytest.mark.parametrize("guard", ["deny", "approval"])
+def test_a_new_member_s_grant_below_a_guard_of_the_group_gets_a_note(vault, guard):
+    join(vault, "leads", "bob")
+    put_policy(vault, "closed", rule("secret/data/shop/*", "deny"))
+    vault.write("identity/group/name/staff", {"policies": ["closed"] * (guard == "deny")})
+    if guard == "approval":
+        grant(vault, "@staff", "read", "secret/shop/", approval="leads")
+    grant(vault, "alice", "read", "secret/shop/prod/")
+
+    assert any(" lifts the rule for secret/data/shop/*" in each for each in join(vault, "staff", "alice")["notes"])
+
+
+def test_a_removal_names_the_grant_of_a_former_role_id(vault):
+    vault.enable_auth("approle")
+    vault.write("auth/approle/role/shop", {"token_ttl": "1h"})
+    grant(vault, "shop", "read", "secret/shop/")
+    vault.write("auth/approle/role/shop/role-id", {"role_id": "new"})
+
+    (note,) = [each for each in remove(vault, "shop", "secret/shop/")["incomplete"] if "another role id" in each]
+
+    assert remove(vault, note.rstrip(".").split()[-1], "secret/shop/")["changed"]
+    assert vault.read("sys/access/grants").data["grants"] == []
+
+
+def test_an_empty_approval_is_rejected(vault):
+    with pytest.raises(InvalidRequest, match="must not be empty"):
+        vault.write("sys/access/grant", {"name": "alice", "level": "read", "path": "secret/shop/", "approval": ""})
 
 
 def test_a_grant_stays_whole_when_one_between_it_and_a_narrower_one_ends(vault, alice):

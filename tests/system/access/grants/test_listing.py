@@ -29,7 +29,9 @@ def test_the_grant_of_a_deleted_member_names_the_group_that_is_left(vault, kind,
     vault.delete(f"identity/{kind}/name/gone")
 
     (left,) = vault.list("identity/group/name")
-    assert listed(vault, "name", "subject", "remark") == [("gone", "", f"the member of {left} was deleted")]
+    assert listed(vault, "name", "subject", "remark") == [
+        ("gone", "", f"the member of {left} was deleted; delete that group and its policies")
+    ]
 
 
 def test_a_hidden_member_is_not_called_deleted(vault):

@@ -338,6 +338,10 @@ class Membership(Protocol):
         """Return every member, this node included, in order of node id."""
 
     @property
+    def has_removed_members(self) -> bool:
+        """Whether a member was ever removed; always False on an external store, which keeps no list of members."""
+
+    @property
     def store_fault(self) -> str:
         """The fault that keeps this node from serving on an external store; always empty with Raft.
 

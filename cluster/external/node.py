@@ -429,6 +429,11 @@ class ExternalNode(ClusterNode):
 
     @property
     @override
+    def has_removed_members(self) -> bool:
+        return False
+
+    @property
+    @override
     def store_fault(self) -> str:
         return self.health.message(Check.STORE)
 

@@ -384,6 +384,11 @@ class Node(ClusterNode):
 
     @property
     @override
+    def has_removed_members(self) -> bool:
+        return self._part is not None and bool(self._part.roster.record.removed)
+
+    @property
+    @override
     def discovery(self) -> Discovery | None:
         return self._part.discovery if self._part is not None else None
 

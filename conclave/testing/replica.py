@@ -70,6 +70,7 @@ class FakeReplica:
         self.non_voters: set[str] = set()
         self.health = Health()
         self.clocks = Clocks(node_id, REAL.clock, REAL.utc_now)
+        self.has_removed_members = False
         self.store_fault = ""
         self.redirect_address = ""
         self.rules = AutopilotRules()
@@ -298,6 +299,7 @@ class FakeReplica:
         self.machine.node_state_changed(NodeState.FOLLOWER, self.term)
 
     async def remove(self, node_id: str) -> bool:
+        self.has_removed_members |= node_id in self.network
         return self.network.pop(node_id, None) is not None
 
     async def promote(self, node_id: str) -> bool:

@@ -161,6 +161,9 @@ def _unlogged(node: LocalNode, parts: dict[str, Found], since_ns: int) -> Iterat
     logged = {each.node_id for each in CheckpointTable(view).all() if each.time_ns >= since_ns}
     for name in sorted(logged - parts.keys()):
         yield f"Node {name} is no longer a member, so its log was not searched."
+    # Raft keeps neither the name nor the time of a removal. So only a search of all time surely includes it.
+    if node.membership.has_removed_members and since_ns <= founded_ns and logged <= parts.keys():
+        yield "A node was removed from the cluster, so its log was not searched."
 
 
 def _devices(view: StateView) -> list[AuditDevice]:

@@ -174,6 +174,21 @@ async def test_a_removed_node_learns_that_it_is_one() -> None:
 
 
 @on_loop
+async def test_a_later_member_knows_that_one_was_removed() -> None:
+    cluster = await Cluster().found("a", "b", "c")
+    assert not any(each.node.has_removed_members for each in cluster.members)
+    assert await cluster.leader.node.remove(cluster.followers[0].name)
+
+    new = cluster.member("d")
+    await new.start()
+    await join(new, cluster.leader, cluster.authority_key)
+
+    assert cluster.leader.node.has_removed_members
+    await until(lambda: new.node.has_removed_members)
+    await cluster.stop()
+
+
+@on_loop
 async def test_a_node_that_ignores_its_removal_gets_no_connection_no_entry_and_no_vote(monkeypatch):
     monkeypatch.setattr(Driver, "become_removed", lambda _: None)
     cluster = await Cluster().found("a", "b", "c")

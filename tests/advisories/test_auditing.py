@@ -188,6 +188,17 @@ def test_a_new_audit_file_is_never_executable(vault, tmp_path, mode, expected):
     assert [stat.S_IMODE(file.stat().st_mode) for file in (sent, stored)] == [expected] * 2
 
 
+@pytest.mark.parametrize("line_break", ["\n", "\r", "\r\n"])
+def test_a_client_cannot_add_lines_to_a_log_with_a_prefix(vault, log, line_break):
+    options = {"file_path": str(log), "prefix": '{"type":"forged"}' + line_break}
+
+    outcome = vault.write("sys/audit/second", {"type": "file", "options": options})
+
+    assert rejection(outcome) == "InvalidRequest: the prefix must not contain a line break"
+    assert '{"type":"forged"}' not in log.read_text().splitlines()
+    assert list(vault.data("sys/audit")) == ["log/"]
+
+
 @pytest.mark.parametrize("options", [{}, {"path": ""}, {"file_path": ""}, {"path": "", "file_path": ""}])
 def test_a_file_device_needs_a_path(vault, options):
     outcome = vault.write("sys/audit/a", {"type": "file", "options": options})

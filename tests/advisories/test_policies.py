@@ -2,6 +2,7 @@
 
 import gc
 import json
+import re
 import sys
 from contextlib import nullcontext, suppress
 
@@ -34,6 +35,28 @@ def test_a_listing_does_not_get_around_a_narrower_denial(vault, path):
     assert client.list("kv/metadata") == ["private/"]
     with pytest.raises(PermissionDenied):
         client.list(path)
+
+
+@pytest.mark.parametrize("denied", ["kv/data/private/a", "kv/data/private/*", "kv/+/private/+"])
+@pytest.mark.parametrize(
+    "path",
+    [
+        *("kv/data/private/a", "/kv/data/private/a", "kv/data/private/a/", "KV/data/private/a", "kv/DATA/private/a"),
+        *("kv//data/private/a", "kv/data//private/a", "kv/data/private//a", "kv/data/./private/a"),
+        *("kv/data/open/../private/a", "kv/data/private%2Fa", "kv/data/%70rivate/a", "root/kv/data/private/a"),
+    ],
+)
+def test_no_spelling_of_a_denied_path_reads_its_secret(vault, denied, path):
+    for name in ("private", "open"):
+        vault.write(f"kv/data/{name}/a", {"data": {"value": f"the {name} value"}})
+    client = vault.with_policy(rule("*", "read") + rule(denied, "deny"))
+    seen = []
+
+    for each in ("kv/data/open/a", path):
+        with suppress(RequestError):
+            seen += re.findall(r"the \w+ value", str(client.read(each).data))
+
+    assert seen == ["the open value"]
 
 
 @pytest.mark.parametrize("name", ["mine/../other", "mine/./../other", "mine/%2e%2e/other", "mine//../other"])

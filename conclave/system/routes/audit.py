@@ -109,6 +109,8 @@ class AuditOperations:
             is_local=body.local,
         )
         ignored = check_options(device.type, device.options)
+        if b"\n" in device.prefix or b"\r" in device.prefix:  # It would add lines of the client's choice to a log.
+            raise InvalidRequest("the prefix must not contain a line break")
         if is_jsonx(device.options):  # an older node would write JSON
             ctx.require(Feature.VAULT_FIELDS, "format=jsonx")
         if device.type == "file" and await asyncio.to_thread(is_special_file, destination("file", device.options)):

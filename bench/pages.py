@@ -109,9 +109,8 @@ def _block(name: str, results: Mapping[str, Result]) -> str:
     if name == "origin":
         return _origin(results["fleet"])
     if name == "summary":
-        return (
-            _fleet_summary(results["fleet"]) + _sweep_summary(results["sweep"]) + _failover_summary(results["failover"])
-        )
+        waiting = _latency_summary(results["latency"]) + _failover_summary(results["failover"])
+        return waiting + _fleet_summary(results["fleet"]) + _sweep_summary(results["sweep"])
     if name == "encryption":
         return _encryption(results["barrier"])
     if name == "typical":
@@ -143,6 +142,22 @@ def _encryption(result: Result) -> str:
     return Table(("work", *layers.heads[1:]), [bare, barrier, request]).as_markdown()
 
 
+def _latency_summary(result: Result) -> str:
+    """Quote the medians at the lowest rate, which is each operation's first row."""
+    rates, ours, peer = {}, {}, {}
+    for name, rate, *cells, _ in reversed(result.figures["tables"][0]["rows"]):
+        own, *others = (cell.partition(" / ")[0] for cell in cells)
+        rates[name], ours[name], peer[name] = rate, own, min(others, key=float)
+    read, write, start, standby = "kv read", "kv write", "pod start", "kv read at a standby"
+    return (
+        f"* At {rates[read]} requests a second, with TLS and an audit file, **a read takes {ours[read]} ms**, "
+        f"a write {ours[write]} ms and a pod start {ours[start]} ms.\n"
+        f"  The faster of Vault and OpenBao takes {peer[read]}, {peer[write]} and {peer[start]} ms. "
+        f"These are medians at the leader.\n"
+        f"  At a standby, a read takes {ours[standby]} ms, and {peer[standby]} ms with the faster peer.\n"
+    )
+
+
 def _fleet_summary(result: Result) -> str:
     measured = msgspec.convert(result.figures["series"], list[Series])
     compared, spread = comparisons(measured), comparisons(on_all_nodes(measured))["reads"]
@@ -151,8 +166,8 @@ def _fleet_summary(result: Result) -> str:
     )
     reads, mix, starts = (compared[name].rounded_ratio for name in ("reads", "mix", "starts"))
     return (
-        f"* With TLS, an audit file and {result.settings['apps']:,} applications, Conclave serves about **{reads} times "
-        f"the reads**, {mix} times the mixed requests\n  and {starts} times the pod starts of the faster of Vault and "
+        f"* At full load, with TLS, an audit file and {result.settings['apps']:,} applications, Conclave serves about "
+        f"**{reads} times the reads**, {mix} times the mixed requests\n  and {starts} times the pod starts of the faster of Vault and "
         f"OpenBao. Three nodes and the clients share {result.machine['cores']} cores.\n"
     ) + (routing if compared["reads"].ours.routing == "leader" else "")
 

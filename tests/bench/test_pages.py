@@ -78,6 +78,21 @@ def test_the_origin_warns_of_a_run_without_the_checks_for_noise(is_noisy):
     assert ("--noisy" in pages.filled("<!-- figures: b origin -->\n<!-- end -->", saved)) == is_noisy
 
 
+def test_the_summary_begins_with_the_medians_at_the_lowest_rate():
+    names = ("kv read", "kv read at a standby", "kv write", "pod start")
+    rows = [[name, rate, f"{rate / 40} / 3", "10.0 / 11", "9.5 / 30", ""] for name in names for rate in (20, 200)]
+    latency = results.Result("", {}, "1", MACHINE, {"tables": [{"rows": rows}]})
+
+    text = pages.filled(
+        "<!-- figures: summary -->\n<!-- end -->", {**results.recorded(pages.FOLDER), "latency": latency}
+    )
+
+    first = text.split("\n* ")[1]
+    assert first.startswith("At 20 requests a second")
+    assert "a read takes 0.5 ms" in first
+    assert "takes 9.5, 9.5 and 9.5 ms" in first
+
+
 @pytest.mark.parametrize("page", pages.PAGES, ids=lambda page: page.name)
 def test_the_figures_in_the_repository_are_the_recorded_ones(page):
     text = page.read_text(encoding="utf-8")

@@ -181,6 +181,15 @@ def test_troubleshooting_leads_from_messages_to_every_emergency_page() -> None:
     assert [page.name for page in pages if f"(../emergencies/{page.name}" not in index.read_text("utf-8")] == []
 
 
+def test_the_readme_has_the_counts_of_the_page_on_clients() -> None:
+    readme, page = ((ROOT / name).read_text("utf-8") for name in ("README.md", "docs/reference/clients.md"))
+    counts = re.compile(r"\| (\d+) \| (\d+) \| (\d+) \|$", re.MULTILINE)
+    programs = re.findall(r"^\| (?!client )", page.partition("\n## ")[0], re.MULTILINE)
+
+    assert counts.findall(readme) == counts.findall(page) != []
+    assert f"These {len(programs)} programs" in readme
+
+
 def test_no_page_installs_conclave_by_a_name_on_pypi() -> None:
     """The project is not on PyPI, so such a command would install a stranger's package."""
     pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]

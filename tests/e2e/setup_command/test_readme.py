@@ -1,4 +1,4 @@
-"""The README shows what `setup`, `status -cluster` and `access who` print on a real cluster."""
+"""The README's examples on a real cluster: from `setup` to an application that reads its secret, and a fault."""
 
 import shlex
 import subprocess
@@ -7,8 +7,8 @@ import pytest
 
 from conclave.status.judging import GRACE_SECONDS
 from tests.e2e.setup_command.conftest import CONCLAVE, PASSWORD
-from tests.support.harness import wait_until
-from tests.support.manual import blocks_of
+from tests.support.harness import environment, wait_until
+from tests.support.manual import blocks_of, follow, follow_blocks
 from tests.support.terminal import converse
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
@@ -28,7 +28,7 @@ def as_on_the_page(printed, box):
 
 
 def test_the_readme_shows_real_output(new_box):
-    setup, status, who, *_ = blocks_of("../README.md")
+    setup, create, run, who, status, *_ = blocks_of("../README.md")
     first, second, third = new_box(), new_box(), new_box()
     own = {"-dir=node-1": f"-dir={first.root}", "-address=127.0.0.1": f"-address={first.address}"}
     typed = {"DNS name": [""], "New password": [PASSWORD], "Repeat the": [PASSWORD], "Have you stored": ["y"]}
@@ -37,6 +37,18 @@ def test_the_readme_shows_real_output(new_box):
 
     assert code == 0, shown
     setup.check(as_on_the_page(shown, first))
+
+    variables = environment(first.home)
+    create_script, run_script, who_script = (
+        each.commands.replace("127.0.0.1:8200", first.address) for each in (create, run, who)
+    )
+    outputs = follow_blocks([create_script, run_script, who_script], variables)
+
+    for block, output in zip((create, run, who), outputs, strict=True):
+        block.check(output)
+    first.run("kv", "put", "secret/other/database", "password=s3cret")
+    elsewhere = follow(run_script.replace("secret/shop/", "secret/other/"), variables, exit_code=2)
+    assert "permission denied" in elsewhere.stderr
 
     shares = "\n".join(line.split()[-1] for line in shown.splitlines() if "Unseal Key" in line)
     for other in (second, third):
@@ -51,11 +63,3 @@ def test_the_readme_shows_real_output(new_box):
     wait_until(lambda: "faulty" in report(), "the node is sealed for longer than a restart takes", 3 * GRACE_SECONDS, 2)
 
     status.check(as_on_the_page(report(), first))
-
-    first.run("kv", "put", "secret/shop/database", "password=s3cret")
-    first.run("policy", "write", "shop", "-", stdin='path "secret/data/shop/*" { capabilities = ["read"] }')
-    first.run("write", "auth/userpass/users/bob", "password=-", "token_policies=shop", stdin=PASSWORD)
-    first.run("auth", "enable", "approle")
-    first.run("write", "auth/approle/role/shop", "token_policies=shop")
-
-    who.check(first.run(*words_of(who)))

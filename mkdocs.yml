@@ -174,7 +174,9 @@ nav:
           - Deliver secrets with the agent: guides/clients/agent.md
           - Send requests through the proxy: guides/clients/proxy.md
           - Subscribe to events: guides/clients/events.md
-          - Use Terraform, Python or HTTP: guides/clients/terraform.md
+          - Use Terraform: guides/clients/terraform.md
+          - Use the HTTP API: guides/clients/http.md
+          - Use secrets in Python: guides/clients/python.md
           - Prepare the server for an application: guides/clients/applications.md
           - Use secrets in Go: guides/clients/go.md
           - Use secrets in Java: guides/clients/java.md

@@ -22,14 +22,17 @@ def test_the_commands_on_the_page_block_and_unblock(tmp_path):
         node, login = cluster.leader(), ("PUT", "auth/userpass/login/dave", {"password": "p"})
         variables = shell_of(cluster, node, tmp_path)
         cluster.insist(node, "PUT", "auth/userpass/users/dave", {"password": "p"})
-        token = node.request(*login)[1]["auth"]["client_token"]
+        auth = node.request(*login)[1]["auth"]
+        token, entity_id = auth["client_token"], auth["entity_id"]
         assert "Nothing is changed" in follow("conclave access revoke dave", variables, exit_code=1).stderr
         own = "conclave access revoke -yes $(conclave read -field=entity_id auth/token/lookup-self)"
         assert "locks you out" in follow(own, variables, exit_code=1).stderr
         assert node.request("GET", "auth/token/lookup-self", None, token)[0] == 200
 
-        assert "Not covered: copies" in follow(commands_of("guides/auth/leaving.md"), variables).stdout
+        printed = follow(commands_of("guides/auth/leaving.md").replace("ENTITY_ID", entity_id), variables).stdout
 
+        assert "Not covered: copies" in printed
+        assert f"dave (entity {entity_id}) is disabled" in printed
         assert node.request("GET", "auth/token/lookup-self", None, token)[0] == 403
         assert node.request(*login)[0] == 200
 

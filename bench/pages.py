@@ -167,8 +167,8 @@ def _fleet_summary(result: Result) -> str:
     reads, mix, starts = (compared[name].rounded_ratio for name in ("reads", "mix", "starts"))
     return (
         f"* At full load, with TLS, an audit file and {result.settings['apps']:,} applications, Conclave serves about "
-        f"**{reads} times the reads**, {mix} times the mixed requests\n  and {starts} times the pod starts of the faster of Vault and "
-        f"OpenBao. Three nodes and the clients share {result.machine['cores']} cores.\n"
+        f"**{reads} times the reads**, {mix} times the mixed requests\n  and {starts} times the pod starts "
+        f"of the faster of Vault and OpenBao. Three nodes and the clients share {result.machine['cores']} cores.\n"
     ) + (routing if compared["reads"].ours.routing == "leader" else "")
 
 

@@ -4,6 +4,7 @@ import gc
 import json
 import re
 import sys
+import threading
 from contextlib import nullcontext, suppress
 
 import pytest
@@ -119,6 +120,8 @@ def test_checks_of_policies_keep_no_memory(vault):
         gc.collect()
         return sys.getallocatedblocks()
 
+    for thread in (each for each in threading.enumerate() if each.name == "import"):
+        thread.join()  # The libraries of an earlier test's mounts would count.
     before = blocks_after(100)
 
     assert blocks_after(500) - before < 250

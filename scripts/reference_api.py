@@ -117,7 +117,7 @@ def _page(mount: str, engine: type[Engine], index_page: str) -> Iterator[str]:
     yield from (
         f"`auth/{name}` has the same paths.\n" for name, same in SAME_METHODS.items() if mount == f"auth/{same}"
     )
-    yield f"The [index]({index_page}) explains types and notes. A field without a stated default is empty, 0 or false.\n"
+    yield f"The [index]({index_page}) explains types, defaults and notes.\n"
     items = _items(mount, engine)
     fields = _field_lists(items, index_page)
     for path in sorted({item.path for item in items}):
@@ -128,7 +128,7 @@ def _page(mount: str, engine: type[Engine], index_page: str) -> Iterator[str]:
             methods = ", ".join(f"**{method}**" for method in item.methods)
             notes = f" ({', '.join(item.entry.notes)})" if item.entry.notes else ""
             yield f"* {methods}{notes}: {item.entry.summary} {'' if common else _also_at(item.other_paths)}".rstrip()
-            yield from (f"    * {line}" for line in fields[item])
+            yield from (f"    * {line}" for line in _joined(fields[item]))
         yield ""
         yield from (example for item in section for example in _examples(item))
 
@@ -211,6 +211,15 @@ def _field_lists(items: Sequence[Item], index_page: str) -> dict[Item, list[str]
         if anchors.count(_anchor(item.path)) == 1:
             stated[item] = own
     return lists
+
+
+def _joined(lines: Iterable[str]) -> list[str]:
+    """Give the fields that have the same type and description one line."""
+    names_of: dict[str, list[str]] = {}
+    for line in lines:
+        name, _, rest = line.partition(" ") if line.startswith("`") else ("", "", line)
+        names_of.setdefault(rest, []).append(name)
+    return [f"{', '.join(names)} {rest}".lstrip() for rest, names in names_of.items()]
 
 
 def _precedence(item: Item) -> tuple[bool, bool, int, str, bool]:

@@ -1,6 +1,7 @@
 """Users, second factors, an identity provider and a client of the OpenID provider, for logins at the web interface."""
 
 import base64
+import sys
 import time
 from contextlib import contextmanager
 from html import escape
@@ -12,6 +13,8 @@ from tests.support.outside import outside_server
 
 PASSWORD = " correct horse "
 HTML = {"Content-Type": "text/html"}
+BROWSER = f"{sys.executable} -c 'import sys, urllib.request as web; web.urlopen(sys.argv[1]).read()' %s &"
+"""For the variable of that name: it opens a login page, and follows its redirect."""
 
 
 def query_of(address):

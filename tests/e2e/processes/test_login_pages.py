@@ -3,7 +3,6 @@
 import json
 import re
 import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,13 +15,13 @@ from tests.support.certificates import CA, LOOPBACK, issue
 from tests.support.harness import conclave, environment, free_ports, wait_until
 from tests.support.identity_provider import IdentityProvider
 from tests.support.kubernetes_cluster import Cluster
+from tests.support.logins import BROWSER
 from tests.support.manual import administrator, check_output, commands_of, follow
 from tests.support.outside import Asked, HttpResponse, outside_server
 from tests.support.radius_server import SECRET, radius_server
 from tests.support.slapd import ADMIN, BASE, slapd_server
 
 ROOT = issue("CN=Root", None, CA)
-BROWSER = f"{sys.executable} -c 'import sys, urllib.request as web; web.urlopen(sys.argv[1]).read()' %s &"
 
 
 class Shell:

@@ -16,11 +16,12 @@ from http.client import HTTPSConnection
 from pathlib import Path
 
 from tests.support.harness import ask, environment, wait_until
+from tests.support.logins import BROWSER
 from tests.support.manual import DOCS, Block, blocks_of, follow, shell_for
 from tests.support.terminal import converse
 
-TUTORIAL = "tutorials/setup.md"
-SECRETS = ("shop/db", "bank/db", "users/carol/notes", "users/dave/notes", "users/erin/notes")
+TUTORIAL, SINGLE_SIGN_ON = "tutorials/setup.md", "guides/auth/single-sign-on.md"
+SECRETS = ("shop/db", "bank/db", "payments/api", "users/carol/notes", "users/dave/notes", "users/erin/notes")
 
 
 def recipe(page, words, names=None):
@@ -139,17 +140,43 @@ class Person(Shell):
         self.token = self.run("conclave print token").strip()
 
 
+class ProviderUser(Shell):
+    """A person at a laptop, who logs in through the company's identity provider."""
+
+    def __init__(self, home, claims, provider, server):
+        super().__init__(home, VAULT_ADDR=server.url, VAULT_CACERT=str(home / "ca.pem"), BROWSER=BROWSER)
+        shutil.copy(server.machine.tls / "ca.pem", home)
+        self.name, self._claims, self._provider = claims["email"], claims, provider
+        self.log_in()
+        self.token = self.run("conclave print token").strip()
+
+    def log_in(self, exit_code=0):
+        self._provider.user = self._claims
+        return self.run(recipe(SINGLE_SIGN_ON, "login -method=oidc", {"=oidc": "=oidc port=0"}).commands, exit_code)
+
+
 class Company:
     """All that outlasts a day. Alice is the tutorial's administrator."""
 
-    def __init__(self, directory, boxes, bucket, issuer):
-        self.directory, self.bucket, self.issuer = directory, bucket, issuer
-        self.servers = [Server(each) for each in boxes]
-        self.shares, self.fingerprint = [], ""
+    def __init__(self, directory, new_box, bucket, issuer, provider):
+        self.directory, self.bucket, self.issuer, self.provider = directory, bucket, issuer, provider
+        self._new_box = new_box
+        self.servers = [Server(new_box()) for _ in range(3)]
+        self.shares, self.fingerprint, self.gaps_in_the_logs = [], "", []
         self.alice = self.carol = self.dave = self.erin = self.application = self.child_token = None
+        self.dave_by_sso = self.frank = self.grace = self.sso_child_token = None
 
     def laptop_of(self, name, password):
         return Person(self.directory / name, password, self.servers[0], self.fingerprint)
+
+    def user_of_the_provider(self, name, group):
+        claims = {"sub": f"id-of-{name}", "email": f"{name}@corp.example", "groups": [group]}
+        return ProviderUser(self.directory / f"{name}-by-sso", claims, self.provider, self.servers[0])
+
+    def machine_instead_of(self, lost):
+        """Return an empty machine that has the address of a lost one."""
+        new = self.servers[self.servers.index(lost)] = Server(self._new_box(lost.address))
+        return new
 
     def host(self, name, **variables):
         """Return the shell of a new machine that has only the cluster's CA."""
@@ -174,7 +201,7 @@ class Company:
     def can_log_in(self, person):
         """Try once, because five failures would lock the user out."""
         login = "PUT", f"auth/userpass/login/{person.name}", {"password": person.password}
-        status, response = self.servers[1].request(*login)
+        status, response = self.servers[-1].request(*login)
         assert status in (200, 403), response
         return status == 200
 

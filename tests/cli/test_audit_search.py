@@ -194,4 +194,4 @@ def test_the_table_says_what_a_change_of_members_did(shell, root):
     lines = shell("audit", "search", "-path=sys/access/").out.splitlines()
 
     assert lines[0].endswith("Detail")
-    assert lines[2].endswith("gina is a member of payments.")
+    assert lines[2].endswith("gina is a member of the new group payments.")

@@ -9,9 +9,9 @@ from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import show_warnings
 from conclave.cli.values import text_or_file
 from conclave.client.api import Client
-from conclave.client.applications import GRANT, Application, notes_in, plan, remark_on
+from conclave.client.applications.platforms import AUDIENCE, PLATFORMS
+from conclave.client.applications.steps import GRANT, Application, notes_in, plan, remark_on
 from conclave.client.errors import EXIT_OK, Rejected, ServerError, UsageError
-from conclave.client.platforms import AUDIENCE, PLATFORMS
 from conclave.client.responses import Secret
 from conclave.formats.text import printable
 

@@ -1,4 +1,4 @@
-"""The page of `client/applications.py`, which sets up an application. Its result has the text that logs in."""
+"""The page of `client/applications/`, which sets up an application. Its result has the text that logs in."""
 
 import shlex
 from typing import Final
@@ -9,9 +9,9 @@ from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form
 from conclave.api.ui.pages.guides.folders import FOLDER, PageApi, check_folder, stores_of
 from conclave.api.ui.routing import action, page
-from conclave.client.applications import plan
+from conclave.client.applications.platforms import AUDIENCE, PLATFORMS, REQUIRED, REVIEWER_JWT
+from conclave.client.applications.steps import plan
 from conclave.client.errors import UsageError
-from conclave.client.platforms import AUDIENCE, PLATFORMS, REQUIRED, REVIEWER_JWT
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.descriptions import Field
 

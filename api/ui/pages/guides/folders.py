@@ -6,7 +6,7 @@ from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form
 from conclave.api.ui.mounts import Mount
 from conclave.api.ui.pages.engines.rights import Rights
-from conclave.client.applications import notes_in, remark_on
+from conclave.client.applications.steps import notes_in, remark_on
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
 from conclave.sdk.fields.descriptions import Field
 

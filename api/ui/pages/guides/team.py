@@ -16,9 +16,9 @@ from conclave.api.ui.forms import Form
 from conclave.api.ui.mounts import Mount
 from conclave.api.ui.pages.guides.folders import FOLDER, PageApi, check_folder, stores_of
 from conclave.api.ui.routing import action, page
-from conclave.client.applications import GRANT, GRANT_WRITES, Writes, folder_of
+from conclave.client.applications.platforms import check_plain
+from conclave.client.applications.steps import GRANT, GRANT_WRITES, Writes, folder_of
 from conclave.client.errors import UsageError
-from conclave.client.platforms import check_plain
 from conclave.core.policy.store import RESERVED
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.fields import marks

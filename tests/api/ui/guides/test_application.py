@@ -4,7 +4,7 @@ import pytest
 
 from conclave.api.ui.client import ApiClient
 from conclave.api.ui.pages.guides.application import PATH
-from conclave.client.platforms import role_of
+from conclave.client.applications.platforms import role_of
 from conclave.sdk.errors import PermissionDenied, Unavailable
 from tests.api.ui.guides.conftest import token_of_approle
 from tests.support.certificates import CA, issue

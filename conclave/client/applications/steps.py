@@ -7,8 +7,8 @@ A `UsageError` starts with the name of the field that must change.
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
+from conclave.client.applications.platforms import PLATFORMS, REQUIRED, REVIEWER_JWT, check_plain, config_of, role_of
 from conclave.client.errors import UsageError
-from conclave.client.platforms import PLATFORMS, REQUIRED, REVIEWER_JWT, check_plain, config_of, role_of
 
 GRANT: Final = "sys/access/grant"
 GRANT_WRITES: Final = ("sys/policies/acl/grant-", "identity/group/name/grants-")

@@ -253,6 +253,7 @@ nav:
       - Tested clients: reference/clients.md
       - Security: reference/security.md
       - Glossary: reference/glossary.md
+      - Earlier releases: reference/changelog-earlier.md
       - Running a cluster:
           - Health, integrity and overload: reference/health.md
           - Clocks: reference/clocks.md

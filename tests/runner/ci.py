@@ -53,7 +53,7 @@ NEVER = {
         "it needs podman and debootstrap, which no step installs": "chart compose package setup systemd",
         "its program changes with Debian unstable": "new-etcd",
         "it judges times": "failover steady",
-        "it takes too long": "soak",
+        "it takes too long": "predecessor soak",
         "its result depends on the timing of random faults": "chaos replication restores",
         "it needs a measured turn, or parts": "contract emergencies import kubernetes long seaweedfs ui windows workers",
     }.items()

@@ -76,6 +76,11 @@ SUITES = {
         _suite("emergencies", "--dist worksteal", CORES + 1, seconds_max=400),
         "default",
     ),
+    "predecessor": Step(
+        "the last release's manual, plugin, chart values and setup (PREDECESSOR)",
+        _suite("predecessor", "--dist worksteal", CORES + 1),
+        "default helm",
+    ),
     "new-etcd": Step("what only a current etcd shows", _pytest("suite", "--suite=new-etcd tests/e2e/stores", 0)),
     "seaweedfs": Step(
         "the tests with a bucket, on a real SeaweedFS",

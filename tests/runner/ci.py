@@ -28,8 +28,6 @@ TURN_SECONDS_MAX = 110
 """For all turns of one commit."""
 SEED = "SEED=1"
 """For every turn, so that no commit fails by the luck of a seed."""
-AGAIN = "CI_LEDGER="
-"""For a step that gives tests another setting."""
 TURNS = [
     Turn("acme", 90),
     *_parts("events", 130, 2),
@@ -40,7 +38,7 @@ TURNS = [
     Turn("disasters", 10, "SEEDS=20"),
     Turn("kills", 35, "KILLS=5"),
     Turn("orphans", 45, "ROUNDS=1"),
-    Turn("revocations", 20, f"TOKENS=300 {AGAIN}"),
+    Turn("revocations", 20, "TOKENS=300"),
     Turn("seals", 30, "ROUNDS=1"),
     Turn("fuzz-import", 20, "MINUTES=0.3"),
     Turn("fuzz-archive", 20, "MINUTES=0.3"),

@@ -235,7 +235,9 @@ FAULTS = {
     ),
     "revocations": Step(
         "every worker denies each of 10,000 revoked tokens (TOKENS)",
-        "REVOCATION_ROUNDS=${TOKENS:-10000} " + _pytest("", "tests/workers/test_three_nodes.py -k revoked", 0),
+        # The ledger has this test already, with fewer rounds.
+        "CI_LEDGER=; REVOCATION_ROUNDS=${TOKENS:-10000} "
+        + _pytest("", "tests/workers/test_three_nodes.py -k revoked", 0),
         short="TOKENS=1000",
     ),
     "fuzz-import": Step(

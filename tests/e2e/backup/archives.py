@@ -40,9 +40,9 @@ def wait_status(cluster, holds, what):
         raise
 
 
-def wait_archived(cluster: Any) -> Any:
+def wait_archived(cluster: Any, after_seconds: float = 0.0) -> Any:
     """Wait until the present time can be restored. An idle cluster would take a minute, so it gets writes."""
-    now = time.time()
+    now = max(time.time(), after_seconds)
 
     def is_archived(found):
         assert "failed its verification" not in found["reason"]  # A new base would soon hide that.

@@ -25,7 +25,7 @@ EXEMPT = {
     r"sdk\.connectors\.http_pool:": "it was in no manual, and only `HttpClient` uses it",
     r"sys/(generate-root|rekey)\S* \(without a token\)": "the listener opens these, as it always did",
     r":(Declaration|Directory|Metadata|Policy|Request|Rule|StoredPolicy) (lacks|takes)": "only the server creates these",
-    r":PolicyStore\.write lacks|:Request\.is_followed ": "only the server can use these",
+    r":PolicyStore\.write lacks|:Request\.(is_followed|prefetched|follows_handshake) ": "only the server can use these",
     r"core\.\w+:(TokenFields|ParametersWithGroups) takes": "two releases differ in the order; callers use keywords",
     r"contract:Response\b.*(is_absent|is_accepted|batch_failure_code|condition)": "no manual had them; see `status`",
 }

@@ -6,7 +6,7 @@ import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.e2e.backup.archives import CONFIG, SNAPSHOT, run, wait_archived, write
+from tests.e2e.backup.archives import CONFIG, SNAPSHOT, run, seconds_of, wait_archived, write
 from tests.e2e.replication import regions
 from tests.e2e.upgrade.released import ask, older_packs, program_of, unpacked
 from tests.support.harness import Cluster, wait_until
@@ -98,7 +98,10 @@ def check_the_way_back(tmp_path, names, **storage):
             saved, snapshot = list(written), ask(cluster.leader(), "GET", SNAPSHOT, token=cluster.token)[1]
             roll(cluster, old)
         assert [lost(node, written) for node in cluster.nodes] == [[]] * len(names)
-        wait_archived(cluster)
+        # After a restart, the dates of 0.4.0 are ahead of the clock. The second new segment surely follows the last write.
+        found = wait_archived(cluster)
+        for _ in range(2):
+            found = wait_archived(cluster, seconds_of(found["newest_time"]))
 
     file, place = tmp_path / "fetched.snap", tmp_path / "archives" / regions.ARCHIVE
     done = run(tmp_path, "operator", "raft", "snapshot", "fetch", place, file, **old)
@@ -109,4 +112,4 @@ def check_the_way_back(tmp_path, names, **storage):
             node.start()
             copy.insist(node, "POST", SNAPSHOT, content)
             copy.unseal(node)
-            assert lost(copy.leader(), expected) == []
+            assert not (missing := lost(copy.leader(), expected)), (name, len(missing), len(expected), missing[:3])

@@ -59,7 +59,9 @@ def shells(tmp_path_factory):
 
 
 def answer(question, variables):
+    """Without what changes between two questions: lifetimes shrink, and each search extends the log."""
     printed = follow(f"conclave {question}", variables | {"VAULT_FORMAT": "json"}).stdout
+    printed = re.sub(r"(Searched the log from \S+) to [^.]+", r"\1", printed)
     return json.loads(re.sub(r'"ttl": \d+', '"ttl": 0', printed))
 
 

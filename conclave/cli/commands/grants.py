@@ -123,7 +123,7 @@ def _change(call: Call, verb: str, fields: dict[str, Any], asks: Callable[[dict[
         answer = ask(call, "POST", f"sys/access/{verb}", fields | {"dry_run": is_dry})
     if not show_document(call, record(**answer)):
         # A removal that finds no grant still changes records if it drops expired ones.
-        start = "Success! " * (answer["changed"] and not is_dry and " has no grant at " not in answer["summary"])
+        start = "Success! " * (answer["changed"] and not is_dry and answer.get("removed") != [])
         call.out("\n".join([*([] if is_shown else _details(answer)), start + printable(answer["summary"])]))
     return EXIT_OK
 

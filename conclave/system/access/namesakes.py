@@ -14,24 +14,23 @@ class Namesake(Struct, frozen=True):
 
     reader: Reader  # of its namespace
     person: Person
+    role: str  # the login of an AppRole, if both are its entities: each role id has its own
 
 
 async def note_namesakes(reader: Reader, person: Person, command: str, state: str) -> list[Login]:
     """Name each enabled namesake, with its state ("is not blocked") and a command. Return the logins of all."""
     found: list[Login] = []
-    roles = {each.spelling for each in person.logins if each.mount.type == "approle"}
     async for other in namesakes(reader, person):
         entity, view = other.person.entity, other.reader.view
         found += other.person.logins
         if entity and entity.is_disabled:
             continue
-        spellings = [each.spelling for each in other.person.logins] or [f"The entity {other.person.name}"]
-        if entity and other.reader is reader and (role := min(roles.intersection(spellings), default="")):
+        if entity and (role := other.role):
             reader.note(f"Tokens from another role id of {role} are left out. Repeat this with the name {entity.id}.")
             continue
         place = "" if other.reader is reader else f" in {view.namespace.path}"
         repeat = command_in(view, command, other.person.spelling)
-        for spelling in spellings:
+        for spelling in [each.spelling for each in other.person.logins] or [f"The entity {other.person.name}"]:
             reader.note(f"{spelling}{place} {state}. If it is the same person, run `{repeat}`.")
     return found
 
@@ -42,10 +41,12 @@ async def namesakes(reader: Reader, person: Person) -> AsyncIterator[Namesake]:
     if not (own or person.entity):  # a role that many share
         return
     names, others = names_of(reader, person)
+    roles = {each.spelling for each in person.logins if each.mount.type == "approle"}
     async for there in reader.downwards():
         async for other in everybody(there):
             logins = ((each.mount.accessor, each.alias_name) for each in other.logins)
             if own.isdisjoint(logins) and person.entity_ids.isdisjoint(other.entity_ids):
                 their_names, their_others = names_of(there, other)
                 if names & (their_names | their_others) or others & their_names:
-                    yield Namesake(there, other)
+                    shared = roles.intersection(each.spelling for each in other.logins if there is reader)
+                    yield Namesake(there, other, min(shared, default=""))

@@ -81,7 +81,7 @@ def paired(boxes):
     return east, west
 
 
-def test_an_archive_and_a_secondary_lose_no_write_in_an_upgrade_a_rollback_and_a_finished_upgrade(release, new_box):  # noqa: F811
+def test_an_archive_and_a_secondary_lose_no_write_in_an_upgrade_a_rollback_and_a_finished_upgrade(release, new_box):  # noqa: F811  # a fixture
     old, boxes = {"PYTHONPATH": str(release)}, [new_box() for _ in range(4)]
     for box in boxes:
         use(box, old)

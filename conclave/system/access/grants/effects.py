@@ -129,9 +129,10 @@ class Difference(Comparison):
         found = self.covering(path)
         if not found or not found[0].permissions.grants:
             return None
+        is_granted = _has_grant(found[0])
         for wider in found[1:]:
-            changed = (*found[0].written, *wider.written) if _has_grant(found[0]) else found[0].written
-            is_nested = _has_grant(found[0]) and is_granted_approval(wider)
+            changed = (*found[0].written, *wider.written) if is_granted else found[0].written
+            is_nested = is_granted and is_granted_approval(wider)
             if any(map(self._is_changed, changed)) and (
                 is_nested or not _keeps(found[0].permissions, wider.permissions)
             ):

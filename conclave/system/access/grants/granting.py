@@ -153,15 +153,14 @@ class Change:
         self._report.note("Credentials that were issued by it stay valid until they end." * (levels == "use"))
         summary = f"loses the grant to {levels} {self._path}" if gone else f"has no grant at {self._path}"
         await self._note_former_role_ids()
-        return self._data(f"{self._who} {summary}.")
+        return self._data(f"{self._who} {summary}.") | {"removed": names}
 
     async def _note_former_role_ids(self) -> None:
         """Each role id of an AppRole has its own entity, whose tokens keep its grants."""
         person = self._subject.person
-        if person and (roles := {each.spelling for each in person.logins if each.mount.type == "approle"}):
+        if person and any(each.mount.type == "approle" for each in person.logins):
             async for other in namesakes(self._reader, person):
-                entity, logins = other.person.entity, {each.spelling for each in other.person.logins}
-                if entity and other.reader is self._reader and roles & logins:
+                if other.role and (entity := other.person.entity):
                     held = Subject("", person=other.person).grants(self._ctx)
                     if any(each.header.path == self._path for each in held):
                         self._reader.note(

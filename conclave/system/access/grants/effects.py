@@ -148,20 +148,28 @@ class Difference(Comparison):
                     return wider
         return None
 
+    def hidden_later(self, path: str, policy: str, grants: Container[str]) -> str:
+        """Return one of these grants that a policy's rule hides once the other rules at its path end; empty for none."""
+        if not (found := self.covering(path)):
+            return ""
+        deciding = found[0].permissions
+        own = {it for each in deciding.sources if each.policy == policy for it in each.capabilities}
+        present = {each.policy for each in deciding.sources}
+        wider = (it for each in found[1:] for it in each.permissions.sources if own and it.policy not in present)
+        covered = (each for each in wider if each.policy in grants and each.capabilities <= deciding.capabilities)
+        return next((each.policy for each in covered if each.capabilities - own), "")
+
     def wider_rules(self, own: Rule, grants: Mapping[str, Grant]) -> Iterator[tuple[Grant, Rule]]:
         """Yield the rules of these grants that a new rule would override, each as it must be repeated.
 
         That includes a plain rule which adds nothing to the deciding one, because the deciding one may end first.
         """
         found = self.covering(examples(own.path)[0], is_before=True)
-        plain = (each for each in found[1:] if each.permissions.only_grants)
-        for wider in (
-            *found[:1],
-            *(it for it in plain if it.permissions.capabilities <= found[0].permissions.capabilities),
-        ):
+        for wider in (*found[:1], *(each for each in found[1:] if each.permissions.only_grants)):
             for grant in filter(None, (grants.get(each.policy) for each in wider.permissions.sources)):
                 for rule in grant.stored.parsed.rules if grant.stored else ():
-                    if rule.path in wider.written and not rule.control_group and rule.capabilities - own.capabilities:
+                    is_held = rule.path in wider.written and rule.capabilities <= found[0].permissions.capabilities
+                    if is_held and not rule.control_group and rule.capabilities - own.capabilities:
                         yield grant, structs.replace(rule, path=own.path)
 
     async def narrower_rules(self, own: Rule, grants: Container[str]) -> AsyncIterator[tuple[str, Rule]]:

@@ -269,6 +269,10 @@ class Change:
                 if more := set(map(capability_of, row["gains"])).difference(given):
                     raise _refusal(f"{case.who} would also gain {', '.join(sorted(more))} at {row['path']}")
             async for path in cooperatively(paths * case.is_included, 1):
+                if hidden := difference.hidden_later(path, new.name, others):
+                    raise _refusal(
+                        f"once another grant ends, {case.who} would lose rights of {hidden} at {pattern_of(path)}"
+                    )
                 if missing := difference.missing(wanted, path):
                     rule, place = difference.covering(path)[0], re.sub(r"\*(/\*)+$", "*", pattern_of(path))
                     text = f"{named(rule, new.name)} {missing} at {place} for"

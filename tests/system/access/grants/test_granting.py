@@ -416,6 +416,28 @@ def test_a_right_that_only_another_grant_would_keep_counts_as_lost(vault):
     refused(vault, "once their other grants end, alice would lose update", "alice", "read", "secret/shop/prod/")
 
 
+def test_a_repeat_for_one_member_must_not_hide_another_members_grant_once_a_third_ends(vault):
+    for name in ("alice", "bob"):
+        join(vault, "staff", name)
+    grant(vault, "alice", "manage", "secret/shop/")
+    grant(vault, "bob", "read", "secret/shop/prod/db")
+    grant(vault, "@staff", "manage", "secret/shop/prod/", ttl="1h")
+
+    refused(
+        vault, "once another grant ends, alice would lose rights of grant-alice-manage", "@staff", "write", "secret/"
+    )
+
+
+def test_a_grant_that_shares_its_path_with_a_written_rule_outlasts_a_narrower_one(vault, alice):
+    put_policy(vault, "of-alice", rule("secret/data/shop/*", "read sudo"))
+    for level, folder in (("manage", "shop/"), ("manage", "shop/prod/"), ("read", "shop/prod/db")):
+        grant(vault, "alice", level, f"secret/{folder}")
+
+    remove(vault, "alice", "secret/shop/prod/")
+
+    assert allowed(alice, "shop/prod/db") == set(TRIES)
+
+
 @pytest.fixture
 def role(vault):
     vault.enable_auth("kubernetes")

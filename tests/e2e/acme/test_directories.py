@@ -90,9 +90,9 @@ def test_acme_can_be_disabled_after_its_role_was_deleted(ca: Authority) -> None:
 
 def test_the_operator_learns_of_a_missing_address_and_missing_headers(ca: Authority) -> None:
     ca.vault.write("sys/mounts/new", {"type": "pki"})
-    early = ca.vault.write("new/config/acme", {"enabled": True})
-    assert isinstance(early, Response)
-    assert "config/cluster" in early.warnings[0]
+    early = rejection(ca.vault.write("new/config/acme", {"enabled": True}))
+    assert early.startswith("InvalidReference"), "Terraform repeats the request only after the status 500"
+    assert "config/cluster" in early
     ca.vault.write("new/config/cluster", {"path": API + "new"})
 
     enabled = ca.vault.write("new/config/acme", {"enabled": True})

@@ -22,6 +22,7 @@ from conclave.engines.pki.issuance.rules import NameRules, check_key
 from conclave.engines.pki.issuance.validity import validity
 from conclave.engines.pki.store.catalog import Issuer, catalog_of
 from conclave.sdk import Context, InvalidRequest, MountContext
+from conclave.sdk.errors import InvalidReference
 from conclave.sdk.formats import NANOSECONDS
 
 ANY_NAME: Final = Role(allow_any_name=True, key_type="any", require_cn=False, client_flag=False)
@@ -43,8 +44,8 @@ class IssuancePolicy(NamedTuple):
 def mount_url(ctx: Context) -> str:
     """Return the URL at which clients reach the mount, with a final slash."""
     url = cluster_of(ctx.storage).path
-    if not url:
-        raise InvalidRequest(
+    if not url:  # Terraform writes both configurations at the same time, and repeats a request after the status 500.
+        raise InvalidReference(
             "ACME feature requires local cluster 'path' field configuration to be set: see config/cluster"
         )
     return url.rstrip("/") + "/"

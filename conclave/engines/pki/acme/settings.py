@@ -178,10 +178,7 @@ def _check_references(ctx: Context, new: Settings) -> None:
         if not authority.issuer_id(ctx, reference):
             raise InvalidRequest(f"allowed_issuers: unable to find PKI issuer for reference: {reference}")
     if new.enabled:
-        try:
-            authority.mount_url(ctx)
-        except InvalidRequest as error:  # Terraform writes both configurations at the same time.
-            ctx.warn(str(error))
+        authority.mount_url(ctx)
 
 
 def resolver_address(text: str) -> tuple[str, int]:

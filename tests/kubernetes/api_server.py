@@ -124,7 +124,8 @@ class ApiServer:
     def _review(self, spec: Json) -> HttpResponse:
         account = self.accounts.get(spec["token"])
         user = {"username": f"system:serviceaccount:{NAMESPACE}:{account}", "uid": f"uid-{account}"}
-        return 201, {"status": {"authenticated": account is not None, "user": user, "audiences": spec.get("audiences")}}
+        status = {"authenticated": account is not None, "user": user, "audiences": spec.get("audiences", [])}
+        return 201, {"status": status}
 
     def _create(self, resource: str, asked: Asked) -> HttpResponse:
         if (resource, asked.body["metadata"]["name"]) in self.objects:

@@ -21,7 +21,7 @@ from msgspec import Struct, structs
 
 from conclave.core.policy.compiling import current_rules
 from conclave.core.policy.control_groups import ControlGroup, combined
-from conclave.core.policy.covering import Covering, RuleSet
+from conclave.core.policy.covering import Covering, RuleSet, RuleSetWithRepeats
 from conclave.core.policy.other_routes import guards_in, may_be_guarded
 from conclave.core.policy.parameter_rules import parameters_fit
 from conclave.core.policy.permissions import NOTHING, Permissions, common, permissions_of
@@ -73,7 +73,15 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         is_root = ROOT in [each.name for each in policies]
         since_ns = max((each for each in expiries if each <= now_ns), default=0)
         expires_ns = min((each for each in expiries if each > now_ns), default=0)
-        return cls(RuleSet(rules), ordinary, is_root, since_ns, expires_ns, ahead_ns if expiries else None)
+        acl = cls(RuleSet(rules), ordinary, is_root, since_ns, expires_ns, ahead_ns if expiries else None)
+        if not any(each.repeats for each in policies) or all(each.only_grants for each in rules.by_path.values()):
+            return acl
+        other = cls.compile(
+            [each.without_repeats if each.repeats else each for each in policies], fill, now_ns, ahead_ns
+        )
+        if ordinary is not None:
+            ordinary = RuleSetWithRepeats(ordinary, other.ordinary_rules or other.rules)
+        return structs.replace(acl, rules=RuleSetWithRepeats(acl.rules, other.rules), ordinary_rules=ordinary)
 
     def is_outdated(self, now_ns: int, ahead_ns: int) -> bool:
         """Tell whether other rules have expired than at `compile`, or the wall clock was set."""
@@ -226,7 +234,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         return found
 
     def _shown(self, rule_path: str) -> list[str]:
-        if self.ordinary_rules is not None:
+        if self.ordinary_rules is not None or isinstance(self.rules, RuleSetWithRepeats):
             return structs.replace(self, prefix="").capabilities(rule_path)
         return sorted(_granted(self.rules.by_path[rule_path])) or ["deny"]
 

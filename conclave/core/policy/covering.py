@@ -20,6 +20,7 @@ from functools import cached_property, reduce
 from typing import Final
 
 from msgspec import Struct, structs
+from typing_extensions import override
 
 from conclave.core.policy.compiling import Merged
 from conclave.core.policy.permissions import Permissions, merged
@@ -123,6 +124,30 @@ class RuleSet:
     @cached_property
     def subscribed_paths(self) -> list[str]:
         return [path for path, each in self.by_path.items() if each.has_events]
+
+
+class RuleSetWithRepeats(RuleSet):
+    """The rules of a token that has both restrictions and repeats.
+
+    A grant repeats its rule at the path of a narrower one, so that both add up. Nobody chose that path for the grant's
+    holders. So a repeat does not count below a `deny`, an approval or a condition, whenever those were written or assigned.
+    """
+
+    def __init__(self, rules: RuleSet, without_repeats: RuleSet) -> None:
+        super().__init__(Merged(rules.by_path, rules.patterns))
+        self._without_repeats = without_repeats
+
+    @override
+    def covering(self, target: Target) -> list[Covering]:
+        found = super().covering(target)
+        if all(each.permissions.only_grants for each in found[1:]):
+            return found
+        return self._without_repeats.covering(target)
+
+    @override
+    def deciding(self, path: str | Target) -> Permissions | None:
+        found = self.covering(as_target(path))
+        return found[0].permissions if found else None
 
 
 def ranked(rules: Iterable[Covering]) -> list[Covering]:

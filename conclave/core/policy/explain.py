@@ -87,7 +87,7 @@ def explain(query: Query) -> Explanation:
     is_allowed = _is_allowed(acl, query, is_approved=True)
     guard = None if is_allowed else _refusing_guard(acl, query)
     ranked = ranked if guard is None else [guard[1], *ranked]
-    deciding = [each for written in ranked[0].written for each in rules[written]] if ranked else []
+    deciding = _rules_in(ranked[0], rules) if ranked else []
     if guard is None:
         reason = _reason(query, path, deciding, is_allowed=is_allowed)
     else:
@@ -95,7 +95,7 @@ def explain(query: Query) -> Explanation:
         reason = _reason(_at(query, other), other.path if other.fields else path, deciding, is_allowed=False)
         reason += f", for {'the write that it causes' if other.fields else 'the same request'} at {other.path!r}"
     group = acl.control_group(target, query.operation) if is_allowed and not path.startswith(_NEVER_GUARDED) else None
-    losers = [each for rank in ranked[1:] for written in rank.written for each in rules[written]]
+    losers = [each for rank in ranked[1:] for each in _rules_in(rank, rules)]
     if group is not None:
         factors = (f"{each.approvals} of {' or '.join(map(repr, each.groups))}" for each in group.factors)
         reason += f", after the approval by {' and '.join(factors)}"
@@ -133,7 +133,7 @@ def narrowed(policy: Policy, query: Query) -> Policy:
     targets = (query.target, *(query.target.others() if query.target.others else ()))
     found = {path for each in targets for rule in acl.covering(each.of(query.operation)) for path in rule.written}
     rules = tuple(rule for rule, pattern in zip(policy.rules, patterns, strict=True) if pattern in found)
-    return Policy(policy.name, rules, policy.expires_ns)
+    return msgspec.structs.replace(policy, rules=rules)
 
 
 def for_any_entity(path: str) -> str:
@@ -167,6 +167,13 @@ def _active_rules(query: Query) -> dict[str, list[tuple[Policy, Rule]]]:
             if (path := current_path(rule, query.fill, query.now_ns - query.ahead_ns)) is not None:
                 rules.setdefault(path, []).append((policy, rule))
     return rules
+
+
+def _rules_in(found: Covering, rules: dict[str, list[tuple[Policy, Rule]]]) -> list[tuple[Policy, Rule]]:
+    """Return the rules that were merged, which omits a repeat below a restriction."""
+    merged = {each.policy for each in found.permissions.sources}
+    written = (each for path in found.written for each in rules[path])
+    return [(policy, rule) for policy, rule in written if rule.line not in policy.repeats or policy.name in merged]
 
 
 def _view(policy: Policy, rule: Rule) -> RuleView:

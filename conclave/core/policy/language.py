@@ -45,6 +45,8 @@ almost as many."""
 PARSED_AT_ONCE_MAX: Final = 4096
 """The longest document, in characters, that is parsed on the event loop."""
 _SPLIT: Final = "split it into several policies"
+REPEATED: Final = "# Repeated here because of a narrower rule in the policy "
+"""The start of the line before a grant's repeat. As a comment, it leaves the document valid for Vault."""
 
 QUOTED_CHARACTERS_MAX: Final = 2000
 """Limit of the quoted text in an error message."""
@@ -118,7 +120,20 @@ def parse_policy(name: str, text: str, *, allows_colons: bool = False) -> Policy
     except hcl.HclError as error:
         place = f"{error.line}:{error.column}" if error.column else f"line {error.line}"
         raise InvalidPolicy(f"At {place}: {error.problem}", error.problem, error.line) from None
-    return Policy(name.lower(), tuple(parse_rule(block) for block in blocks))
+    return policy_of(name.lower(), text, tuple(parse_rule(block) for block in blocks))
+
+
+def policy_of(name: str, text: str, rules: tuple[Rule, ...], expires_ns: int = 0) -> Policy:
+    """Return the policy of a document whose rules are already parsed."""
+    return Policy(name, rules, expires_ns, _repeats_in(text, rules) if REPEATED in text else frozenset())
+
+
+def _repeats_in(text: str, rules: tuple[Rule, ...]) -> frozenset[int]:
+    """Return the lines of the repeats. One that somebody has edited to restrict is an ordinary rule."""
+    marked = {number + 1 for number, line in enumerate(text.split("\n"), 1) if line.startswith(REPEATED)}
+    granting = [each for each in rules if each.is_plain and "deny" not in each.capabilities]
+    originals = {each.capabilities for each in granting if each.line not in marked}
+    return frozenset(each.line for each in granting if each.line in marked and each.capabilities in originals)
 
 
 def read_document(text: str) -> Document:

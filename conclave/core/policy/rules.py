@@ -72,7 +72,13 @@ class Policy(Struct, frozen=True, eq=False, dict=True, weakref=True):
     name: str
     rules: tuple[Rule, ...]
     expires_ns: int = 0  # its expiry; 0: none
+    repeats: frozenset[int] = frozenset()  # the lines of a grant's repeats; see `RuleSetWithRepeats`
     ends_ns = OLD_EXPIRY
+
+    @cached_property
+    def without_repeats(self) -> "Policy":
+        """Its other rules."""
+        return Policy(self.name, tuple(each for each in self.rules if each.line not in self.repeats), self.expires_ns)
 
     @cached_property
     def templates(self) -> tuple[str, ...]:

@@ -13,7 +13,7 @@ from urllib.parse import quote, unquote
 
 from msgspec import Struct, structs
 
-from conclave.core.policy.language import Document, parse_policy, read_document, unpack_rules
+from conclave.core.policy.language import Document, parse_policy, policy_of, read_document, unpack_rules
 from conclave.core.policy.rules import EXPIRES_NS_MAX, OLD_EXPIRY, ROOT_POLICY, Policy
 from conclave.core.state.clock import after_steps
 from conclave.core.state.namespace_view import namespace_id_of
@@ -93,7 +93,7 @@ class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
     def parsed(self) -> Policy:
         """The parsed document. It was valid when it was written, perhaps by a version with fewer checks."""
         if self.packed_rules:
-            return Policy(self.name, unpack_rules(self.packed_rules), self.expires_ns)
+            return policy_of(self.name, self.text, unpack_rules(self.packed_rules), self.expires_ns)
         parsed = parse_policy(self.name, self.text, allows_colons=True)
         return structs.replace(parsed, expires_ns=self.expires_ns)
 
@@ -221,7 +221,8 @@ class PolicyStore:
             document.packed_rules,
             expires_ns and now_ns,
         )
-        written.__dict__["parsed"] = Policy(name, document.rules, expires_ns)  # the property would parse it again
+        parsed = policy_of(name, document.text, document.rules, expires_ns)
+        written.__dict__["parsed"] = parsed  # the property would parse it again
         self.put(written)
         return written
 

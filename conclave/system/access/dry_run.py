@@ -12,7 +12,7 @@ from conclave.core.audit.search.query import ROWS_MAX, Grouping, Query, Row, que
 from conclave.core.context.request_context import RequestContext
 from conclave.core.local_node import LocalNode
 from conclave.core.policy.explain import Explanation
-from conclave.core.policy.language import read_document
+from conclave.core.policy.language import policy_of, read_document
 from conclave.core.policy.rules import Policy, Rule
 from conclave.core.policy.store import PolicyStore
 from conclave.formats.timestamps import rfc3339
@@ -40,7 +40,7 @@ async def dry_run(node: LocalNode, ctx: RequestContext, name: str, text: str, si
     except ValueError as error:
         raise InvalidRequest(str(error)) from None
     document = await ctx.in_thread(partial(read_document, text))
-    policy, stored = Policy(name, document.rules), PolicyStore.of(ctx.view).read(name)
+    policy, stored = policy_of(name, document.text, document.rules), PolicyStore.of(ctx.view).read(name)
     if stored and stored.expires_ns:
         ctx.warn("the stored policy expires; a write without `ttl` or `expiration` makes it permanent")
     reader = await Reader.open(ctx)

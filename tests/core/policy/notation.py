@@ -6,16 +6,17 @@ import re
 from msgspec import structs
 
 from conclave.core.policy.acl import Acl
-from conclave.core.policy.language import parse_policy
+from conclave.core.policy.language import REPEATED, parse_policy
 from conclave.core.policy.targets import Target
 from conclave.sdk.engine import Operation
 
 
 def policy_of(rules, name="p"):
-    """Parse rules. Their capabilities may be "nothing", and any HCL may follow "with"."""
+    """Parse rules. Their capabilities may be "nothing", and any HCL may follow "with". "again" starts a repeat."""
     text = ""
     for rule in rules.split("; "):
-        granted, path, conditions = re.fullmatch(r"(.+?) on (\S+)(?: with (.+))?", rule).groups("")
+        again, granted, path, conditions = re.fullmatch(r"(again )?(.+?) on (\S+)(?: with (.+))?", rule).groups("")
+        text += f'{REPEATED}"other".\n' if again else ""
         capabilities = json.dumps([] if granted == "nothing" else granted.split(", "))
         conditions = re.sub(r"approval(?: of (\w+))?", _control_group, conditions)
         text += f'path "{path}" {{ capabilities = {capabilities}\n{conditions} }}\n'

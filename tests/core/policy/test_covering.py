@@ -147,3 +147,39 @@ def test_without_its_plugin_a_path_is_judged_as_if_names_ignored_case(rules, pat
         target = Target(path, dict.fromkeys((1, 2, 3), fold), Slash.OMITTED)
 
         assert compiled(rules).capabilities(target)[0] == capability
+
+
+@pytest.mark.parametrize(
+    ("others", "expected"),
+    [
+        ("read on a/b/*", "permitted"),
+        ("read on a/b/*; deny on z/*; deny on a/+/other", "permitted"),
+        ("update on a/b/* with approval", "needs approval"),
+        ("read on a/b/*; deny on a/*", "denied"),
+        ("deny on a/*", "denied"),
+        ("deny on a/+/c", "denied"),
+        ("nothing on a/b*", "denied"),
+        ("update on a/* with approval", "needs approval"),
+        ('update on a/* with required_parameters = ["x"]', "denied"),
+        ("deny on a/*; update on a/b/c with expiration = 0", "denied"),
+        ("read on a/b/*; update on a/b/c with expiration = 0", "permitted"),
+    ],
+)
+def test_a_repeat_does_not_count_below_a_restriction(others, expected):
+    acl = compiled(f"update on a/*; again update on a/b/* | {others}")
+
+    assert outcome(acl, "update", "a/b/c") == outcome(acl, "update", Target("a/b/c")) == expected
+
+
+@pytest.mark.parametrize(
+    "rules",
+    [
+        "read, update on a/*; again read on a/b/*",
+        "update on a/*; again update on a/b/* with approval",
+        "update on a/*; deny on z; again deny on a/b/*",
+    ],
+)
+def test_a_repeat_that_restricts_is_an_ordinary_rule(rules):
+    acl = compiled(f"{rules} | deny on *")
+
+    assert outcome(acl, "update", "a/c") == "permitted" != outcome(acl, "update", "a/b/c")

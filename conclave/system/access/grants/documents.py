@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import DecodeError, Struct, json, structs
 
-from conclave.core.policy.language import parse_policy
+from conclave.core.policy.language import REPEATED, parse_policy
 from conclave.core.policy.rules import Policy, Rule
 from conclave.core.policy.store import PolicyStore, StoredPolicy
 from conclave.core.state.view import StateView
@@ -21,7 +21,6 @@ APPROVING: Final = 'path "sys/control-group/authorize" { capabilities = ["update
 """The policy that the approvers of a grant get with it."""
 POLICY_NAME: Final = re.compile(GRANT_POLICIES + ".*-[0-9a-f]{8}(-approvers)?")
 _TITLE: Final = "# Written by `conclave access grant`, which leaves this policy alone once you edit it.\n# "
-_REPEATED: Final = "# Repeated here because of a narrower rule in the policy "
 
 
 class Header(Struct, frozen=True, omit_defaults=True):
@@ -68,8 +67,8 @@ class Grant(Struct, frozen=True):
 
     def repeating(self, rules: Iterable[tuple[str, Rule]]) -> "Grant":
         """Return it with further rules, each after the name of the policy that makes it necessary."""
-        repeats = {f"{_REPEATED}{dumps(cause)}.\n{paragraph(rule)}" for cause, rule in rules}
-        repeats.update(each for each in self.paragraphs if each.startswith(_REPEATED))
+        repeats = {f"{REPEATED}{dumps(cause)}.\n{paragraph(rule)}" for cause, rule in rules}
+        repeats.update(each for each in self.paragraphs if each.startswith(REPEATED))
         return structs.replace(
             self, paragraphs=(*(it for it in self.paragraphs if it not in repeats), *sorted(repeats))
         )
@@ -78,7 +77,7 @@ class Grant(Struct, frozen=True):
         """Return it without the repeats that some policies have caused."""
 
         def stays(text: str) -> bool:
-            return not (text.startswith(_REPEATED) and is_gone(loads(text[len(_REPEATED) : text.index(".\n")])))
+            return not (text.startswith(REPEATED) and is_gone(loads(text[len(REPEATED) : text.index(".\n")])))
 
         return structs.replace(self, paragraphs=tuple(filter(stays, self.paragraphs)))
 

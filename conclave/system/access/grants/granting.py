@@ -112,10 +112,7 @@ class Change:
         self._report.note(
             "The present grant loses its end." * bool(stored and stored.expires_ns and not ttl_seconds),
             *(f"The grant to {it.header.level} stays; to lower a level, remove both." for it in held if it != before),
-            *(
-                f"{it.name} repeats its rules here. A later deny for its holders must name this path, too."
-                for it in wider
-            ),
+            *(f"{it.name} repeats its rules here, so that both grants add up." for it in wider),
         )
         terms = f" with an approval by {header.approval}" * bool(approvers)
         terms += f" for {format_short(ttl_seconds)}" * bool(ttl_seconds)

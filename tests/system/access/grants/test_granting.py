@@ -396,7 +396,7 @@ def test_a_repeat_ends_with_its_cause_and_defeats_no_denial_afterwards(vault, al
     before = records(vault)
     grant(vault, "alice", "read", "secret/shop/prod/", ttl="60s")
     (note,) = grant(vault, "alice", "read", "secret/shop/prod/", ttl="600s")["notes"]
-    assert "A later deny" in note
+    assert "repeats its rules here" in note
 
     vault.advance(590)
     assert allowed(alice, "shop/prod/db") == WRITING
@@ -407,6 +407,51 @@ def test_a_repeat_ends_with_its_cause_and_defeats_no_denial_afterwards(vault, al
     vault.delete("sys/policies/acl/of-alice")
     remove(vault, "alice", "secret/shop/prod/")
     assert records(vault)[0] == {name: text for name, text in before[0].items() if name != "of-alice"}
+
+
+@pytest.fixture
+def repeated(vault):
+    """The grant of `staff` to write `shop/` has a repeat at `shop/prod/`, for the grant of Alice."""
+    for name in ("alice", "bob"):
+        join(vault, "staff", name)
+    grant(vault, "@staff", "write", "secret/shop/")
+    grant(vault, "alice", "read", "secret/shop/prod/")
+
+
+@pytest.mark.parametrize("path", ["shop/*", "shop/p*", "shop/+/db"])
+@pytest.mark.parametrize(
+    ("capabilities", "approvers", "result"), [("deny", "", "no"), ("read create update", "staff", "approval")]
+)
+@pytest.mark.usefixtures("repeated")
+def test_a_repeat_lifts_no_later_restriction(vault, alice, bob, path, capabilities, approvers, result):
+    put_policy(vault, "closed", rule(f"secret/data/{path}", capabilities, approvers))
+    assert allowed(bob, "shop/prod/db") == allowed(alice, "shop/prod/db") == WRITING
+
+    vault.write("identity/group/name/staff", {"policies": ["closed"]})
+
+    assert [tried(bob, what, "shop/prod/db") for what in ("read", "put")] == [result, result]
+    assert [tried(alice, what, "shop/prod/db") for what in ("read", "put")] == ["yes", "no"]  # her own grant
+
+
+@pytest.mark.usefixtures("repeated")
+def test_a_repeat_still_counts_beside_a_restriction(vault, alice):
+    put_policy(vault, "of-alice", rule("secret/+/hr/*", "deny"), rule("secret/data/shop/+/db", "deny"))
+
+    assert allowed(alice, "shop/prod/eu/db") == WRITING
+
+
+@pytest.mark.usefixtures("repeated")
+def test_descriptions_agree_that_a_repeat_does_not_count(vault, alice, bob):
+    path = "secret/data/shop/prod/db"
+    put_policy(vault, "closed", rule("secret/data/shop/*", "deny"))
+    vault.write("identity/group/name/staff", {"policies": ["closed"]})
+
+    assert bob.write("sys/capabilities-self", {"paths": [path]}).data[path] == ["deny"]
+    shown = bob.read("sys/internal/ui/resultant-acl").data["glob_paths"]
+    assert shown["secret/data/shop/prod/"] == {"capabilities": ["deny"]}
+    why = vault.write("sys/policies/explain", {"path": path, "operation": "update", "token": alice.token}).data
+    assert not why["allowed"]
+    assert [each["capabilities"] for each in why["deciding_rules"]] == [["read", "subscribe"]]
 
 
 def test_a_right_that_only_another_grant_would_keep_counts_as_lost(vault):

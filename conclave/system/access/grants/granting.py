@@ -268,7 +268,8 @@ class Change:
             async for path in cooperatively(paths * case.is_included, 1):
                 if hidden := difference.hidden_later(path, new.name, others):
                     raise _refusal(
-                        f"once another grant ends, {case.who} would lose rights of {hidden} at {pattern_of(path)}"
+                        f"once another grant ends, {case.who} would lose rights of {hidden} at {pattern_of(path)}. "
+                        "Remove the grant of that name, and give it again after this one"
                     )
                 if missing := difference.missing(wanted, path):
                     rule, place = difference.covering(path)[0], re.sub(r"\*(/\*)+$", "*", pattern_of(path))

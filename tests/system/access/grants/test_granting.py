@@ -461,7 +461,7 @@ def test_a_right_that_only_another_grant_would_keep_counts_as_lost(vault):
     refused(vault, "once their other grants end, alice would lose update", "alice", "read", "secret/shop/prod/")
 
 
-def test_a_repeat_for_one_member_must_not_hide_another_members_grant_once_a_third_ends(vault):
+def test_a_repeat_for_one_member_must_not_hide_another_members_grant_once_a_third_ends(vault, alice):
     for name in ("alice", "bob"):
         join(vault, "staff", name)
     grant(vault, "alice", "manage", "secret/shop/")
@@ -471,6 +471,12 @@ def test_a_repeat_for_one_member_must_not_hide_another_members_grant_once_a_thir
     refused(
         vault, "once another grant ends, alice would lose rights of grant-alice-manage", "@staff", "write", "secret/"
     )
+
+    remove(vault, "alice", "secret/shop/")  # as the refusal advises
+    grant(vault, "@staff", "write", "secret/")
+    grant(vault, "alice", "manage", "secret/shop/")
+    remove(vault, "@staff", "secret/shop/prod/")
+    assert allowed(alice, "shop/prod/db") == set(TRIES)
 
 
 def test_a_grant_that_shares_its_path_with_a_written_rule_outlasts_a_narrower_one(vault, alice):

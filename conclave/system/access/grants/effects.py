@@ -129,10 +129,10 @@ class Difference(Comparison):
         found = self.covering(path)
         if not found or not found[0].permissions.grants:
             return None
-        is_granted = _has_grant(found[0])
+        own = _grants_in(found[0])
         for wider in found[1:]:
-            changed = (*found[0].written, *wider.written) if is_granted else found[0].written
-            is_nested = is_granted and is_granted_approval(wider)
+            changed = (*found[0].written, *wider.written) if own else found[0].written
+            is_nested = own and is_granted_approval(wider) and _grants_in(wider) - own
             if any(map(self._is_changed, changed)) and (
                 is_nested or not _keeps(found[0].permissions, wider.permissions)
             ):
@@ -202,11 +202,11 @@ def named(rule: Covering, besides: str = "") -> str:
 
 
 def is_granted_approval(rule: Covering) -> bool:
-    return bool(rule.permissions.control_group) and _has_grant(rule)
+    return bool(rule.permissions.control_group and _grants_in(rule))
 
 
-def _has_grant(rule: Covering) -> bool:
-    return any(POLICY_NAME.fullmatch(each.policy) for each in rule.permissions.sources)
+def _grants_in(rule: Covering) -> set[str]:
+    return {each.policy for each in rule.permissions.sources if POLICY_NAME.fullmatch(each.policy)}
 
 
 def _listed(names: Collection[str]) -> str:

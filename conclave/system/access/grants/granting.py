@@ -8,8 +8,10 @@ from typing import Any, Final
 from msgspec import structs
 
 from conclave.core.context.request_context import RequestContext
+from conclave.core.identity.groups import EXTERNAL
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.control_groups import TTL_SECONDS_DEFAULT, ControlGroup, Factor
+from conclave.core.policy.covering import Covering
 from conclave.core.policy.language import parse_policy
 from conclave.core.policy.rules import Policy, Rule
 from conclave.core.policy.store import PolicyStore, StoredPolicy
@@ -44,6 +46,8 @@ _ONE_ROUTE: Final = "An exception covers only the route that it names. One for d
 _APPROVAL_FIRST: Final = (
     "A grant takes no right away. Remove that access, and grant this. A wider grant afterwards keeps the approval"
 )
+_OTHER_APPROVERS: Final = "To change them, first remove any wider grant, then that approval. Give the wider grant last"
+_BELOW_APPROVAL: Final = ". No grant may be below an approval. Give the approval only for what lies beside that path"
 _LATER_NS: Final = 60 * 10**9
 """By so much a repeat outlives its cause, whose lifetime starts only with the last write."""
 
@@ -253,13 +257,14 @@ class Change:
             async for path in cooperatively(paths, 1):
                 if guard := difference.lifted(path):
                     narrower = named(difference.covering(path)[0], new.name)
-                    advice = ". No grant may be below an approval" if is_granted_approval(guard) else ""
+                    advice = _BELOW_APPROVAL * is_granted_approval(guard)
                     raise _refusal(f"for {case.who}, {narrower} would lift {named(guard, new.name)}{advice}")
-            _refuse_losses(difference, rows, f"{case.who} would lose")
+            _refuse_losses(difference, rows, new, f"{case.who} would lose")
             others = {it: Policy(it, ()) for it in case.holder.policies if it != new.name and self._grant_named(it)}
             if others and case.is_included:
                 alone = Difference(self._reader, case.acl(others), case.acl({**others, new.name: new}, [new.name]))
-                _refuse_losses(alone, (await alone.listed())[0], f"once their other grants end, {case.who} would lose")
+                start = f"once their other grants end, {case.who} would lose"
+                _refuse_losses(alone, (await alone.listed())[0], new, start)
             for row in rows:
                 path = examples(row["path"])[0]
                 given = map(capability_of, difference.rights(wanted, path) if case.is_included else ())
@@ -277,14 +282,27 @@ class Change:
                     if case.is_subject and rule.path == place == own[0]:
                         raise _refusal(f"{text} {case.who}. Remove or change that policy first")
                     self._report.note_about(case, f"Exception: {text}")
-                    if any(self._grant_named(it.policy) for it in rule.permissions.sources):
-                        self._report.note("An exception by a grant ends with that grant.")
-                    elif "/data/" in place:
-                        self._report.note(_ONE_ROUTE)
+                    self._note_cause(case, rule, place)
             self._report.add(case, rows)
+
+    def _note_cause(self, case: Case, exception: Covering, place: str) -> None:
+        """Say what an exception does not cover, or when it ends."""
+        grants = list(filter(None, (self._grant_named(each.policy) for each in exception.permissions.sources)))
+        for each in grants:
+            if each.header.approval and each.stored and each.stored.expires_ns:
+                end = rfc3339(self._ctx.to_wall(each.stored.expires_ns, self._ctx.now_ns) // 10**9 * 10**9)
+                start = f"Warning: the approval for {each.header.path} ends at {end}."
+                self._report.note_about(case, f"{start} This grant then applies there without the approval, to")
+        self._report.note(
+            "An exception by a grant ends with that grant." if grants else _ONE_ROUTE * ("/data/" in place)
+        )
 
     async def _let_approve(self, approvers: Subject, name: str, ttl_seconds: int) -> None:
         stored, policy = self._store.read(name), parse_policy(name, APPROVING)
+        group = (groups := self._reader.identities.groups).named(approvers.name)
+        if group and group.type != EXTERNAL and groups.lists_all(group):
+            others = set(group.member_entity_ids) - {self._subject.id(self._ctx)} or group.member_group_ids
+            self._report.note(f"Nobody can approve yet. Add somebody else to the group {group.name}." * (not others))
         if stored is None or stored.text == APPROVING:
             await self._check(await self._cases(approvers, policy.rules), policy, {})
             self.writes += [*approvers.assignment(self._ctx, [name]), *_writing(name, APPROVING, stored, ttl_seconds)]
@@ -355,16 +373,18 @@ def _writing(name: str, text: str, stored: StoredPolicy | None, ttl_seconds: int
     return [fixed(Write(policy_path(name), fields))]
 
 
-def _refuse_losses(difference: Difference, rows: Sequence[Mapping[str, Any]], start: str) -> None:
+def _refuse_losses(difference: Difference, rows: Sequence[Mapping[str, Any]], new: Policy, start: str) -> None:
     for row in rows:
         if row["loses"]:
             path = examples(row["path"])[0] + "/" * (row["loses"][0] in LISTINGS)
-            is_guarded = any(capability_of(each) in map(capability_of, row["loses"]) for each in row["gains"])
-            raise _refusal(
-                f"{start} {', '.join(row['loses'])} at {row['path']}, because a narrower rule replaces "
-                f"{named(difference.covering(path, is_before=True)[0])}. "
-                + (_APPROVAL_FIRST if is_guarded else "Grant a level that includes this, or change that policy")
+            before = difference.covering(path, is_before=True)[0]
+            loss = f"{start} {', '.join(row['loses'])} at {row['path']}, because"
+            if new.control_groups and is_granted_approval(before):
+                raise _refusal(f"{loss} this would add approvers to {named(before)}. {_OTHER_APPROVERS}")
+            advice = (
+                _APPROVAL_FIRST if new.control_groups else "Grant a level that includes this, or change that policy"
             )
+            raise _refusal(f"{loss} a narrower rule replaces {named(before)}. {advice}")
 
 
 def _factors(rule: Rule) -> tuple[Factor, ...]:

@@ -79,15 +79,22 @@ async def _grants(reader: Reader, policies: Iterable[str], path: str) -> AsyncIt
                 "expire_time": rfc3339(reader.ctx.to_wall(end_ns, reader.ctx.now_ns)) if end_ns else None,
                 "granted_by": header.by,
                 "policy": grant.name,
-                "remark": "edited by hand" if grant.is_edited else await _engine_remark(reader, header, policy),
+                "remark": "edited by hand" if grant.is_edited else await _remark(reader, header, policy),
             }
 
 
-async def _engine_remark(reader: Reader, header: Header, policy: Policy) -> str:
-    """Return a remark unless a policy's first rule is still one of its level. An approval can leave out any of those."""
+async def _remark(reader: Reader, header: Header, policy: Policy) -> str:
+    """Return how a grant differs from what its header says. An approval can leave out any rule of its level."""
+    rules = []
     with suppress(InvalidRequest):
         if located(reader.view, header.path)[1].mount:  # Otherwise `object_at` would search for a similar name.
-            paths = {each.path for each in (await object_at(reader, header.path)).rules(header.level)}
-            if policy.rules and policy.rules[0].path in paths:
-                return ""
-    return "its engine is gone, or needs other rules"
+            rules = (await object_at(reader, header.path)).rules(header.level)
+    if not policy.rules or policy.rules[0].path not in {each.path for each in rules}:
+        return "its engine is gone, or needs other rules"
+    if not header.approval:
+        return ""
+    if not reader.identities.groups.has_name(header.approval):
+        return "nobody can approve, because no group has that name"
+    given = {each.path: each.capabilities for each in policy.rules}
+    left_out = sorted({name for each in rules for name in each.capabilities.difference(given.get(each.path, ()))})
+    return f"leaves out {', '.join(left_out)}; another rule can give that without an approval" * bool(left_out)

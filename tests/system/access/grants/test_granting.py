@@ -144,6 +144,17 @@ def test_use_of_a_key_neither_changes_nor_exports_it(vault, alice):
     refused(vault, "Did you mean 'transit/keys/cards'", "alice", "use", "transit/keys/crads")
 
 
+def test_each_use_of_a_key_can_need_an_approval(vault, alice):
+    vault.mount("transit")
+    vault.write("transit/keys/cards", {})
+    join(vault, "leads", "bob")
+
+    grant(vault, "alice", "use", "transit/keys/cards", approval="leads")
+
+    for route in ("encrypt/cards", "decrypt/cards", "hmac/cards", "hmac/cards/sha2-512"):
+        assert result_of(alice.write, f"transit/{route}", {"input": "eA==", "plaintext": "eA=="}) == "approval"
+
+
 @pytest.mark.parametrize("kind", sorted(ENGINES))
 def test_each_declared_rule_has_a_route_that_serves_its_capabilities(kind):
     asyncio.run(ENGINES.load(kind))
@@ -376,6 +387,64 @@ def test_the_removal_of_an_approval_warns_if_a_wider_grant_remains(vault):
     notes = remove(vault, "alice", "secret/shop/prod/")["notes"]
 
     assert "Warning: a wider rule then applies without the approval, to alice." in notes
+
+
+def test_a_wider_grant_warns_if_an_approval_below_it_ends(vault):
+    join(vault, "leads", "bob")
+    grant(vault, "alice", "read", "secret/shop/prod/", approval="leads", ttl="4h")
+
+    (note,) = [each for each in grant(vault, "alice", "manage", "secret/shop/")["notes"] if "Warning" in each]
+
+    (end,) = [each["expire_time"] for each in listed(vault) if each["approval"]]
+    assert f"the approval for secret/shop/prod/ ends at {end[:19]}" in note
+    assert note.endswith("without the approval, to alice.")
+
+
+def test_the_advice_for_other_approvers_never_opens_the_folder(vault, alice):
+    for group in ("leads", "security"):
+        join(vault, group, "bob")
+    grant(vault, "alice", "read", "secret/shop/prod/", approval="leads")
+    grant(vault, "alice", "manage", "secret/shop/")
+    refused(vault, "first remove any wider grant", "alice", "read", "secret/shop/prod/", approval="security")
+
+    for folder in ("shop/", "shop/prod/"):
+        remove(vault, "alice", f"secret/{folder}")
+    grant(vault, "alice", "read", "secret/shop/prod/", approval="security")
+    grant(vault, "alice", "manage", "secret/shop/")
+
+    assert tried(alice, "destroy", "shop/prod/db") == "approval"
+
+
+def test_an_approval_beside_a_written_right_advises_no_other_level(vault):
+    join(vault, "leads", "bob")
+    put_policy(vault, "of-alice", rule("secret/data/*", "read"))
+
+    refused(vault, "Remove that access", "alice", "manage", "secret/shop/prod/", approval="leads")
+
+
+@pytest.mark.parametrize(("members", "is_noted"), [([], True), (["alice"], True), (["alice", "bob"], False)])
+def test_an_approval_says_if_nobody_can_give_it(vault, members, is_noted):
+    vault.write("identity/group/name/leads")
+    for each in members:
+        join(vault, "leads", each)
+
+    notes = grant(vault, "alice", "read", "secret/shop/", approval="leads")["notes"]
+
+    assert any("Nobody can approve" in each for each in notes) == is_noted
+
+
+def test_a_colleague_s_narrower_grant_lifts_no_approval_of_a_later_member(vault, alice, bob):
+    vault.write("identity/group/name/leads")
+    vault.write("identity/group/name/payments")
+    join(vault, "staff", "bob")
+    grant(vault, "@payments", "read", "secret/shop/prod/", approval="leads")
+    grant(vault, "@staff", "write", "secret/shop/")
+    grant(vault, "bob", "read", "secret/shop/prod/db")
+
+    for group in ("payments", "staff"):
+        join(vault, group, "alice")
+
+    assert (allowed(alice, "shop/prod/db"), allowed(bob, "shop/prod/db")) == ({"describe"}, WRITING)
 
 
 def test_a_member_with_an_approval_cannot_destroy_by_a_grant_of_the_group(vault, alice, bob):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.grants import add_user, grant, join, log_in, put_policy, rule
+from tests.support.grants import add_user, grant, join, log_in, put_policy, remove, rule
 
 STALE = "its engine is gone, or needs other rules"
 
@@ -60,13 +60,26 @@ def test_a_grant_has_a_remark_if_a_new_engine_needs_other_rules(vault, engine, r
     assert listed(vault, "remark") == [(remark,)]
 
 
-def test_an_approval_that_leaves_out_the_first_rule_of_its_level_has_no_remark(vault):
+def test_an_approval_says_what_it_leaves_out_until_it_is_repeated(vault):
     join(vault, "leads", "bob")
     grant(vault, "alice", "write", "secret/shop/")
 
-    grant(vault, "alice", "manage", "secret/shop/", approval="leads")
+    grant(vault, "alice", "manage", "secret/shop/prod/", approval="leads")
+    remove(vault, "alice", "secret/shop/")
 
-    assert listed(vault, "remark") == [("",), ("",)]
+    ((remark,),) = listed(vault, "remark")
+    assert remark.startswith("leaves out create, delete, patch, read, update;")
+    grant(vault, "alice", "manage", "secret/shop/prod/", approval="leads")
+    assert listed(vault, "remark") == [("",)]
+
+
+def test_an_approval_by_a_renamed_group_has_a_remark(vault):
+    join(vault, "leads", "bob")
+    grant(vault, "alice", "read", "secret/shop/", approval="leads")
+
+    vault.write(f"identity/group/id/{vault.read('identity/group/name/leads').data['id']}", {"name": "heads"})
+
+    assert listed(vault, "remark") == [("nobody can approve, because no group has that name",)]
 
 
 def test_a_person_s_expired_grant_is_shown_as_expired(vault):

@@ -190,7 +190,7 @@ def test_an_approval_holds_through_all_other_grants_removals_and_expiries(seed):
                 guarded = {each: keys for each, keys in guarded.items() if lasting[each]}
             elif all((each.who, each.place) != (given.who, given.place) for each in guarded):
                 try:
-                    grant(vault, given.who, given.level, world.mount + place, approval=given.approval, ttl=ttl or 0)
+                    grant(vault, given.who, given.level, world.mount + place, approval=given.approval, ttl=ttl)
                 except InvalidRequest:
                     continue
                 guarded[given], lasting[given] = None, not ttl

@@ -74,14 +74,15 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         since_ns = max((each for each in expiries if each <= now_ns), default=0)
         expires_ns = min((each for each in expiries if each > now_ns), default=0)
         acl = cls(RuleSet(rules), ordinary, is_root, since_ns, expires_ns, ahead_ns if expiries else None)
-        if not any(each.repeats for each in policies) or all(each.only_grants for each in rules.by_path.values()):
+        if not any(each.repeats for each in policies):
             return acl
-        other = cls.compile(
-            [each.without_repeats if each.repeats else each for each in policies], fill, now_ns, ahead_ns
-        )
+        # Each request decides whether a repeat counts, so it needs the rules both with and without them.
+        unrepeated = cls.compile([it.without_repeats if it.repeats else it for it in policies], fill, now_ns, ahead_ns)
+        if all(each.only_grants for each in unrepeated.rules.by_path.values()):
+            return acl
         if ordinary is not None:
-            ordinary = RuleSetWithRepeats(ordinary, other.ordinary_rules or other.rules)
-        return structs.replace(acl, rules=RuleSetWithRepeats(acl.rules, other.rules), ordinary_rules=ordinary)
+            ordinary = RuleSetWithRepeats(ordinary, unrepeated.ordinary_rules or unrepeated.rules)
+        return structs.replace(acl, rules=RuleSetWithRepeats(acl.rules, unrepeated.rules), ordinary_rules=ordinary)
 
     def is_outdated(self, now_ns: int, ahead_ns: int) -> bool:
         """Tell whether other rules have expired than at `compile`, or the wall clock was set."""
@@ -234,7 +235,8 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         return found
 
     def _shown(self, rule_path: str) -> list[str]:
-        if self.ordinary_rules is not None or isinstance(self.rules, RuleSetWithRepeats):
+        has_repeat = self.rules.without_repeats.by_path.get(rule_path) != self.rules.by_path[rule_path]
+        if self.ordinary_rules is not None or has_repeat:
             return structs.replace(self, prefix="").capabilities(rule_path)
         return sorted(_granted(self.rules.by_path[rule_path])) or ["deny"]
 

@@ -28,6 +28,7 @@ from conclave.core.policy.rule_index import RuleIndex, is_pattern, precedence
 from conclave.core.policy.rule_tree import Branch, rule_tree
 from conclave.core.policy.targets import GUESSED, Fold, Slash, Target, as_target
 from conclave.sdk.engine import Operation
+from conclave.sdk.names import GRANT_POLICIES
 
 SCANNED_MAX: Final = 16
 """So few patterns are first tried in order of precedence, which mostly spares the time and memory of an index."""
@@ -49,6 +50,11 @@ class RuleSet:
         self.by_path, self.patterns = rules.by_path, rules.patterns
         self._scanned = sorted(rules.patterns.values(), reverse=True) if len(rules.patterns) <= SCANNED_MAX else ()
         self._near: tuple[tuple[str, ...], Sequence[Permissions]] = ((), ())  # the last call of `near`
+
+    @property
+    def without_repeats(self) -> "RuleSet":
+        """The same rules, unless this is a `RuleSetWithRepeats`."""
+        return self
 
     def covering(self, target: Target) -> list[Covering]:
         """Return the rules that cover a target. The first one decides."""
@@ -130,24 +136,44 @@ class RuleSetWithRepeats(RuleSet):
     """The rules of a token that has both restrictions and repeats.
 
     A grant repeats its rule at the path of a narrower one, so that both add up. Nobody chose that path for the grant's
-    holders. So a repeat does not count below a `deny`, an approval or a condition, whenever those were written or assigned.
+    holders. So a repeat does not count if a `deny`, an approval or a condition would apply instead of its original.
+    At its own path, it still merges with a grant's approval, which is written for that.
     """
 
     def __init__(self, rules: RuleSet, without_repeats: RuleSet) -> None:
         super().__init__(Merged(rules.by_path, rules.patterns))
         self._without_repeats = without_repeats
 
+    @property
+    @override
+    def without_repeats(self) -> RuleSet:
+        return self._without_repeats
+
     @override
     def covering(self, target: Target) -> list[Covering]:
-        found = super().covering(target)
-        if all(each.permissions.only_grants for each in found[1:]):
-            return found
-        return self._without_repeats.covering(target)
+        found, others = super().covering(target), self._without_repeats.covering(target)
+        repeating = _policies(found[0]) if found else set()
+        for each in others:
+            if not repeating:
+                break
+            is_same_path = each.path == found[0].path
+            if not (each.permissions.only_grants or (is_same_path and _is_approval_by_grants(each))):
+                return others
+            repeating -= _policies(each)
+        return found
 
     @override
     def deciding(self, path: str | Target) -> Permissions | None:
         found = self.covering(as_target(path))
         return found[0].permissions if found else None
+
+
+def _policies(rule: Covering) -> set[str]:
+    return {each.policy for each in rule.permissions.sources}
+
+
+def _is_approval_by_grants(rule: Covering) -> bool:
+    return bool(rule.permissions.control_group) and all(each.startswith(GRANT_POLICIES) for each in _policies(rule))
 
 
 def ranked(rules: Iterable[Covering]) -> list[Covering]:

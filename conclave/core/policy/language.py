@@ -18,6 +18,7 @@ import binascii
 import json
 import re
 import zlib
+from bisect import bisect
 from collections.abc import Sequence
 from datetime import datetime
 from functools import lru_cache
@@ -28,6 +29,7 @@ from msgspec import Struct, structs
 
 from conclave.core.identity.templates import check_template
 from conclave.core.policy.control_groups import NO_FACTORS, SUBSCRIBE, ControlGroup, parse_control_group
+from conclave.core.policy.permissions import permissions_of
 from conclave.core.policy.rules import ZERO_DENIAL_NS, ZERO_TIME_NS, Policy, Rule, Scalar
 from conclave.formats import hcl
 from conclave.formats.durations import NANOSECONDS, parse_seconds
@@ -45,8 +47,8 @@ almost as many."""
 PARSED_AT_ONCE_MAX: Final = 4096
 """The longest document, in characters, that is parsed on the event loop."""
 _SPLIT: Final = "split it into several policies"
-REPEATED: Final = "# Repeated here because of a narrower rule in the policy "
-"""The start of the line before a grant's repeat. As a comment, it leaves the document valid for Vault."""
+REPEATED: Final = "# Keep this comment: it makes the rule yield to restrictions. Repeated because of the policy "
+"""The start of a line before a grant's repeat. As a comment, it leaves the document valid for Vault."""
 
 QUOTED_CHARACTERS_MAX: Final = 2000
 """Limit of the quoted text in an error message."""
@@ -129,11 +131,12 @@ def policy_of(name: str, text: str, rules: tuple[Rule, ...], expires_ns: int = 0
 
 
 def _repeats_in(text: str, rules: tuple[Rule, ...]) -> frozenset[int]:
-    """Return the lines of the repeats. One that somebody has edited to restrict is an ordinary rule."""
-    marked = {number + 1 for number, line in enumerate(text.split("\n"), 1) if line.startswith(REPEATED)}
-    granting = [each for each in rules if each.is_plain and "deny" not in each.capabilities]
-    originals = {each.capabilities for each in granting if each.line not in marked}
-    return frozenset(each.line for each in granting if each.line in marked and each.capabilities in originals)
+    """Return the lines of the repeats. One that somebody has edited into a restriction is an ordinary rule."""
+    lines = text.removeprefix("\ufeff").split("\n")
+    comments = (number for number, line in enumerate(lines, 1) if line.lstrip().startswith(REPEATED))
+    following = (bisect(rules, number, key=lambda rule: rule.line) for number in comments)
+    marked = (rules[at] for at in following if at < len(rules))
+    return frozenset(each.line for each in marked if permissions_of(each).only_grants)
 
 
 def read_document(text: str) -> Document:

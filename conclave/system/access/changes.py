@@ -183,7 +183,8 @@ class Comparison:
 
     def _is_changed(self, path: str) -> bool:
         before, after = (
-            [rules.by_path.get(path) for rules in (acl.rules, acl.ordinary_rules or acl.rules)] for acl in self._acls
+            [it.by_path.get(path) for it in (acl.rules, acl.rules.without_repeats, acl.ordinary_rules or acl.rules)]
+            for acl in self._acls
         )
         return before != after
 

@@ -48,7 +48,7 @@ async def dry_run(node: LocalNode, ctx: RequestContext, name: str, text: str, si
     if max(len(before), len(after)) > LINES_MAX:
         reader.note(f"The difference is not shown for a document with more than {LINES_MAX} lines.")
         before = after = []
-    changed = await ctx.in_thread(partial(_changed_rules, stored.parsed.rules if stored else (), policy.rules))
+    changed = await ctx.in_thread(partial(_changed_rules, stored.parsed if stored else Policy(name, ()), policy))
     answer = {
         "name": name,
         "exists": stored is not None,
@@ -81,11 +81,11 @@ class _Lines(list[str]):
         return found if self._left > 0 else "\n"
 
 
-def _changed_rules(*documents: tuple[Rule, ...]) -> list[Rule]:
-    before, after = (
-        {json.encode(structs.replace(rule, line=0), order="deterministic"): rule for rule in rules}
-        for rules in documents
-    )
+def _changed_rules(*policies: Policy) -> list[Rule]:
+    def key_of(policy: Policy, rule: Rule) -> tuple[bytes, bool]:
+        return json.encode(structs.replace(rule, line=0), order="deterministic"), rule.line in policy.repeats
+
+    before, after = ({key_of(each, rule): rule for rule in each.rules} for each in policies)
     return [rule for key, rule in (before | after).items() if (key in before) != (key in after)]
 
 

@@ -1,9 +1,12 @@
 """The rules that cover a path: in each spelling, and with or without a slash."""
 
+from textwrap import indent
+
 import pytest
 
 from conclave.core.policy import covering
 from conclave.core.policy.covering import SCANNED_MAX
+from conclave.core.policy.language import REPEATED, parse_policy
 from conclave.core.policy.rule_index import RuleIndex
 from conclave.core.policy.targets import GUESSED, Fold, Slash, Target
 from tests.core.policy.notation import compiled, outcome
@@ -154,7 +157,10 @@ def test_without_its_plugin_a_path_is_judged_as_if_names_ignored_case(rules, pat
     [
         ("read on a/b/*", "permitted"),
         ("read on a/b/*; deny on z/*; deny on a/+/other", "permitted"),
+        ("read on a/b/*; deny on *", "permitted"),  # The original overrides that denial, too.
         ("update on a/b/* with approval", "needs approval"),
+        ("read on a/b/* with approval of read", "denied"),
+        ("nothing on a/b/*", "denied"),
         ("read on a/b/*; deny on a/*", "denied"),
         ("deny on a/*", "denied"),
         ("deny on a/+/c", "denied"),
@@ -165,21 +171,35 @@ def test_without_its_plugin_a_path_is_judged_as_if_names_ignored_case(rules, pat
         ("read on a/b/*; update on a/b/c with expiration = 0", "permitted"),
     ],
 )
-def test_a_repeat_does_not_count_below_a_restriction(others, expected):
+def test_a_repeat_yields_to_a_restriction(others, expected):
     acl = compiled(f"update on a/*; again update on a/b/* | {others}")
 
     assert outcome(acl, "update", "a/b/c") == outcome(acl, "update", Target("a/b/c")) == expected
 
 
 @pytest.mark.parametrize(
-    "rules",
+    ("rules", "expected"),
     [
-        "read, update on a/*; again read on a/b/*",
-        "update on a/*; again update on a/b/* with approval",
-        "update on a/*; deny on z; again deny on a/b/*",
+        ("deny on a/*; again update on a/b/*", "denied"),
+        ("update on a/* with approval; again update on a/b/*", "needs approval"),
+        ("read on a/*; again update on a/b/* | deny on a/*", "denied"),
+        ("update on a/*; again deny on a/b/* | update on a/b* with approval", "denied"),
+        ("update on a/*; again nothing on a/b/* | update on a/b* with approval", "denied"),
     ],
 )
-def test_a_repeat_that_restricts_is_an_ordinary_rule(rules):
-    acl = compiled(f"{rules} | deny on *")
+def test_a_restriction_holds_after_an_edit_of_a_repeat_or_its_original(rules, expected):
+    assert outcome(compiled(rules), "update", "a/b/c") == expected
 
-    assert outcome(acl, "update", "a/c") == "permitted" != outcome(acl, "update", "a/b/c")
+
+@pytest.mark.parametrize(
+    "saved",
+    [
+        lambda text: text.replace("\n", "\r\n"),
+        lambda text: "\ufeff" + indent(text, "  "),
+        lambda text: text.replace(".\n", ".\n\n# a remark\n") + REPEATED,
+    ],
+)
+def test_a_repeat_stays_one_in_other_layouts(saved):
+    text = f'path "a/*" {{ capabilities = ["read"] }}\n{REPEATED}"p".\npath "a/b" {{ capabilities = ["read"] }}\n'
+
+    assert [each.path for each in parse_policy("p", saved(text)).without_repeats.rules] == ["a/*"]

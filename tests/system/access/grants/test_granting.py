@@ -523,6 +523,18 @@ def test_descriptions_agree_that_a_repeat_does_not_count(vault, alice, bob):
     assert [each["capabilities"] for each in why["deciding_rules"]] == [["read", "subscribe"]]
 
 
+@pytest.mark.usefixtures("repeated")
+def test_a_dry_run_shows_what_a_repeat_gains_without_its_comment(vault):
+    put_policy(vault, "of-bob", rule("secret/data/shop/*", "deny"))
+    (name,) = [each["policy"] for each in listed(vault) if each["name"] == "staff"]
+    lines = vault.read(f"sys/policies/acl/{name}").data["policy"].splitlines()
+
+    text = "\n".join(each for each in lines if not each.startswith("#"))
+    (change,) = vault.write("sys/policies/dry-run", {"name": name, "policy": text}).data["changes"]
+
+    assert (change["name"], change["path"], "read" in change["gains"]) == ("bob", "secret/data/shop/prod/*", True)
+
+
 def test_a_right_that_only_another_grant_would_keep_counts_as_lost(vault):
     put_policy(vault, "of-alice", rule("secret/data/*", "read update"))
     grant(vault, "alice", "manage", "secret/shop/", ttl="1h")

@@ -15,6 +15,8 @@ AUTH_PREFIX: Final = "auth/"
 GRANT_POLICIES: Final = "grant-"
 GRANT_GROUPS: Final = "grants-"
 """The starts of the names that `access grant` gives to its policies, and to the groups that assign them."""
+GRANT_POLICY: Final = re.compile(GRANT_POLICIES + ".*-[0-9a-f]{8}(-approvers)?")
+"""The whole name of such a policy."""
 METHODS_WITH_GROUPS: Final = frozenset({"github", "jwt", "ldap", "oidc", "okta"})
 """The types of auth methods whose logins report a provider's groups."""
 GENERATED_NAME: Final = re.compile(r"entity[_-][0-9a-f]{8}(?:[0-9a-f-]{28})?(?:\.\w+)?")

@@ -28,7 +28,7 @@ from conclave.core.policy.rule_index import RuleIndex, is_pattern, precedence
 from conclave.core.policy.rule_tree import Branch, rule_tree
 from conclave.core.policy.targets import GUESSED, Fold, Slash, Target, as_target
 from conclave.sdk.engine import Operation
-from conclave.sdk.names import GRANT_POLICIES
+from conclave.sdk.names import GRANT_POLICY
 
 SCANNED_MAX: Final = 16
 """So few patterns are first tried in order of precedence, which mostly spares the time and memory of an index."""
@@ -173,7 +173,7 @@ def _policies(rule: Covering) -> set[str]:
 
 
 def _is_approval_by_grants(rule: Covering) -> bool:
-    return bool(rule.permissions.control_group) and all(each.startswith(GRANT_POLICIES) for each in _policies(rule))
+    return bool(rule.permissions.control_group) and all(map(GRANT_POLICY.fullmatch, _policies(rule)))
 
 
 def ranked(rules: Iterable[Covering]) -> list[Covering]:

@@ -15,11 +15,10 @@ from conclave.core.policy.store import PolicyStore, StoredPolicy
 from conclave.core.state.view import StateView
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.names import GRANT_POLICIES
+from conclave.sdk.names import GRANT_POLICIES, GRANT_POLICY
 
 APPROVING: Final = 'path "sys/control-group/authorize" { capabilities = ["update"] }\n'
 """The policy that the approvers of a grant get with it."""
-POLICY_NAME: Final = re.compile(GRANT_POLICIES + ".*-[0-9a-f]{8}(-approvers)?")
 _TITLE: Final = "# Written by `conclave access grant`, which leaves this policy alone once you edit it.\n# "
 
 
@@ -95,7 +94,7 @@ def require_none_in(view: StateView, mount_path: str) -> None:
     """Raise `InvalidRequest` if a mount has a grant. In another version of kv, `old/*` would include `old/destroy/`."""
     for each in (view, *map(view.above, view.namespace.ancestors)):
         store, start = PolicyStore.of(each), view.namespace.path.removeprefix(each.namespace.path) + mount_path
-        for grant in (grant_in(store.read(name)) for name in store.names() if POLICY_NAME.fullmatch(name)):
+        for grant in (grant_in(store.read(name)) for name in store.names() if GRANT_POLICY.fullmatch(name)):
             if grant and not grant.is_edited and grant.header.path.startswith(start):
                 raise InvalidRequest(
                     f"the rules of grants would mean something else afterwards, such as those of the policy {grant.name}. "

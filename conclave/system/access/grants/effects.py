@@ -28,9 +28,9 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation
 from conclave.sdk.engine.recovery import SecretStore
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.names import DEFAULT, ROOT
+from conclave.sdk.names import DEFAULT, GRANT_POLICY, ROOT
 from conclave.system.access.changes import Budget, Comparison, Spent, inputs_of
-from conclave.system.access.grants.documents import POLICY_NAME, Grant
+from conclave.system.access.grants.documents import Grant
 from conclave.system.access.grants.levels import LISTINGS
 from conclave.system.access.grants.subjects import Subject
 from conclave.system.access.holders import Holder
@@ -118,6 +118,12 @@ class Difference(Comparison):
         parts = {"withholds": lacking - guarded, "guards": guarded}
         return " and ".join(f"{verb} {', '.join(sorted(names))}" for verb, names in parts.items() if names)
 
+    def unguarded(self, path: str, controlled: Mapping[str, Collection[str]]) -> list[str]:
+        """Return the capabilities that need no approval at a path before the change, although a pattern controls them."""
+        wanted = {name for pattern, names in controlled.items() if overlap(pattern, path) for name in names}
+        rights = self.rights(self._before, path) if wanted else ()
+        return sorted(wanted.intersection(capability_of(it) for it in rights if not it.endswith(" with approval")))
+
     def covering(self, path: str, *, is_before: bool = False) -> list[Covering]:
         return (self._before if is_before else self._after).covering(target_at(self._reader.view, path))
 
@@ -144,7 +150,7 @@ class Difference(Comparison):
         found = self.covering(path)
         for wider in found[1:] if found and found[0].permissions.only_grants else ():
             for source in wider.permissions.sources:
-                if POLICY_NAME.fullmatch(source.policy) and source.capabilities - found[0].permissions.capabilities:
+                if GRANT_POLICY.fullmatch(source.policy) and source.capabilities - found[0].permissions.capabilities:
                     return wider
         return None
 
@@ -206,7 +212,7 @@ def is_granted_approval(rule: Covering) -> bool:
 
 
 def _grants_in(rule: Covering) -> set[str]:
-    return {each.policy for each in rule.permissions.sources if POLICY_NAME.fullmatch(each.policy)}
+    return {each.policy for each in rule.permissions.sources if GRANT_POLICY.fullmatch(each.policy)}
 
 
 def _listed(names: Collection[str]) -> str:
@@ -284,6 +290,7 @@ class Report:
 
     def data(self, name: str, summary: str, *, is_changed: bool) -> dict[str, Any]:
         notes = [f"{text} {_listed(names)}." if names else text for text, names in self._notes.items()]
+        notes.sort(key=lambda each: not each.startswith("Warning"))
         notes[NOTES_MAX:] = [f"There are {len(notes) - NOTES_MAX} more such notes."] * (len(notes) > NOTES_MAX)
         changes = [row | {"who": list(who)[:NAMES_SHOWN_MAX], "count": len(who)} for row, who in self._rows.values()]
         about = {"name": name, "summary": summary, "changed": is_changed}

@@ -31,7 +31,7 @@ from conclave.system.access.grants.effects import (
     is_granted_approval,
     named,
 )
-from conclave.system.access.grants.levels import LISTINGS, Object, checked_path, doubt_about, object_at
+from conclave.system.access.grants.levels import LISTINGS, Object, checked_path, doubt_about, object_at, routes_like
 from conclave.system.access.grants.subjects import Subject, find_group, find_subject
 from conclave.system.access.grants.writes import Planned, Write, fixed, policy_path, require
 from conclave.system.access.holders import holders
@@ -59,7 +59,7 @@ class Change:
         self._reader, self._ctx, self._subject, self._path = reader, reader.ctx, subject, path
         self._store, self._who = PolicyStore.of(reader.view), who
         self._grants: dict[str, Grant | None] = {}
-        self._report = Report(reader)
+        self._report, self._end_ns = Report(reader), 0  # the end of the new grant; 0: none
         self.writes: list[Planned] = []
 
     @classmethod
@@ -102,11 +102,11 @@ class Change:
         grant = Grant(name, header, tuple(map(paragraph, rules)), stored)
         if [each.path for each in grant.policy.rules] != [each.path for each in rules]:
             raise InvalidRequest(f"a policy cannot name the path {self._path!r}")
-        end_ns = ttl_seconds and self._ctx.now_ns + ttl_seconds * 10**9
-        (whole, *wider), known = await self._with_repeats(grant, end_ns, cases), 0
+        self._end_ns = ttl_seconds and self._ctx.now_ns + ttl_seconds * 10**9
+        (whole, *wider), known = await self._with_repeats(grant, cases), 0
         while len(wider) > known:  # A repeat can hide a further grant from the other holders of its policy.
             known, cases = len(wider), await self._cases(subject, rules, [each.name for each in wider])
-            whole, *wider = await self._with_repeats(grant, end_ns, cases)
+            whole, *wider = await self._with_repeats(grant, cases)
         await self._check(cases, whole.policy, {each.name: each.policy for each in wider})
         self.writes = [*subject.assignment(self._ctx, [name]), *self._rewriting(wider)]
         self.writes += _writing(name, whole.text, stored, ttl_seconds)
@@ -114,6 +114,8 @@ class Change:
             await self._let_approve(approvers, grant.approvers_policy, ttl_seconds)
         self._note_subject()
         self._report.note(
+            "Warning: after the new end, any wider grant applies without the approval."
+            * bool(approvers and stored and ttl_seconds),
             "The present grant loses its end." * bool(stored and stored.expires_ns and not ttl_seconds),
             *(f"The grant to {it.header.level} stays; to lower a level, remove both." for it in held if it != before),
             *(f"{it.name} repeats its rules here, so that both grants add up." for it in wider),
@@ -222,11 +224,11 @@ class Change:
             )
         return guarded
 
-    async def _with_repeats(self, grant: Grant, end_ns: int, cases: list[Case]) -> list[Grant]:
+    async def _with_repeats(self, grant: Grant, cases: list[Case]) -> list[Grant]:
         """Return a grant, and the wider ones that change. No grant may hide another; see `effects.py`."""
         policy, repeats = grant.policy, defaultdict[str, list[tuple[str, Rule]]](list, {grant.name: []})
         above = {name: each for name, each in self._grants.items() if each and each.header.path != self._path}
-        ends = {name: each.stored.expires_ns for name, each in above.items() if each.stored} | {grant.name: end_ns}
+        ends = {name: it.stored.expires_ns for name, it in above.items() if it.stored} | {grant.name: self._end_ns}
 
         def add(name: str, cause: str, rule: Rule) -> None:
             last_ns = self._ctx.to_wall(ends.get(cause, 0), self._ctx.now_ns)
@@ -250,10 +252,16 @@ class Change:
         wanted, own = Acl.compile([new]), [each.path for each in new.rules]
         if len(cases) * len(own) > CHECKS_MAX:
             raise _refusal("too many holders have narrower rules of their own; write a policy")
+        controlled = {
+            pattern: factor.capabilities
+            for rule in new.rules
+            for factor in _factors(rule)
+            for pattern in routes_like(self._reader, rule.path)
+        }
         for case in cases:
             after = case.acl({**wider, new.name: new}, [new.name] * case.is_included)
             difference = Difference(self._reader, case.acl(), after)
-            rows, paths = await difference.listed(own * case.is_included)
+            rows, paths = await difference.listed([*own, *controlled] * case.is_included)
             async for path in cooperatively(paths, 1):
                 if guard := difference.lifted(path):
                     narrower = named(difference.covering(path)[0], new.name)
@@ -271,6 +279,11 @@ class Change:
                 if more := set(map(capability_of, row["gains"])).difference(given):
                     raise _refusal(f"{case.who} would also gain {', '.join(sorted(more))} at {row['path']}")
             async for path in cooperatively(paths * case.is_included, 1):
+                if free := difference.unguarded(path, controlled):
+                    by = named(difference.covering(path, is_before=True)[0])
+                    raise _refusal(
+                        f"{case.who} needs no approval to {', '.join(free)} at {pattern_of(path)}, by {by}. {_APPROVAL_FIRST}"
+                    )
                 if hidden := difference.hidden_later(path, new.name, others):
                     raise _refusal(
                         f"once another grant ends, {case.who} would lose rights of {hidden} at {pattern_of(path)}. "
@@ -289,8 +302,9 @@ class Change:
         """Say what an exception does not cover, or when it ends."""
         grants = list(filter(None, (self._grant_named(each.policy) for each in exception.permissions.sources)))
         for each in grants:
-            if each.header.approval and each.stored and each.stored.expires_ns:
-                end = rfc3339(self._ctx.to_wall(each.stored.expires_ns, self._ctx.now_ns) // 10**9 * 10**9)
+            end_ns = each.stored.expires_ns if each.stored and each.header.approval else 0
+            if end_ns and not 0 < self._end_ns <= end_ns:
+                end = rfc3339(self._ctx.to_wall(end_ns, self._ctx.now_ns) // 10**9 * 10**9)
                 start = f"Warning: the approval for {each.header.path} ends at {end}."
                 self._report.note_about(case, f"{start} This grant then applies there without the approval, to")
         self._report.note(

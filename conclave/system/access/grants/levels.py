@@ -87,6 +87,20 @@ async def object_at(reader: Reader, path: str) -> Object:
     raise InvalidRequest(f"{path!r} has no levels; {f'name {forms}, or ' if forms else ''}write a policy")
 
 
+def routes_like(reader: Reader, path: str) -> list[str]:
+    """Return a rule's path and its other routes, such as "pki/issuer/+/issue/web" for "pki/issue/web"."""
+    view, location = located(reader.view, path)
+    engine = view.engine_of(location.mount) if location.mount else None
+    if (
+        not engine
+        or not (found := engine.same_routes_of(location.relative_path))
+        or found[2] not in engine.using_routes
+    ):
+        return [path]
+    start, (_, values, group) = path.removesuffix(location.relative_path), found
+    return [start + PLACEHOLDER.sub(lambda name: values.get(name[1], "+"), each) for each in group]
+
+
 async def doubt_about(reader: Reader, found: Object) -> str:
     """Return a sentence if a secret or a folder does not exist yet; raise `InvalidRequest` if the path is a mistake."""
     if not found.kind.has_folders:

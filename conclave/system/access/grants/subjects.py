@@ -17,8 +17,8 @@ from conclave.core.state.view import AREA_IDENTITY
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest, permission_denied
-from conclave.sdk.names import GRANT_GROUPS
-from conclave.system.access.grants.documents import POLICY_NAME, Grant, grant_in, new_name
+from conclave.sdk.names import GRANT_GROUPS, GRANT_POLICY
+from conclave.system.access.grants.documents import Grant, grant_in, new_name
 from conclave.system.access.grants.writes import Planned, Write, fixed, policy_path
 from conclave.system.access.holders import GRANTS_OF, Holder, carries_grants, group_holders, holders, holders_of
 from conclave.system.access.logins import Login
@@ -83,8 +83,8 @@ class Subject(Struct, frozen=True):
     def assigned(self, ctx: RequestContext) -> list[str]:
         """Return the names of the policies that grants have assigned to it."""
         if self.role:
-            return list(filter(POLICY_NAME.fullmatch, _record(ctx, self.role)["token_policies"]))
-        return [name for each in self._carriers(ctx) for name in each.policies if POLICY_NAME.fullmatch(name)]
+            return list(filter(GRANT_POLICY.fullmatch, _record(ctx, self.role)["token_policies"]))
+        return [name for each in self._carriers(ctx) for name in each.policies if GRANT_POLICY.fullmatch(name)]
 
     def grants(self, ctx: RequestContext) -> list[Grant]:
         return list(filter(None, map(grant_in, map(PolicyStore.of(ctx.view).read, self.assigned(ctx)))))

@@ -15,6 +15,7 @@ from conclave.testing.server import Server
 from tests.support.fakes import data_of, on_loop, started_vault
 from tests.support.grants import (
     TRIES,
+    add_user,
     allowed,
     grant,
     join,
@@ -400,6 +401,53 @@ def test_a_wider_grant_warns_if_an_approval_below_it_ends(vault):
     assert note.endswith("without the approval, to alice.")
 
 
+def test_the_warning_about_an_approval_s_end_follows_both_lifetimes(vault):
+    def warnings(*arguments, **fields):
+        return [each for each in grant(vault, "alice", *arguments, **fields)["notes"] if each.startswith("Warning")]
+
+    join(vault, "leads", "bob")
+
+    assert not warnings("read", "secret/shop/prod/", approval="leads", ttl="4h")
+    assert not warnings("manage", "secret/shop/", ttl="1h")
+    assert warnings("read", "secret/shop/prod/", approval="leads", ttl="60s")
+
+
+def test_warnings_come_before_the_notes_that_may_be_cut_off(vault):
+    join(vault, "leads", "bob")
+    for name in ("ann", "cid", "dan", "eve"):
+        add_user(vault, name)
+        join(vault, "staff", name)
+        grant(vault, name, "read", "secret/shop/prod/", approval="leads", ttl="4h")
+        vault.advance(5)
+
+    notes = grant(vault, "@staff", "manage", "secret/shop/")["notes"]
+
+    assert sorted(each.split()[-1] for each in notes[:4]) == ["ann.", "cid.", "dan.", "eve."]
+
+
+@pytest.mark.parametrize(
+    ("level", "path", "written", "beside"),
+    [
+        ("write", "secret/shop/prod/", "secret/data/shop/prod/db", "secret/data/shop/dev/db"),
+        ("use", "pki/roles/web", "pki/issuer/default/issue/web", "pki/issuer/default/issue/mail"),
+        ("use", "pki/roles/web", "pki/issuer/+/sign/*", "pki/issuer/+/sign/m*"),
+        ("use", "transit/keys/cards", "transit/hmac/cards/sha2-512", "transit/hmac/mail/sha2-512"),
+        ("use", "transit/keys/cards", "transit/hmac/+/+", "transit/hmac/mail/+"),
+    ],
+)
+def test_an_approval_is_refused_if_a_written_rule_permits_the_same(vault, level, path, written, beside):
+    for engine, name in (("pki", "roles/web"), ("transit", "keys/cards")):
+        vault.mount(engine)
+        vault.write(f"{engine}/{name}", {})
+    join(vault, "leads", "bob")
+    put_policy(vault, "of-alice", rule(written, "update"))
+
+    refused(vault, "needs no approval to update .* in the policy of-alice", "alice", level, path, approval="leads")
+
+    put_policy(vault, "of-alice", rule(beside, "update"))
+    assert grant(vault, "alice", level, path, approval="leads")["changed"]
+
+
 def test_the_advice_for_other_approvers_never_opens_the_folder(vault, alice):
     for group in ("leads", "security"):
         join(vault, group, "bob")
@@ -500,6 +548,14 @@ def test_a_repeat_lifts_no_later_restriction(vault, alice, bob, path, capabiliti
 
     assert [tried(bob, what, "shop/prod/db") for what in ("read", "put")] == [result, result]
     assert [tried(alice, what, "shop/prod/db") for what in ("read", "put")] == ["yes", "no"]  # her own grant
+
+
+@pytest.mark.usefixtures("repeated")
+def test_a_written_approval_takes_no_repeat_even_if_its_name_starts_like_a_grant(vault, bob):
+    put_policy(vault, "grant-reading", rule("secret/data/shop/prod/*", "read", "staff"))
+    vault.write("identity/group/name/staff", {"policies": ["grant-reading"]})
+
+    assert [tried(bob, what, "shop/prod/db") for what in ("read", "put")] == ["approval", "no"]
 
 
 @pytest.mark.usefixtures("repeated")

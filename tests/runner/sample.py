@@ -11,18 +11,18 @@ WHOLE = (*TESTS, "tests/cli/test_no_ignored_flags.py")
 CASES_MAX = 3
 
 _EVERY = [
-    # Real processes. A cluster of three, the tutorial and one seed of the diary stay.
+    # Real processes. A cluster of three and the tutorial stay.
     (0, "advisories/test_processes agent/test_page agent/proxy/test_own_login agent/test_with_openbao"),
     (0, "api/ui/engines/test_database bench/suite/test_commits cli/backup/test_restoring compat/test_bao e2e/"),
     (0, "engines/database/test_mysql engines/database/test_shared_accounts engines/ldap/test_slapd"),
+    (0, "repo/stored_types repo/test_ci"),
     (0, "kubernetes/test_recordings storage/archive/test_providers telemetry/test_memory workers/test_three_nodes"),
     (1, "e2e/processes/test_cluster.py e2e/processes/test_quickstart e2e/setup_command/test_first_node"),
-    (1, "e2e/diary/"),
     (12, "client/test_origin e2e/acme/test_certificates e2e/processes/test_server.py"),
     (12, "engines/database/test_postgresql"),
     (6, "advisories/ agent/auth/test_auto_auth agent/test_process cli/test_approvals cli/backup/ cli/test_pki"),
     (6, "cli/run/ cli/test_snapshot_files compat/ kubernetes/plugins/test_kms kubernetes/plugins/test_signer"),
-    (6, "workers/"),
+    (6, "cli/test_application engines/database/test_proofs workers/"),
     # Engines and auth methods with a server, or the mock of one.
     (4, "engines/aws/test_users engines/test_azure engines/gcp/ engines/ldap/test_accounts methods/test_cert"),
     (4, "methods/test_gcp methods/jwt/ methods/test_kubernetes methods/test_ldap methods/test_okta"),
@@ -39,7 +39,9 @@ _EVERY = [
     # Every page, route or field; large inputs, and many random ones.
     (0, "contract/test_growth engines/test_overlapping_rotations engines/pki/store/test_inventory"),
     (0, "repo/test_no_ignored_fields round_trip/test_decisions round_trip/test_recovery testing/test_growth"),
+    (0, "system/access/grants/test_mixed_grants"),
     (12, "api/ui/ round_trip/"),
+    (6, "system/access/grants/"),
     (6, "test_caching core/quotas/test_table core/request/test_approved engines/kv/test_sizes engines/pki/test_tidy"),
     (6, "formats/test_durations formats/test_text vectors/test_engines_published"),
     (4, "api/protocol/test_head core/audit/chain/test_verdict storage/snapshot/test_archive testing/"),

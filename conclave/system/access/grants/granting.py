@@ -114,7 +114,7 @@ class Change:
             await self._let_approve(approvers, grant.approvers_policy, ttl_seconds)
         self._note_subject()
         self._report.note(
-            "Warning: after the new end, any wider grant applies without the approval."
+            "Warning: after the new end, a wider grant, if any, can apply without the approval."
             * bool(approvers and stored and ttl_seconds),
             "The present grant loses its end." * bool(stored and stored.expires_ns and not ttl_seconds),
             *(f"The grant to {it.header.level} stays; to lower a level, remove both." for it in held if it != before),
@@ -252,10 +252,12 @@ class Change:
         wanted, own = Acl.compile([new]), [each.path for each in new.rules]
         if len(cases) * len(own) > CHECKS_MAX:
             raise _refusal("too many holders have narrower rules of their own; write a policy")
+        present = {each.path: _factors(each) for each in (self._store.load(new.name) or Policy("", ())).rules}
         controlled = {
             pattern: factor.capabilities
             for rule in new.rules
             for factor in _factors(rule)
+            if _factors(rule) != present.get(rule.path)  # Otherwise it already holds at all routes.
             for pattern in routes_like(self._reader, rule.path)
         }
         for case in cases:
@@ -416,4 +418,4 @@ def _client_name(ctx: RequestContext) -> str:
 
 
 def _refusal(cause: str) -> InvalidRequest:
-    return InvalidRequest(f"the grant is refused: {cause}")
+    return InvalidRequest(f"the grant is refused: {cause}".replace("\0", "{{...}}"))

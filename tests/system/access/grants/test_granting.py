@@ -448,6 +448,27 @@ def test_an_approval_is_refused_if_a_written_rule_permits_the_same(vault, level,
     assert grant(vault, "alice", level, path, approval="leads")["changed"]
 
 
+def test_an_approval_can_be_extended_after_it_has_stopped_a_new_member_at_another_route(vault, alice):
+    vault.mount("pki")
+    vault.write("pki/roles/web", {})
+    for group in ("leads", "staff"):
+        join(vault, group, "bob")
+    grant(vault, "@staff", "use", "pki/roles/web", approval="leads", ttl="4h")
+    put_policy(vault, "of-alice", rule("pki/*", "update"))
+    join(vault, "staff", "alice")
+
+    assert grant(vault, "@staff", "use", "pki/roles/web", approval="leads", ttl="8h")["changed"]
+
+    assert result_of(alice.write, "pki/issuer/default/issue/web", {"common_name": "a"}) == "approval"
+
+
+def test_a_refusal_shows_a_template_s_unknown_value_as_dots(vault):
+    join(vault, "leads", "bob")
+    put_policy(vault, "of-alice", rule("secret/data/shop/{{identity.entity.name}}/*", "read"))
+
+    refused(vault, r"at secret/data/shop/{{\.\.\.}}/\*, by", "alice", "read", "secret/shop/", approval="leads")
+
+
 def test_the_advice_for_other_approvers_never_opens_the_folder(vault, alice):
     for group in ("leads", "security"):
         join(vault, group, "bob")

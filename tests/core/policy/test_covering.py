@@ -203,3 +203,9 @@ def test_a_repeat_stays_one_in_other_layouts(saved):
     text = f'path "a/*" {{ capabilities = ["read"] }}\n{REPEATED}"p".\npath "a/b" {{ capabilities = ["read"] }}\n'
 
     assert [each.path for each in parse_policy("p", saved(text)).without_repeats.rules] == ["a/*"]
+
+
+def test_a_description_shows_what_applies_at_a_repeat_and_leaves_other_rules_alone():
+    acl = compiled("update on a/*; again update on a/b/* | deny on a/*; read on z/*; deny on z/+")
+
+    assert acl.described()[1] == {"a/": ["deny"], "a/b/": ["deny"], "z/": ["read"]}

@@ -1,6 +1,8 @@
 """A server with secrets and people, for the tests of grants."""
 
-from conclave.sdk.errors import NotFound, PermissionDenied, TooManyRequests
+import pytest
+
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, TooManyRequests
 
 SECRETS = ("shop/db", "shop/prod/db", "shop/prod/eu/db", "shop/dev/db", "shopping/db", "hr/pay")
 TRIES = {
@@ -12,6 +14,8 @@ TRIES = {
     "destroy": ("manage", "destroy", lambda client, path: client.write(path, {"versions": [9999]})),
 }
 """Requests about a secret that leave it readable: the lowest level that includes each, its route, and how to send it."""
+READING = {"read", "describe"}
+WRITING = READING | {"put", "undelete"}
 
 
 def fill(vault):
@@ -52,6 +56,17 @@ def grant(client, who, level, path, **fields):
 
 def remove(client, who, path, **fields):
     return client.write("sys/access/remove", {**_subject(who), "path": path, **fields}).data
+
+
+def listed(vault, path=""):
+    return vault.read("sys/access/grants", {"path": path}).data["grants"]
+
+
+def refused(vault, cause, *arguments, **fields):
+    before = records(vault)
+    with pytest.raises(InvalidRequest, match=cause):
+        grant(vault, *arguments, **fields)
+    assert records(vault) == before
 
 
 def join(client, group, name, **fields):

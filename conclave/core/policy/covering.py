@@ -152,14 +152,14 @@ class RuleSetWithRepeats(RuleSet):
     @override
     def covering(self, target: Target) -> list[Covering]:
         found, others = super().covering(target), self._without_repeats.covering(target)
-        repeating = _policies(found[0]) if found else set()
+        repeating = found[0].permissions.policies if found else set()
         for each in others:
             if not repeating:
                 break
             is_same_path = each.path == found[0].path
             if not (each.permissions.only_grants or (is_same_path and _is_approval_by_grants(each))):
                 return others
-            repeating -= _policies(each)
+            repeating -= each.permissions.policies
         return found
 
     @override
@@ -168,12 +168,8 @@ class RuleSetWithRepeats(RuleSet):
         return found[0].permissions if found else None
 
 
-def _policies(rule: Covering) -> set[str]:
-    return {each.policy for each in rule.permissions.sources}
-
-
 def _is_approval_by_grants(rule: Covering) -> bool:
-    return bool(rule.permissions.control_group) and all(map(GRANT_POLICY.fullmatch, _policies(rule)))
+    return bool(rule.permissions.control_group) and all(map(GRANT_POLICY.fullmatch, rule.permissions.policies))
 
 
 def ranked(rules: Iterable[Covering]) -> list[Covering]:

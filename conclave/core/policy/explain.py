@@ -171,7 +171,7 @@ def _active_rules(query: Query) -> dict[str, list[tuple[Policy, Rule]]]:
 
 def _rules_in(found: Covering, rules: dict[str, list[tuple[Policy, Rule]]]) -> list[tuple[Policy, Rule]]:
     """Return the rules that were merged, without a repeat that yields to a restriction."""
-    merged = {each.policy for each in found.permissions.sources}
+    merged = found.permissions.policies
     written = (each for path in found.written for each in rules[path])
     return [(policy, rule) for policy, rule in written if rule.line not in policy.repeats or policy.name in merged]
 

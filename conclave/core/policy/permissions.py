@@ -60,6 +60,11 @@ class Permissions(Struct, frozen=True):
         """Whether there are capabilities, but no `deny` and no condition."""
         return self.is_plain and self.grants
 
+    @property
+    def policies(self) -> set[str]:
+        """The names of the policies whose rules were merged."""
+        return {each.policy for each in self.sources}
+
     def fits_wrapping(self, wrap_ttl_seconds: int | None) -> bool:
         """Whether the requested lifetime of a wrapping token is permitted; None stands for no wrapping."""
         shortest, longest = self.min_wrapping_ttl_seconds, self.max_wrapping_ttl_seconds

@@ -175,7 +175,7 @@ class Comparison:
             # A part within an exception can have the wider effect again, so it needs its own row.
             more = {part async for part in self._steps(parts) if any(overlap(part, each) for each in inner)}
             if effect != _Effect():
-                yield {"path": _shown(path), **structs.asdict(effect), "except": sorted(map(_shown, inner))}
+                yield {"path": shown(path), **structs.asdict(effect), "except": sorted(map(shown, inner))}
             elif path in changed:
                 more |= self._other_routes(path)
             waiting += sorted(more - seen)
@@ -240,5 +240,6 @@ def _rights(ctx: RequestContext, acl: Acl, path: str) -> dict[str, list[object]]
     return rights
 
 
-def _shown(pattern: str) -> str:
-    return pattern_of(pattern).replace(_UNKNOWN, "{{...}}")
+def shown(text: str) -> str:
+    """Return a text about paths with their wildcards, and with dots for a template's unknown value."""
+    return pattern_of(text).replace(_UNKNOWN, "{{...}}")

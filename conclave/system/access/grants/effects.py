@@ -29,7 +29,7 @@ from conclave.sdk.engine import Operation
 from conclave.sdk.engine.recovery import SecretStore
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.names import DEFAULT, GRANT_POLICY, ROOT
-from conclave.system.access.changes import Budget, Comparison, Spent, inputs_of
+from conclave.system.access.changes import Budget, Comparison, Spent, inputs_of, shown
 from conclave.system.access.grants.documents import Grant
 from conclave.system.access.grants.levels import LISTINGS
 from conclave.system.access.grants.subjects import Subject
@@ -160,7 +160,7 @@ class Difference(Comparison):
             return ""
         deciding = found[0].permissions
         own = {it for each in deciding.sources if each.policy == policy for it in each.capabilities}
-        present = {each.policy for each in deciding.sources}
+        present = deciding.policies
         wider = (it for each in found[1:] for it in each.permissions.sources if own and it.policy not in present)
         covered = (each for each in wider if each.policy in grants and each.capabilities <= deciding.capabilities)
         return next((each.policy for each in covered if each.capabilities - own), "")
@@ -172,7 +172,7 @@ class Difference(Comparison):
         """
         found = self.covering(examples(own.path)[0], is_before=True)
         for wider in (*found[:1], *(each for each in found[1:] if each.permissions.only_grants)):
-            for grant in filter(None, (grants.get(each.policy) for each in wider.permissions.sources)):
+            for grant in filter(None, (grants.get(each) for each in wider.permissions.policies)):
                 for rule in grant.stored.parsed.rules if grant.stored else ():
                     is_held = rule.path in wider.written and rule.capabilities <= found[0].permissions.capabilities
                     if is_held and not rule.control_group and rule.capabilities - own.capabilities:
@@ -201,10 +201,13 @@ def capability_of(right: str) -> str:
 
 def named(rule: Covering, besides: str = "") -> str:
     """Return the words for a rule in a message. Of a denial, they name only the policies that deny."""
-    sources = rule.permissions.sources
-    policies = " and ".join(sorted(granting(sources, "deny") or {each.policy for each in sources} - {besides}))
+    policies = " and ".join(sorted(granting(rule.permissions.sources, "deny") or rule.permissions.policies - {besides}))
     owner = f"the policy {policies}" if policies else "this grant"
-    return f"the rule for {rule.path} in {owner}".replace("\0", "{{...}}")
+    return shown(f"the rule for {rule.path} in {owner}")
+
+
+def refusal(cause: str) -> InvalidRequest:
+    return InvalidRequest(shown(f"the grant is refused: {cause}"))
 
 
 def is_granted_approval(rule: Covering) -> bool:
@@ -212,7 +215,7 @@ def is_granted_approval(rule: Covering) -> bool:
 
 
 def _grants_in(rule: Covering) -> set[str]:
-    return {each.policy for each in rule.permissions.sources if GRANT_POLICY.fullmatch(each.policy)}
+    return set(filter(GRANT_POLICY.fullmatch, rule.permissions.policies))
 
 
 def _listed(names: Collection[str]) -> str:
@@ -248,7 +251,7 @@ def _approvers(group: ControlGroup | None) -> set[object]:
 
 
 def _takes_repeats(rule: Permissions, grants: Container[str]) -> bool:
-    return rule.only_grants or (bool(rule.control_group) and all(each.policy in grants for each in rule.sources))
+    return rule.only_grants or (bool(rule.control_group) and all(each in grants for each in rule.policies))
 
 
 def _keeps(rule: Permissions, wider: Permissions) -> bool:

@@ -30,6 +30,7 @@ from conclave.system.access.grants.effects import (
     cases_of,
     is_granted_approval,
     named,
+    refusal,
 )
 from conclave.system.access.grants.levels import LISTINGS, Object, checked_path, doubt_about, object_at, routes_like
 from conclave.system.access.grants.subjects import Subject, find_group, find_subject
@@ -251,7 +252,7 @@ class Change:
         """Report what a new policy does; raise `InvalidRequest` if that is more or less than it says."""
         wanted, own = Acl.compile([new]), [each.path for each in new.rules]
         if len(cases) * len(own) > CHECKS_MAX:
-            raise _refusal("too many holders have narrower rules of their own; write a policy")
+            raise refusal("too many holders have narrower rules of their own; write a policy")
         present = {each.path: _factors(each) for each in (self._store.load(new.name) or Policy("", ())).rules}
         controlled = {
             pattern: factor.capabilities
@@ -268,7 +269,7 @@ class Change:
                 if guard := difference.lifted(path):
                     narrower = named(difference.covering(path)[0], new.name)
                     advice = _BELOW_APPROVAL * is_granted_approval(guard)
-                    raise _refusal(f"for {case.who}, {narrower} would lift {named(guard, new.name)}{advice}")
+                    raise refusal(f"for {case.who}, {narrower} would lift {named(guard, new.name)}{advice}")
             _refuse_losses(difference, rows, new, f"{case.who} would lose")
             others = {it: Policy(it, ()) for it in case.holder.policies if it != new.name and self._grant_named(it)}
             if others and case.is_included:
@@ -279,15 +280,15 @@ class Change:
                 path = examples(row["path"])[0]
                 given = map(capability_of, difference.rights(wanted, path) if case.is_included else ())
                 if more := set(map(capability_of, row["gains"])).difference(given):
-                    raise _refusal(f"{case.who} would also gain {', '.join(sorted(more))} at {row['path']}")
+                    raise refusal(f"{case.who} would also gain {', '.join(sorted(more))} at {row['path']}")
             async for path in cooperatively(paths * case.is_included, 1):
                 if free := difference.unguarded(path, controlled):
                     by = named(difference.covering(path, is_before=True)[0])
-                    raise _refusal(
+                    raise refusal(
                         f"{case.who} needs no approval to {', '.join(free)} at {pattern_of(path)}, by {by}. {_APPROVAL_FIRST}"
                     )
                 if hidden := difference.hidden_later(path, new.name, others):
-                    raise _refusal(
+                    raise refusal(
                         f"once another grant ends, {case.who} would lose rights of {hidden} at {pattern_of(path)}. "
                         "Remove the grant of that name, and give it again after this one"
                     )
@@ -295,7 +296,7 @@ class Change:
                     rule, place = difference.covering(path)[0], re.sub(r"\*(/\*)+$", "*", pattern_of(path))
                     text = f"{named(rule, new.name)} {missing} at {place} for"
                     if case.is_subject and rule.path == place == own[0]:
-                        raise _refusal(f"{text} {case.who}. Remove or change that policy first")
+                        raise refusal(f"{text} {case.who}. Remove or change that policy first")
                     self._report.note_about(case, f"Exception: {text}")
                     self._note_cause(case, rule, place)
             self._report.add(case, rows)
@@ -396,11 +397,11 @@ def _refuse_losses(difference: Difference, rows: Sequence[Mapping[str, Any]], ne
             before = difference.covering(path, is_before=True)[0]
             loss = f"{start} {', '.join(row['loses'])} at {row['path']}, because"
             if new.control_groups and is_granted_approval(before):
-                raise _refusal(f"{loss} this would add approvers to {named(before)}. {_OTHER_APPROVERS}")
+                raise refusal(f"{loss} this would add approvers to {named(before)}. {_OTHER_APPROVERS}")
             advice = (
                 _APPROVAL_FIRST if new.control_groups else "Grant a level that includes this, or change that policy"
             )
-            raise _refusal(f"{loss} a narrower rule replaces {named(before)}. {advice}")
+            raise refusal(f"{loss} a narrower rule replaces {named(before)}. {advice}")
 
 
 def _factors(rule: Rule) -> tuple[Factor, ...]:
@@ -415,7 +416,3 @@ def _client_name(ctx: RequestContext) -> str:
     assert ctx.token_record is not None, "the route needs a token"
     entity = Reader(ctx, {}).identities.resolve_entity(ctx.token_record.entity_id)
     return display_name(ctx.view, entity) if entity else ctx.token_record.display_name
-
-
-def _refusal(cause: str) -> InvalidRequest:
-    return InvalidRequest(f"the grant is refused: {cause}".replace("\0", "{{...}}"))

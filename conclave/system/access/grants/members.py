@@ -103,7 +103,7 @@ class Membership:
                 if guard := difference.lifted(path):
                     self._report.note(f"For {holder.name}, {named(difference.covering(path)[0])} lifts {named(guard)}.")
                 if wider := difference.hidden(path):
-                    policies = ", ".join(sorted(each.policy for each in wider.permissions.sources))
+                    policies = ", ".join(sorted(wider.permissions.policies))
                     self._report.note(
                         f"For {holder.name}, a narrower rule hides a part of {policies}. Repeat that grant afterwards."
                     )

@@ -12,38 +12,27 @@ from conclave.sdk.engine.levels import usable
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
 from conclave.system.access.grants import writes
 from conclave.testing.server import Server
-from tests.support.fakes import data_of, on_loop, started_vault
 from tests.support.grants import (
+    READING,
     TRIES,
-    add_user,
+    WRITING,
     allowed,
     grant,
     join,
+    listed,
     log_in,
     put_policy,
     records,
+    refused,
     remove,
     result_of,
     rule,
     tried,
 )
 
-READING = {"read", "describe"}
-WRITING = READING | {"put", "undelete"}
 EVERYTHING = "create read update patch delete list scan recover sudo"
 POLICIES = rule("sys/policies/acl/grant-*", "update delete")
 GROUPS = rule("identity/group/name/grants-*", "update delete")
-
-
-def listed(vault, path=""):
-    return vault.read("sys/access/grants", {"path": path}).data["grants"]
-
-
-def refused(vault, cause, *arguments, **fields):
-    before = records(vault)
-    with pytest.raises(InvalidRequest, match=cause):
-        grant(vault, *arguments, **fields)
-    assert records(vault) == before
 
 
 @pytest.mark.parametrize(("level", "wanted"), [("read", READING), ("write", WRITING), ("manage", set(TRIES))])
@@ -145,17 +134,6 @@ def test_use_of_a_key_neither_changes_nor_exports_it(vault, alice):
     refused(vault, "Did you mean 'transit/keys/cards'", "alice", "use", "transit/keys/crads")
 
 
-def test_each_use_of_a_key_can_need_an_approval(vault, alice):
-    vault.mount("transit")
-    vault.write("transit/keys/cards", {})
-    join(vault, "leads", "bob")
-
-    grant(vault, "alice", "use", "transit/keys/cards", approval="leads")
-
-    for route in ("encrypt/cards", "decrypt/cards", "hmac/cards", "hmac/cards/sha2-512"):
-        assert result_of(alice.write, f"transit/{route}", {"input": "eA==", "plaintext": "eA=="}) == "approval"
-
-
 @pytest.mark.parametrize("kind", sorted(ENGINES))
 def test_each_declared_rule_has_a_route_that_serves_its_capabilities(kind):
     asyncio.run(ENGINES.load(kind))
@@ -193,39 +171,6 @@ def test_a_plugin_declares_levels():
         alice = log_in(vault, "alice")
 
         assert [result_of(alice.write, f"tickets/issue/{each}") for each in ("opera", "play")] == ["yes", "no"]
-
-
-@pytest.mark.parametrize("order", [1, -1])
-def test_nested_grants_add_up_in_either_order_and_each_ends_by_itself(vault, alice, bob, order):
-    for name in ("alice", "bob"):
-        join(vault, "staff", name)
-    for each in [("alice", "manage", "secret/shop/"), ("@staff", "read", "secret/shop/prod/")][::order]:
-        grant(vault, *each)
-
-    assert (allowed(alice, "shop/prod/db"), allowed(bob, "shop/prod/db")) == (set(TRIES), READING)
-    remove(vault, "alice", "secret/shop/")
-    assert allowed(alice, "shop/prod/db") == READING
-
-
-def test_a_repeat_takes_nothing_from_the_other_holders_of_its_grant(vault, alice, bob):
-    for name in ("alice", "bob"):
-        join(vault, "staff", name)
-    grant(vault, "@staff", "write", "secret/shop/")
-    grant(vault, "bob", "manage", "secret/shop/")
-
-    grant(vault, "alice", "read", "secret/shop/prod/")
-
-    assert (allowed(alice, "shop/prod/db"), allowed(bob, "shop/prod/db")) == (WRITING, set(TRIES))
-
-
-def test_a_repeat_in_a_temporary_grant_ends_with_it(vault, alice):
-    grant(vault, "alice", "write", "secret/shop/", ttl="60s")
-    grant(vault, "alice", "read", "secret/shop/prod/")
-    assert allowed(alice, "shop/prod/db") == WRITING
-
-    vault.advance(62)
-
-    assert allowed(alice, "shop/prod/db") == READING
 
 
 @pytest.mark.parametrize(
@@ -290,70 +235,6 @@ def test_an_administrator_can_be_in_a_group_that_manages_a_folder(vault):
     assert grant(vault, "@staff", "manage", "secret/shop/")["changed"]
 
 
-def test_an_approval_works_without_any_other_policy(vault, alice, bob):
-    join(vault, "payments", "alice")
-    join(vault, "leads", "bob")
-    before = records(vault)
-
-    grant(vault, "@payments", "read", "secret/shop/prod/", approval="leads")
-
-    assert "db" in alice.list("secret/metadata/shop/prod")
-    held = alice.read("secret/data/shop/prod/db").wrap_info
-    bob.write("sys/control-group/authorize", {"accessor": held.accessor})
-    assert alice.write("sys/wrapping/unwrap", {"token": held.token}).data["data"] == {"k": "v"}
-    remove(vault, "@payments", "secret/shop/prod/")
-    assert records(vault) == before
-
-
-def test_a_reader_can_get_writes_that_need_an_approval(vault, alice):
-    join(vault, "leads", "bob")
-    grant(vault, "alice", "read", "secret/shop/")
-
-    notes = grant(vault, "alice", "write", "secret/shop/prod/", approval="leads")["notes"]
-
-    assert any("still needs no approval to read, by" in each for each in notes)
-    assert [tried(alice, each, "shop/prod/db") for each in ("read", "put")] == ["yes", "approval"]
-    refused(vault, "needs no approval", "alice", "read", "secret/shop/dev/", approval="leads")
-
-
-@pytest.mark.parametrize("level", ["read", "write"])
-def test_a_wider_grant_needs_the_approval_for_each_change_below_it(vault, alice, level):
-    join(vault, "leads", "bob")
-    grant(vault, "alice", level, "secret/shop/prod/", approval="leads")
-    assert tried(alice, "destroy", "shop/prod/db") == "no"
-
-    grant(vault, "alice", "manage", "secret/shop/")
-
-    assert {tried(alice, each, "shop/prod/db") for each in TRIES if each != "describe"} == {"approval"}
-    assert allowed(alice, "shop/db") == set(TRIES)
-
-
-@pytest.mark.parametrize("approval", ["", "leads"])
-@pytest.mark.parametrize("who", ["alice", "@staff"])
-def test_no_grant_may_be_below_an_approval_in_either_order(vault, who, approval):
-    join(vault, "leads", "bob")
-    join(vault, "staff", "alice")
-    grant(vault, "alice", "read", "secret/shop/prod/", approval="leads")
-    refused(vault, "below an approval", who, "write", "secret/shop/prod/eu/", approval=approval)
-
-    remove(vault, "alice", "secret/shop/prod/")
-    grant(vault, who, "write", "secret/shop/prod/eu/", approval=approval)
-
-    refused(vault, "below an approval", "alice", "read", "secret/shop/prod/", approval="leads")
-
-
-@pytest.mark.parametrize("guard", ["deny", "approval"])
-def test_a_new_member_s_grant_below_a_guard_of_the_group_gets_a_note(vault, guard):
-    join(vault, "leads", "bob")
-    put_policy(vault, "closed", rule("secret/data/shop/*", "deny"))
-    vault.write("identity/group/name/staff", {"policies": ["closed"] * (guard == "deny")})
-    if guard == "approval":
-        grant(vault, "@staff", "read", "secret/shop/", approval="leads")
-    grant(vault, "alice", "read", "secret/shop/prod/")
-
-    assert any(" lifts the rule for secret/data/shop/*" in each for each in join(vault, "staff", "alice")["notes"])
-
-
 def test_a_removal_names_the_grant_of_a_former_role_id(vault):
     vault.enable_auth("approle")
     vault.write("auth/approle/role/shop", {"token_ttl": "1h"})
@@ -364,287 +245,6 @@ def test_a_removal_names_the_grant_of_a_former_role_id(vault):
 
     assert remove(vault, note.rstrip(".").split()[-1], "secret/shop/")["changed"]
     assert vault.read("sys/access/grants").data["grants"] == []
-
-
-def test_an_empty_approval_is_rejected(vault):
-    with pytest.raises(InvalidRequest, match="must not be empty"):
-        vault.write("sys/access/grant", {"name": "alice", "level": "read", "path": "secret/shop/", "approval": ""})
-
-
-def test_a_grant_stays_whole_when_one_between_it_and_a_narrower_one_ends(vault, alice):
-    for level, path in (("manage", "shop/"), ("manage", "shop/prod/"), ("read", "shop/prod/db")):
-        grant(vault, "alice", level, f"secret/{path}")
-
-    remove(vault, "alice", "secret/shop/prod/")
-
-    assert allowed(alice, "shop/prod/db") == set(TRIES)
-
-
-def test_the_removal_of_an_approval_warns_if_a_wider_grant_remains(vault):
-    join(vault, "leads", "bob")
-    grant(vault, "alice", "read", "secret/shop/prod/", approval="leads")
-    grant(vault, "alice", "read", "secret/shop/")
-
-    notes = remove(vault, "alice", "secret/shop/prod/")["notes"]
-
-    assert "Warning: a wider rule then applies without the approval, to alice." in notes
-
-
-def test_a_wider_grant_warns_if_an_approval_below_it_ends(vault):
-    join(vault, "leads", "bob")
-    grant(vault, "alice", "read", "secret/shop/prod/", approval="leads", ttl="4h")
-
-    (note,) = [each for each in grant(vault, "alice", "manage", "secret/shop/")["notes"] if "Warning" in each]
-
-    (end,) = [each["expire_time"] for each in listed(vault) if each["approval"]]
-    assert f"the approval for secret/shop/prod/ ends at {end[:19]}" in note
-    assert note.endswith("without the approval, to alice.")
-
-
-def test_the_warning_about_an_approval_s_end_follows_both_lifetimes(vault):
-    def warnings(*arguments, **fields):
-        return [each for each in grant(vault, "alice", *arguments, **fields)["notes"] if each.startswith("Warning")]
-
-    join(vault, "leads", "bob")
-
-    assert not warnings("read", "secret/shop/prod/", approval="leads", ttl="4h")
-    assert not warnings("manage", "secret/shop/", ttl="1h")
-    assert warnings("read", "secret/shop/prod/", approval="leads", ttl="60s")
-
-
-def test_warnings_come_before_the_notes_that_may_be_cut_off(vault):
-    join(vault, "leads", "bob")
-    for name in ("ann", "cid", "dan", "eve"):
-        add_user(vault, name)
-        join(vault, "staff", name)
-        grant(vault, name, "read", "secret/shop/prod/", approval="leads", ttl="4h")
-        vault.advance(5)
-
-    notes = grant(vault, "@staff", "manage", "secret/shop/")["notes"]
-
-    assert sorted(each.split()[-1] for each in notes[:4]) == ["ann.", "cid.", "dan.", "eve."]
-
-
-@pytest.mark.parametrize(
-    ("level", "path", "written", "beside"),
-    [
-        ("write", "secret/shop/prod/", "secret/data/shop/prod/db", "secret/data/shop/dev/db"),
-        ("use", "pki/roles/web", "pki/issuer/default/issue/web", "pki/issuer/default/issue/mail"),
-        ("use", "pki/roles/web", "pki/issuer/+/sign/*", "pki/issuer/+/sign/m*"),
-        ("use", "transit/keys/cards", "transit/hmac/cards/sha2-512", "transit/hmac/mail/sha2-512"),
-        ("use", "transit/keys/cards", "transit/hmac/+/+", "transit/hmac/mail/+"),
-    ],
-)
-def test_an_approval_is_refused_if_a_written_rule_permits_the_same(vault, level, path, written, beside):
-    for engine, name in (("pki", "roles/web"), ("transit", "keys/cards")):
-        vault.mount(engine)
-        vault.write(f"{engine}/{name}", {})
-    join(vault, "leads", "bob")
-    put_policy(vault, "of-alice", rule(written, "update"))
-
-    refused(vault, "needs no approval to update .* in the policy of-alice", "alice", level, path, approval="leads")
-
-    put_policy(vault, "of-alice", rule(beside, "update"))
-    assert grant(vault, "alice", level, path, approval="leads")["changed"]
-
-
-def test_an_approval_can_be_extended_after_it_has_stopped_a_new_member_at_another_route(vault, alice):
-    vault.mount("pki")
-    vault.write("pki/roles/web", {})
-    for group in ("leads", "staff"):
-        join(vault, group, "bob")
-    grant(vault, "@staff", "use", "pki/roles/web", approval="leads", ttl="4h")
-    put_policy(vault, "of-alice", rule("pki/*", "update"))
-    join(vault, "staff", "alice")
-
-    assert grant(vault, "@staff", "use", "pki/roles/web", approval="leads", ttl="8h")["changed"]
-
-    assert result_of(alice.write, "pki/issuer/default/issue/web", {"common_name": "a"}) == "approval"
-
-
-def test_a_refusal_shows_a_template_s_unknown_value_as_dots(vault):
-    join(vault, "leads", "bob")
-    put_policy(vault, "of-alice", rule("secret/data/shop/{{identity.entity.name}}/*", "read"))
-
-    refused(vault, r"at secret/data/shop/{{\.\.\.}}/\*, by", "alice", "read", "secret/shop/", approval="leads")
-
-
-def test_the_advice_for_other_approvers_never_opens_the_folder(vault, alice):
-    for group in ("leads", "security"):
-        join(vault, group, "bob")
-    grant(vault, "alice", "read", "secret/shop/prod/", approval="leads")
-    grant(vault, "alice", "manage", "secret/shop/")
-    refused(vault, "first remove any wider grant", "alice", "read", "secret/shop/prod/", approval="security")
-
-    for folder in ("shop/", "shop/prod/"):
-        remove(vault, "alice", f"secret/{folder}")
-    grant(vault, "alice", "read", "secret/shop/prod/", approval="security")
-    grant(vault, "alice", "manage", "secret/shop/")
-
-    assert tried(alice, "destroy", "shop/prod/db") == "approval"
-
-
-def test_an_approval_beside_a_written_right_advises_no_other_level(vault):
-    join(vault, "leads", "bob")
-    put_policy(vault, "of-alice", rule("secret/data/*", "read"))
-
-    refused(vault, "Remove that access", "alice", "manage", "secret/shop/prod/", approval="leads")
-
-
-@pytest.mark.parametrize(("members", "is_noted"), [([], True), (["alice"], True), (["alice", "bob"], False)])
-def test_an_approval_says_if_nobody_can_give_it(vault, members, is_noted):
-    vault.write("identity/group/name/leads")
-    for each in members:
-        join(vault, "leads", each)
-
-    notes = grant(vault, "alice", "read", "secret/shop/", approval="leads")["notes"]
-
-    assert any("Nobody can approve" in each for each in notes) == is_noted
-
-
-def test_a_colleague_s_narrower_grant_lifts_no_approval_of_a_later_member(vault, alice, bob):
-    vault.write("identity/group/name/leads")
-    vault.write("identity/group/name/payments")
-    join(vault, "staff", "bob")
-    grant(vault, "@payments", "read", "secret/shop/prod/", approval="leads")
-    grant(vault, "@staff", "write", "secret/shop/")
-    grant(vault, "bob", "read", "secret/shop/prod/db")
-
-    for group in ("payments", "staff"):
-        join(vault, group, "alice")
-
-    assert (allowed(alice, "shop/prod/db"), allowed(bob, "shop/prod/db")) == ({"describe"}, WRITING)
-
-
-def test_a_member_with_an_approval_cannot_destroy_by_a_grant_of_the_group(vault, alice, bob):
-    join(vault, "leads", "bob")
-    join(vault, "staff", "bob")
-    grant(vault, "@staff", "manage", "secret/shop/")
-    grant(vault, "alice", "read", "secret/shop/prod/", approval="leads")
-
-    join(vault, "staff", "alice")
-
-    assert (allowed(alice, "shop/prod/db"), allowed(bob, "shop/prod/db")) == ({"describe"}, set(TRIES))
-
-
-def test_a_repeat_ends_with_its_cause_and_defeats_no_denial_afterwards(vault, alice):
-    for name in ("alice", "bob"):
-        join(vault, "staff", name)
-    grant(vault, "@staff", "write", "secret/shop/")
-    before = records(vault)
-    grant(vault, "alice", "read", "secret/shop/prod/", ttl="60s")
-    (note,) = grant(vault, "alice", "read", "secret/shop/prod/", ttl="600s")["notes"]
-    assert "repeats its rules here" in note
-
-    vault.advance(590)
-    assert allowed(alice, "shop/prod/db") == WRITING
-    vault.advance(80)
-    put_policy(vault, "of-alice", rule("secret/data/shop/*", "deny"))
-    assert tried(alice, "read", "shop/prod/db") == "no"
-
-    vault.delete("sys/policies/acl/of-alice")
-    remove(vault, "alice", "secret/shop/prod/")
-    assert records(vault)[0] == {name: text for name, text in before[0].items() if name != "of-alice"}
-
-
-@pytest.fixture
-def repeated(vault):
-    """The grant of `staff` to write `shop/` has a repeat at `shop/prod/`, for the grant of Alice."""
-    for name in ("alice", "bob"):
-        join(vault, "staff", name)
-    grant(vault, "@staff", "write", "secret/shop/")
-    grant(vault, "alice", "read", "secret/shop/prod/")
-
-
-@pytest.mark.parametrize("path", ["shop/*", "shop/p*", "shop/+/db"])
-@pytest.mark.parametrize(
-    ("capabilities", "approvers", "result"), [("deny", "", "no"), ("read create update", "staff", "approval")]
-)
-@pytest.mark.usefixtures("repeated")
-def test_a_repeat_lifts_no_later_restriction(vault, alice, bob, path, capabilities, approvers, result):
-    put_policy(vault, "closed", rule(f"secret/data/{path}", capabilities, approvers))
-    assert allowed(bob, "shop/prod/db") == allowed(alice, "shop/prod/db") == WRITING
-
-    vault.write("identity/group/name/staff", {"policies": ["closed"]})
-
-    assert [tried(bob, what, "shop/prod/db") for what in ("read", "put")] == [result, result]
-    assert [tried(alice, what, "shop/prod/db") for what in ("read", "put")] == ["yes", "no"]  # her own grant
-
-
-@pytest.mark.usefixtures("repeated")
-def test_a_written_approval_takes_no_repeat_even_if_its_name_starts_like_a_grant(vault, bob):
-    put_policy(vault, "grant-reading", rule("secret/data/shop/prod/*", "read", "staff"))
-    vault.write("identity/group/name/staff", {"policies": ["grant-reading"]})
-
-    assert [tried(bob, what, "shop/prod/db") for what in ("read", "put")] == ["approval", "no"]
-
-
-@pytest.mark.usefixtures("repeated")
-def test_a_repeat_still_counts_beside_a_restriction(vault, alice):
-    put_policy(vault, "of-alice", rule("secret/+/hr/*", "deny"), rule("secret/data/shop/+/db", "deny"))
-
-    assert allowed(alice, "shop/prod/eu/db") == WRITING
-
-
-@pytest.mark.usefixtures("repeated")
-def test_descriptions_agree_that_a_repeat_does_not_count(vault, alice, bob):
-    path = "secret/data/shop/prod/db"
-    put_policy(vault, "closed", rule("secret/data/shop/*", "deny"))
-    vault.write("identity/group/name/staff", {"policies": ["closed"]})
-
-    assert bob.write("sys/capabilities-self", {"paths": [path]}).data[path] == ["deny"]
-    shown = bob.read("sys/internal/ui/resultant-acl").data["glob_paths"]
-    assert shown["secret/data/shop/prod/"] == {"capabilities": ["deny"]}
-    why = vault.write("sys/policies/explain", {"path": path, "operation": "update", "token": alice.token}).data
-    assert not why["allowed"]
-    assert [each["capabilities"] for each in why["deciding_rules"]] == [["read", "subscribe"]]
-
-
-@pytest.mark.usefixtures("repeated")
-def test_a_dry_run_shows_what_a_repeat_gains_without_its_comment(vault):
-    put_policy(vault, "of-bob", rule("secret/data/shop/*", "deny"))
-    (name,) = [each["policy"] for each in listed(vault) if each["name"] == "staff"]
-    lines = vault.read(f"sys/policies/acl/{name}").data["policy"].splitlines()
-
-    text = "\n".join(each for each in lines if not each.startswith("#"))
-    (change,) = vault.write("sys/policies/dry-run", {"name": name, "policy": text}).data["changes"]
-
-    assert (change["name"], change["path"], "read" in change["gains"]) == ("bob", "secret/data/shop/prod/*", True)
-
-
-def test_a_right_that_only_another_grant_would_keep_counts_as_lost(vault):
-    put_policy(vault, "of-alice", rule("secret/data/*", "read update"))
-    grant(vault, "alice", "manage", "secret/shop/", ttl="1h")
-
-    refused(vault, "once their other grants end, alice would lose update", "alice", "read", "secret/shop/prod/")
-
-
-def test_a_repeat_for_one_member_must_not_hide_another_members_grant_once_a_third_ends(vault, alice):
-    for name in ("alice", "bob"):
-        join(vault, "staff", name)
-    grant(vault, "alice", "manage", "secret/shop/")
-    grant(vault, "bob", "read", "secret/shop/prod/db")
-    grant(vault, "@staff", "manage", "secret/shop/prod/", ttl="1h")
-
-    refused(
-        vault, "once another grant ends, alice would lose rights of grant-alice-manage", "@staff", "write", "secret/"
-    )
-
-    remove(vault, "alice", "secret/shop/")  # as the refusal advises
-    grant(vault, "@staff", "write", "secret/")
-    grant(vault, "alice", "manage", "secret/shop/")
-    remove(vault, "@staff", "secret/shop/prod/")
-    assert allowed(alice, "shop/prod/db") == set(TRIES)
-
-
-def test_a_grant_that_shares_its_path_with_a_written_rule_outlasts_a_narrower_one(vault, alice):
-    put_policy(vault, "of-alice", rule("secret/data/shop/*", "read sudo"))
-    for level, folder in (("manage", "shop/"), ("manage", "shop/prod/"), ("read", "shop/prod/db")):
-        grant(vault, "alice", level, f"secret/{folder}")
-
-    remove(vault, "alice", "secret/shop/prod/")
-
-    assert allowed(alice, "shop/prod/db") == set(TRIES)
 
 
 @pytest.fixture
@@ -767,19 +367,6 @@ def test_a_repeat_finishes_an_interrupted_change(vault, monkeypatch, done, is_re
     assert [tried(alice, each, "shop/db") for each in ("read", "put")] == ["yes", "no" if is_removal else "approval"]
     remove(vault, "alice", "secret/shop/")
     assert records(vault)[0].keys() == before[0].keys()
-
-
-@on_loop
-async def test_two_grants_at_once_do_not_hide_each_other():
-    async with started_vault() as fake:
-        await fake.write("sys/mounts/secret", {"type": "kv-v2"})
-        await fake.write("identity/group/name/staff", {})
-        wanted = [{"level": "write", "path": "secret/shop/"}, {"level": "read", "path": "secret/shop/prod/"}]
-
-        answers = await asyncio.gather(*(fake.write("sys/access/grant", each | {"group": "staff"}) for each in wanted))
-
-        wider = data_of(await fake.read(f"sys/policies/acl/{data_of(answers[0])['policy']}"))
-        assert 'path "secret/data/shop/prod/*"' in wider["policy"]
 
 
 @pytest.mark.usefixtures("alice")

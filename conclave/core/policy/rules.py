@@ -40,6 +40,7 @@ class Rule(Struct, frozen=True, omit_defaults=True, gc=False):
     has_newer_words: bool = False  # which programs before `Feature.VAULT_POLICIES` reject
     event_types: frozenset[str] = frozenset()  # patterns of the events that `subscribe` grants
     control_group: ControlGroup | None = None
+    repeat_expires_ns: int | None = None  # only in stored rules; see `pack_rules`
     ends_ns = OLD_EXPIRY
 
     @property

@@ -185,6 +185,7 @@ def test_a_repeat_yields_to_a_restriction(others, expected):
         ("read on a/*; again update on a/b/* | deny on a/*", "denied"),
         ("update on a/*; again deny on a/b/* | update on a/b* with approval", "denied"),
         ("update on a/*; again nothing on a/b/* | update on a/b* with approval", "denied"),
+        ("update on a/*; again read on a/b/* with expiration = 0 | update on a/b* with approval", "denied"),
     ],
 )
 def test_a_restriction_holds_after_an_edit_of_a_repeat_or_its_original(rules, expected):

@@ -114,3 +114,33 @@ def test_an_archive_and_a_secondary_lose_no_write_in_an_upgrade_a_rollback_and_a
     run("backup", "drill", f"-unseal-keys-file={boxes[0].keys}")
     run("operator", "replication", "switchover", "-id=east", west.nodes[0].url)
     assert lost(west.nodes[0], written) == []
+
+
+def test_a_later_denial_also_stops_nested_grants_after_a_rollback(release, new_box):  # noqa: F811  # a fixture
+    old, box = {"PYTHONPATH": str(release)}, new_box()
+    use(box, old)
+    box.found()
+    site = Site([box], box.run("print", "token").strip())
+    site.roll(NEW)
+
+    def write(path, token=site.token, /, **fields):
+        return site.nodes[0].request("POST", path, fields, token)
+
+    write("sys/mounts/team", type="kv-v2")
+    write("sys/auth/people", type="userpass")
+    tokens = []
+    for name in ("ann", "cid"):
+        write(f"auth/people/users/{name}", password="long enough", token_policies=f"of-{name}")
+        write("sys/access/add-member", group="staff", name=name, create=True)
+        tokens.append(write(f"auth/people/login/{name}", password="long enough")[1]["auth"]["client_token"])
+    write("sys/access/grant", group="staff", level="write", path="team/shop/")
+    write("sys/access/grant", name="ann", level="read", path="team/shop/prod/")
+    write("sys/policies/acl/of-cid", policy='path "team/data/shop/*" { capabilities = ["deny"] }')
+
+    results = []
+    for program in (NEW, old, NEW):
+        site.roll(program)
+        results.append([write("team/data/shop/prod/db", each, data={"k": "v"})[0] for each in tokens])
+
+    assert [each[1] for each in results] == [403] * 3
+    assert results[0][0] == results[2][0] == 200

@@ -3,9 +3,6 @@
 In a policy, the narrowest rule decides alone. Say that Alice may write `shop/`, and her group now gets to read
 `shop/prod/`. The new rule would take her writes there. If a grant gave her those, it *repeats* its rule at `shop/prod/`,
 where both rules merge. Otherwise the new grant is refused.
-
-A grant with an approval has a rule for each route of the highest level, and controls even what it does not give. So whatever
-a wider grant repeats there needs the approval, too. No grant may have a rule below an approval, which is never repeated.
 """
 
 from collections.abc import AsyncIterator, Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
@@ -88,7 +85,7 @@ class Difference(Comparison):
     """Two ACLs, compared only for the requests that a route serves. A wide rule has capabilities that mean nothing."""
 
     def __init__(self, reader: Reader, before: Acl, after: Acl) -> None:
-        self._before, self._after, self._budget = before, after, Budget()
+        self.before, self._after, self._budget = before, after, Budget()
         super().__init__(reader, self._budget, before, after)
 
     async def listed(self, patterns: Iterable[str] = ()) -> tuple[list[dict[str, Any]], list[str]]:
@@ -118,14 +115,8 @@ class Difference(Comparison):
         parts = {"withholds": lacking - guarded, "guards": guarded}
         return " and ".join(f"{verb} {', '.join(sorted(names))}" for verb, names in parts.items() if names)
 
-    def unguarded(self, path: str, controlled: Mapping[str, Collection[str]]) -> list[str]:
-        """Return the capabilities that need no approval at a path before the change, although a pattern controls them."""
-        wanted = {name for pattern, names in controlled.items() if overlap(pattern, path) for name in names}
-        rights = self.rights(self._before, path) if wanted else ()
-        return sorted(wanted.intersection(capability_of(it) for it in rights if not it.endswith(" with approval")))
-
     def covering(self, path: str, *, is_before: bool = False) -> list[Covering]:
-        return (self._before if is_before else self._after).covering(target_at(self._reader.view, path))
+        return (self.before if is_before else self._after).covering(target_at(self._reader.view, path))
 
     def lifted(self, path: str) -> Covering | None:
         """Return a wider denial, approval or condition that a changed rule overrides at a path.

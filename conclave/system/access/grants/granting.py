@@ -10,7 +10,6 @@ from msgspec import structs
 from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.groups import EXTERNAL
 from conclave.core.policy.acl import Acl
-from conclave.core.policy.control_groups import TTL_SECONDS_DEFAULT, ControlGroup, Factor
 from conclave.core.policy.covering import Covering
 from conclave.core.policy.language import parse_policy
 from conclave.core.policy.rules import Policy, Rule
@@ -21,6 +20,12 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.names import GRANT_GROUPS, GRANT_POLICIES
+from conclave.system.access.grants.approvals import (
+    APPROVAL_FIRST,
+    controlled_routes,
+    guarded_rules,
+    require_unavoidable,
+)
 from conclave.system.access.grants.documents import APPROVING, Grant, Header, grant_in, new_name, paragraph
 from conclave.system.access.grants.effects import (
     Case,
@@ -32,7 +37,7 @@ from conclave.system.access.grants.effects import (
     named,
     refusal,
 )
-from conclave.system.access.grants.levels import LISTINGS, Object, checked_path, doubt_about, object_at, routes_like
+from conclave.system.access.grants.levels import LISTINGS, checked_path, doubt_about, object_at
 from conclave.system.access.grants.subjects import Subject, find_group, find_subject
 from conclave.system.access.grants.writes import Planned, Write, fixed, policy_path, require
 from conclave.system.access.holders import holders
@@ -44,9 +49,6 @@ from conclave.system.access.reader import PIECE, Reader, Unrestricted
 CHECKS_MAX: Final = 50_000
 """Limit of a grant's rules times its different holders. A template can cause a repeat for each holder."""
 _ONE_ROUTE: Final = "An exception covers only the route that it names. One for data/ does not stop delete/ or destroy/."
-_APPROVAL_FIRST: Final = (
-    "A grant takes no right away. Remove that access, and grant this. A wider grant afterwards keeps the approval"
-)
 _OTHER_APPROVERS: Final = "To change them, first remove any wider grant, then that approval. Give the wider grant last"
 _BELOW_APPROVAL: Final = ". No grant may be below an approval. Give the approval only for what lies beside that path"
 _LATER_NS: Final = 60 * 10**9
@@ -89,7 +91,7 @@ class Change:
         self._report.note(await doubt_about(self._reader, found))
         cases = await self._cases(subject, found.all_rules if approvers else rules)
         if approvers:
-            rules = self._guarded(found, rules, cases[0], approvers.name)
+            rules = guarded_rules(self._reader, self._report, found, level, cases[0], approvers.name)
         name = (
             before.name
             if before
@@ -198,33 +200,6 @@ class Change:
 
         return await cases_of(found, subject, [each.path for each in rules], is_far)
 
-    def _guarded(self, found: Object, rules: list[Rule], own: Case, approvers: str) -> list[Rule]:
-        """Return rules that need an approval. They leave out what the subject may do without one, and so keep it."""
-        acl, guarded, kept = own.acl(), [], set[str]()
-        descriptions = [found.rule_path(each) for each in found.kind.descriptions]
-        given = {each.path: each for each in rules}
-        for highest in found.all_rules:
-            rule = given.get(highest.path, Rule(highest.path, frozenset()))
-            unguarded = {*LISTINGS, "subscribe", *["read"] * (rule.path in descriptions)}
-            rights = Difference(self._reader, acl, acl).rights(acl, examples(rule.path)[0])
-            free = {each for each in rights if not each.endswith(" with approval")} - unguarded
-            controlled = tuple(sorted(highest.capabilities - unguarded - free))
-            group = (
-                ControlGroup((Factor("", controlled, (approvers,), 1),), TTL_SECONDS_DEFAULT) if controlled else None
-            )
-            kept |= rule.capabilities & free
-            if rule.capabilities - free or not free:
-                guarded.append(structs.replace(rule, capabilities=rule.capabilities - free, control_group=group))
-        by = "".join(f", by {named(each)}" for each in acl.covering(examples(rules[0].path)[0])[:1])
-        if not any(each.capabilities.intersection(it.capabilities) for each in guarded for it in _factors(each)):
-            raise InvalidRequest(f"{own.who} needs no approval for this{by}. {_APPROVAL_FIRST}")
-        if kept:
-            self._report.note(
-                f"{own.who} still needs no approval to {', '.join(sorted(kept))}{by}. "
-                "This grant leaves that out. To include it, remove that access, and repeat this grant."
-            )
-        return guarded
-
     async def _with_repeats(self, grant: Grant, cases: list[Case]) -> list[Grant]:
         """Return a grant, and the wider ones that change. No grant may hide another; see `effects.py`."""
         policy, repeats = grant.policy, defaultdict[str, list[tuple[str, Rule]]](list, {grant.name: []})
@@ -253,14 +228,7 @@ class Change:
         wanted, own = Acl.compile([new]), [each.path for each in new.rules]
         if len(cases) * len(own) > CHECKS_MAX:
             raise refusal("too many holders have narrower rules of their own; write a policy")
-        present = {each.path: _factors(each) for each in (self._store.load(new.name) or Policy("", ())).rules}
-        controlled = {
-            pattern: factor.capabilities
-            for rule in new.rules
-            for factor in _factors(rule)
-            if _factors(rule) != present.get(rule.path)  # Otherwise it already holds at all routes.
-            for pattern in routes_like(self._reader, rule.path)
-        }
+        controlled = controlled_routes(self._reader, new)
         for case in cases:
             after = case.acl({**wider, new.name: new}, [new.name] * case.is_included)
             difference = Difference(self._reader, case.acl(), after)
@@ -282,11 +250,7 @@ class Change:
                 if more := set(map(capability_of, row["gains"])).difference(given):
                     raise refusal(f"{case.who} would also gain {', '.join(sorted(more))} at {row['path']}")
             async for path in cooperatively(paths * case.is_included, 1):
-                if free := difference.unguarded(path, controlled):
-                    by = named(difference.covering(path, is_before=True)[0])
-                    raise refusal(
-                        f"{case.who} needs no approval to {', '.join(free)} at {pattern_of(path)}, by {by}. {_APPROVAL_FIRST}"
-                    )
+                require_unavoidable(self._reader, case, difference, path, controlled)
                 if hidden := difference.hidden_later(path, new.name, others):
                     raise refusal(
                         f"once another grant ends, {case.who} would lose rights of {hidden} at {pattern_of(path)}. "
@@ -302,9 +266,14 @@ class Change:
             self._report.add(case, rows)
 
     def _note_cause(self, case: Case, exception: Covering, place: str) -> None:
-        """Say what an exception does not cover, or when it ends."""
-        grants = list(filter(None, (self._grant_named(each.policy) for each in exception.permissions.sources)))
+        """Say what an exception does not cover, or when it ends; raise `InvalidRequest` if only some tokens have it."""
+        grants = list(filter(None, map(self._grant_named, sorted(exception.permissions.policies))))
         for each in grants:
+            if each.header.approval and each.header.role and not self._subject.role:
+                raise refusal(
+                    f"only new tokens of {each.header.role} need the approval for {each.header.path}, so other tokens "
+                    f"of {case.who} would avoid it. Give this grant to that role, or the approval to a group"
+                )
             end_ns = each.stored.expires_ns if each.stored and each.header.approval else 0
             if end_ns and not 0 < self._end_ns <= end_ns:
                 end = rfc3339(self._ctx.to_wall(end_ns, self._ctx.now_ns) // 10**9 * 10**9)
@@ -398,14 +367,8 @@ def _refuse_losses(difference: Difference, rows: Sequence[Mapping[str, Any]], ne
             loss = f"{start} {', '.join(row['loses'])} at {row['path']}, because"
             if new.control_groups and is_granted_approval(before):
                 raise refusal(f"{loss} this would add approvers to {named(before)}. {_OTHER_APPROVERS}")
-            advice = (
-                _APPROVAL_FIRST if new.control_groups else "Grant a level that includes this, or change that policy"
-            )
+            advice = APPROVAL_FIRST if new.control_groups else "Grant a level that includes this, or change that policy"
             raise refusal(f"{loss} a narrower rule replaces {named(before)}. {advice}")
-
-
-def _factors(rule: Rule) -> tuple[Factor, ...]:
-    return rule.control_group.factors if rule.control_group else ()
 
 
 def _is_same(grant: Grant, header: Header) -> bool:

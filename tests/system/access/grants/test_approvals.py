@@ -4,6 +4,7 @@ import pytest
 
 from conclave.sdk.errors import InvalidRequest
 from tests.support.grants import (
+    READING,
     TRIES,
     WRITING,
     add_user,
@@ -19,6 +20,7 @@ from tests.support.grants import (
     rule,
     tried,
 )
+from tests.support.identity_provider import CURVE, pem, sign
 
 
 def test_each_use_of_a_key_can_need_an_approval(vault, alice):
@@ -181,6 +183,68 @@ def test_an_approval_can_be_extended_after_it_has_stopped_a_new_member_at_anothe
     assert grant(vault, "@staff", "use", "pki/roles/web", approval="leads", ttl="8h")["changed"]
 
     assert result_of(alice.write, "pki/issuer/default/issue/web", {"common_name": "a"}) == "approval"
+
+
+@pytest.mark.parametrize(
+    ("level", "path", "written"),
+    [
+        ("write", "secret/shop/prod/", "secret/data/shop/prod/db"),
+        ("use", "pki/roles/web", "pki/issuer/default/issue/web"),
+    ],
+)
+def test_an_approval_is_not_extended_once_a_written_rule_avoids_it(vault, level, path, written):
+    vault.mount("pki")
+    vault.write("pki/roles/web", {})
+    join(vault, "leads", "bob")
+    grant(vault, "alice", level, path, approval="leads", ttl="4h")
+    put_policy(vault, "of-alice", rule(written, "update"))
+
+    refused(vault, "needs no approval to update .* of-alice", "alice", level, path, approval="leads", ttl="8h")
+
+
+@pytest.fixture
+def by_provider(vault):
+    """Logs in with the shared role `jwt/ci`, as a member of some of the provider's groups."""
+    vault.enable_auth("jwt")
+    vault.write("auth/jwt/config", {"jwt_validation_pubkeys": [pem(CURVE)]})
+    role = {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "a", "groups_claim": "groups"}
+    vault.write("auth/jwt/role/ci", role)
+    join(vault, "leads", "bob")
+
+    def log_in(name, *groups):
+        claims = {"sub": name, "aud": "a", "exp": 4_000_000_000, "nbf": 1, "iat": 1, "groups": groups}
+        return vault.login("auth/jwt/login", {"role": "ci", "jwt": sign(claims, CURVE)})
+
+    return log_in
+
+
+@pytest.mark.parametrize("token_type", ["service", "batch"])
+@pytest.mark.parametrize("who", ["@jobs", "job"])
+def test_a_role_s_approval_guards_no_wider_grant_that_its_older_tokens_would_get(vault, by_provider, who, token_type):
+    vault.write("auth/jwt/role/ci", {"role_type": "jwt", "token_type": token_type})
+    join(vault, "jobs", "builds", provider="jwt")
+    older = by_provider("job", "builds")
+    grant(vault, "jwt/ci", "read", "secret/shop/prod/", approval="leads")
+
+    refused(vault, "only new tokens of auth/jwt/role/ci", who, "manage", "secret/shop/")
+
+    grant(vault, "jwt/ci", "manage", "secret/shop/")  # as the refusal advises
+    grant(vault, who, "read", "secret/hr/")
+    newer = by_provider("job", "builds")
+    assert [tried(each, "destroy", "shop/prod/db") for each in (older, newer)] == ["no", "approval"]
+    assert (allowed(newer, "shop/db"), allowed(older, "hr/pay")) == (set(TRIES), READING)
+
+
+def test_a_member_of_two_groups_gets_no_more_without_an_approval_than_each_group_was_given(vault, by_provider):
+    for group in ("payments", "europe"):
+        join(vault, group, f"team-{group}", provider="jwt")
+    grant(vault, "@payments", "manage", "secret/shop/prod/", approval="leads")
+    grant(vault, "@europe", "read", "secret/shop/prod/eu/")
+
+    one, both = by_provider("ann", "team-europe"), by_provider("cid", "team-europe", "team-payments")
+
+    assert allowed(both, "shop/prod/eu/db") == allowed(one, "shop/prod/eu/db") == READING
+    assert tried(both, "read", "shop/prod/db") == "approval"
 
 
 def test_a_refusal_shows_a_template_s_unknown_value_as_dots(vault):

@@ -50,6 +50,7 @@ _SPLIT: Final = "split it into several policies"
 REPEATED: Final = "# Keep this comment: it makes the rule yield to restrictions. Repeated because of the policy "
 """The start of a line before a grant's repeat. As a comment, it leaves the document valid for Vault."""
 _LONG_AGO_NS: Final = ZERO_TIME_NS + 1
+"""The earliest expiry that omits a rule. With `ZERO_TIME_NS`, it would still restrict."""
 
 QUOTED_CHARACTERS_MAX: Final = 2000
 """Limit of the quoted text in an error message."""

@@ -63,7 +63,10 @@ def controlled_routes(reader: Reader, policy: Policy) -> dict[str, tuple[str, ..
 def require_unavoidable(
     reader: Reader, case: Case, difference: Difference, path: str, controlled: Mapping[str, Collection[str]]
 ) -> None:
-    """Raise `InvalidRequest` if a controlled request needs no approval before the change, by any route's rule."""
+    """Raise `InvalidRequest` if a controlled request is permitted without an approval before the change.
+
+    A new approval would take that right away, or not stop it. One that is only extended has already failed to stop it.
+    """
     wanted = {name for pattern, names in controlled.items() if overlap(pattern, path) for name in names}
     acl = difference.before
 

@@ -163,7 +163,7 @@ class Difference(Comparison):
         """
         found = self.covering(examples(own.path)[0], is_before=True)
         for wider in (*found[:1], *(each for each in found[1:] if each.permissions.only_grants)):
-            for grant in filter(None, (grants.get(each) for each in wider.permissions.policies)):
+            for grant in filter(None, (grants.get(each) for each in sorted(wider.permissions.policies))):
                 for rule in grant.stored.parsed.rules if grant.stored else ():
                     is_held = rule.path in wider.written and rule.capabilities <= found[0].permissions.capabilities
                     if is_held and not rule.control_group and rule.capabilities - own.capabilities:

@@ -79,6 +79,11 @@ class Change:
         subject = self._subject
         self._require(subject.assignment(self._ctx, [GRANT_POLICIES]))
         rules = (found := await object_at(self._reader, self._path)).rules(level)
+        if approval and subject.role:
+            raise refusal(
+                f"the present tokens of {subject.role.path} would not need the approval. "
+                "Give it to a group, or to somebody who logs in with that role"
+            )
         approvers = await find_group(self._reader, approval) if approval else None
         header = Header(
             level, self._path, approvers.name if approvers else "", subject.role.path if subject.role else ""
@@ -266,14 +271,9 @@ class Change:
             self._report.add(case, rows)
 
     def _note_cause(self, case: Case, exception: Covering, place: str) -> None:
-        """Say what an exception does not cover, or when it ends; raise `InvalidRequest` if only some tokens have it."""
+        """Say what an exception does not cover, or when it ends."""
         grants = list(filter(None, map(self._grant_named, sorted(exception.permissions.policies))))
         for each in grants:
-            if each.header.approval and each.header.role and not self._subject.role:
-                raise refusal(
-                    f"only new tokens of {each.header.role} need the approval for {each.header.path}, so other tokens "
-                    f"of {case.who} would avoid it. Give this grant to that role, or the approval to a group"
-                )
             end_ns = each.stored.expires_ns if each.stored and each.header.approval else 0
             if end_ns and not 0 < self._end_ns <= end_ns:
                 end = rfc3339(self._ctx.to_wall(end_ns, self._ctx.now_ns) // 10**9 * 10**9)
@@ -282,6 +282,9 @@ class Change:
         self._report.note(
             "An exception by a grant ends with that grant." if grants else _ONE_ROUTE * ("/data/" in place)
         )
+        login = None if self._subject.role else case.holder.login
+        if login and exception.permissions.policies.intersection(name for name, _ in login.grants):
+            self._report.note("An exception by a login's policy holds only for the tokens that were issued with it.")
 
     async def _let_approve(self, approvers: Subject, name: str, ttl_seconds: int) -> None:
         stored, policy = self._store.read(name), parse_policy(name, APPROVING)

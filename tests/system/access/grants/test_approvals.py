@@ -220,19 +220,18 @@ def by_provider(vault):
 
 @pytest.mark.parametrize("token_type", ["service", "batch"])
 @pytest.mark.parametrize("who", ["@jobs", "job"])
-def test_a_role_s_approval_guards_no_wider_grant_that_its_older_tokens_would_get(vault, by_provider, who, token_type):
+def test_an_approval_is_for_a_role_s_users_so_that_their_present_tokens_get_it(vault, by_provider, who, token_type):
     vault.write("auth/jwt/role/ci", {"role_type": "jwt", "token_type": token_type})
     join(vault, "jobs", "builds", provider="jwt")
     older = by_provider("job", "builds")
-    grant(vault, "jwt/ci", "read", "secret/shop/prod/", approval="leads")
 
-    refused(vault, "only new tokens of auth/jwt/role/ci", who, "manage", "secret/shop/")
+    refused(vault, "present tokens of auth/jwt/role/ci", "jwt/ci", "read", "secret/shop/prod/", approval="leads")
 
-    grant(vault, "jwt/ci", "manage", "secret/shop/")  # as the refusal advises
-    grant(vault, who, "read", "secret/hr/")
-    newer = by_provider("job", "builds")
-    assert [tried(each, "destroy", "shop/prod/db") for each in (older, newer)] == ["no", "approval"]
-    assert (allowed(newer, "shop/db"), allowed(older, "hr/pay")) == (set(TRIES), READING)
+    grant(vault, who, "read", "secret/shop/prod/", approval="leads")  # as the refusal advises
+    for each in (who, "jwt/ci"):
+        grant(vault, each, "manage", "secret/shop/")
+    for each in (older, by_provider("job", "builds")):
+        assert [tried(each, "destroy", it) for it in ("shop/prod/db", "shop/db")] == ["approval", "yes"]
 
 
 def test_a_member_of_two_groups_gets_no_more_without_an_approval_than_each_group_was_given(vault, by_provider):

@@ -214,9 +214,10 @@ def test_a_denial_that_the_client_may_not_read_is_not_lifted(vault):
 def test_a_narrower_denial_stays_and_is_named(vault, alice):
     put_policy(vault, "of-alice", rule("secret/data/shop/prod/*", "deny"))
 
-    note, routes = grant(vault, "alice", "read", "secret/shop/")["notes"]
+    note, routes, tokens = grant(vault, "alice", "read", "secret/shop/")["notes"]
 
     assert "only the route that it names" in routes
+    assert "only for the tokens that were issued with it" in tokens
     assert note.endswith("in the policy of-alice withholds read at secret/data/shop/prod/* for alice.")
     assert (tried(alice, "read", "shop/db"), tried(alice, "read", "shop/prod/db")) == ("yes", "no")
 

@@ -65,7 +65,7 @@ def require_unavoidable(
 ) -> None:
     """Raise `InvalidRequest` if a controlled request is permitted without an approval before the change.
 
-    A new approval would take that right away, or not stop it. One that is only extended has already failed to stop it.
+    A new approval would either remove that right, or be avoidable. An approval that is being extended is already avoidable.
     """
     wanted = {name for pattern, names in controlled.items() if overlap(pattern, path) for name in names}
     acl = difference.before

@@ -49,6 +49,9 @@ from conclave.system.access.reader import PIECE, Reader, Unrestricted
 CHECKS_MAX: Final = 50_000
 """Limit of a grant's rules times its different holders. A template can cause a repeat for each holder."""
 _ONE_ROUTE: Final = "An exception covers only the route that it names. One for data/ does not stop delete/ or destroy/."
+_OWN_TOKENS: Final = (
+    "If only a login assigns an exception's policy, tokens that were issued without it have no exception."
+)
 _OTHER_APPROVERS: Final = "To change them, first remove any wider grant, then that approval. Give the wider grant last"
 _BELOW_APPROVAL: Final = ". No grant may be below an approval. Give the approval only for what lies beside that path"
 _LATER_NS: Final = 60 * 10**9
@@ -82,7 +85,7 @@ class Change:
         if approval and subject.role:
             raise refusal(
                 f"the present tokens of {subject.role.path} would not need the approval. "
-                "Give it to a group, or to somebody who logs in with that role"
+                "Give this grant to a group, or to somebody who has logged in with that role"
             )
         approvers = await find_group(self._reader, approval) if approval else None
         header = Header(
@@ -279,12 +282,10 @@ class Change:
                 end = rfc3339(self._ctx.to_wall(end_ns, self._ctx.now_ns) // 10**9 * 10**9)
                 start = f"Warning: the approval for {each.header.path} ends at {end}."
                 self._report.note_about(case, f"{start} This grant then applies there without the approval, to")
-        self._report.note(
-            "An exception by a grant ends with that grant." if grants else _ONE_ROUTE * ("/data/" in place)
-        )
-        login = None if self._subject.role else case.holder.login
-        if login and exception.permissions.policies.intersection(name for name, _ in login.grants):
-            self._report.note("An exception by a login's policy holds only for the tokens that were issued with it.")
+        if grants:
+            self._report.note("An exception by a grant ends with that grant.")
+        else:
+            self._report.note(_ONE_ROUTE * ("/data/" in place), _OWN_TOKENS)
 
     async def _let_approve(self, approvers: Subject, name: str, ttl_seconds: int) -> None:
         stored, policy = self._store.read(name), parse_policy(name, APPROVING)

@@ -217,7 +217,7 @@ def test_a_narrower_denial_stays_and_is_named(vault, alice):
     note, routes, tokens = grant(vault, "alice", "read", "secret/shop/")["notes"]
 
     assert "only the route that it names" in routes
-    assert "only for the tokens that were issued with it" in tokens
+    assert "tokens that were issued without it" in tokens
     assert note.endswith("in the policy of-alice withholds read at secret/data/shop/prod/* for alice.")
     assert (tried(alice, "read", "shop/db"), tried(alice, "read", "shop/prod/db")) == ("yes", "no")
 

@@ -284,7 +284,7 @@ class Change:
                 self._report.note_about(case, f"{start} This grant then applies there without the approval, to")
         if grants:
             self._report.note("An exception by a grant ends with that grant.")
-        else:
+        if len(grants) < len(exception.permissions.policies):
             self._report.note(_ONE_ROUTE * ("/data/" in place), _OWN_TOKENS)
 
     async def _let_approve(self, approvers: Subject, name: str, ttl_seconds: int) -> None:

@@ -222,6 +222,16 @@ def test_a_narrower_denial_stays_and_is_named(vault, alice):
     assert (tried(alice, "read", "shop/db"), tried(alice, "read", "shop/prod/db")) == ("yes", "no")
 
 
+def test_a_written_denial_at_the_path_of_a_grant_gets_its_own_notes(vault):
+    grant(vault, "alice", "read", "secret/shop/prod/")
+    put_policy(vault, "of-alice", rule("secret/data/shop/prod/*", "deny"))
+
+    notes = " ".join(grant(vault, "alice", "manage", "secret/shop/")["notes"])
+
+    assert "only the route that it names" in notes
+    assert "tokens that were issued without it" in notes
+
+
 @pytest.mark.usefixtures("alice")
 def test_an_administrator_can_be_in_a_group_that_manages_a_folder(vault):
     put_policy(

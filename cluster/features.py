@@ -9,7 +9,7 @@ capabilities.
 from enum import Enum, unique
 from typing import Final
 
-PROTOCOL: Final = 8
+PROTOCOL: Final = 9
 """This program's protocol version. Raise it with the first new feature after a release.
 
 0   commit 29b59de (0.1.0)
@@ -96,6 +96,8 @@ class Feature(Enum):
     DISPLACED_PASSWORDS = 8, "keeping a former password beside a written one"
     LONG_PASSWORDS = 8, "a password policy of this length"
     LISTENER_CA = 8, "a CA for the listeners"
+
+    NESTED_GRANTS = 9, "a grant above or below another"
 
     def __init__(self, version: int, subject: str) -> None:
         assert version <= PROTOCOL, "a feature needs a protocol that exists"

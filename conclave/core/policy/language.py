@@ -49,8 +49,6 @@ PARSED_AT_ONCE_MAX: Final = 4096
 _SPLIT: Final = "split it into several policies"
 REPEATED: Final = "# Keep this comment: it makes the rule yield to restrictions. Repeated because of the policy "
 """The start of a line before a grant's repeat. As a comment, it leaves the document valid for Vault."""
-_LONG_AGO_NS: Final = ZERO_TIME_NS + 1
-"""The earliest expiry that omits a rule. With `ZERO_TIME_NS`, it would still restrict."""
 
 QUOTED_CHARACTERS_MAX: Final = 2000
 """Limit of the quoted text in an error message."""
@@ -165,16 +163,8 @@ def check_size(rules: Sequence[Rule], packed_rules: bytes) -> None:
 
 
 def pack_rules(text: str, rules: tuple[Rule, ...]) -> bytes:
-    """Return the rules to store with a text; empty if a record cannot hold both.
-
-    Release 0.5.0 would let a repeat override a wider `deny`. So a repeat is stored as expired, and that release omits it.
-    """
-    repeats = policy_of("", text, rules).repeats
-    stored = [
-        structs.replace(it, expires_ns=_LONG_AGO_NS, repeat_expires_ns=it.expires_ns) if it.line in repeats else it
-        for it in rules
-    ]
-    packed = zlib.compress(msgspec.json.encode(stored))
+    """Return the rules to store with a text; empty if a record cannot hold both."""
+    packed = zlib.compress(msgspec.json.encode(rules))
     return packed if len(text.encode()) + len(packed) <= POLICY_BYTES_MAX else b""
 
 
@@ -183,9 +173,6 @@ def unpack_rules(packed: bytes) -> tuple[Rule, ...]:
     for rule in rules:
         structs.force_setattr(rule, "capabilities", _one_of_each(rule.capabilities))
         structs.force_setattr(rule, "event_types", _one_of_each(rule.event_types))  # Even an empty set takes 216 bytes.
-        if rule.repeat_expires_ns is not None:
-            structs.force_setattr(rule, "expires_ns", rule.repeat_expires_ns)
-            structs.force_setattr(rule, "repeat_expires_ns", None)
     return rules
 
 

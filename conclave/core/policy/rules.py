@@ -7,6 +7,7 @@ from typing import Final, TypeAlias
 
 from msgspec import Struct
 
+from conclave.cluster.features import Feature
 from conclave.core.policy.control_groups import ControlGroup
 from conclave.sdk.names import ROOT
 
@@ -40,7 +41,6 @@ class Rule(Struct, frozen=True, omit_defaults=True, gc=False):
     has_newer_words: bool = False  # which programs before `Feature.VAULT_POLICIES` reject
     event_types: frozenset[str] = frozenset()  # patterns of the events that `subscribe` grants
     control_group: ControlGroup | None = None
-    repeat_expires_ns: int | None = None  # only in stored rules; see `pack_rules`
     ends_ns = OLD_EXPIRY
 
     @property
@@ -90,6 +90,11 @@ class Policy(Struct, frozen=True, eq=False, dict=True, weakref=True):
     def control_groups(self) -> list[ControlGroup]:
         """Those of its rules."""
         return [rule.control_group for rule in self.rules if rule.control_group is not None]
+
+    @property
+    def features(self) -> list[Feature]:
+        """Those that it waits for. An older node would skip an approval, or let a repeat override a wider `deny`."""
+        return [*(each.feature for each in self.control_groups), *[Feature.NESTED_GRANTS] * bool(self.repeats)]
 
     def warnings(self) -> list[str]:
         """Return the first warnings about its rules, each once."""

@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from conclave.cluster.features import ONCE_UPGRADED
 from conclave.core.importing.context import NamespaceImport
 from conclave.core.policy import passwords
 from conclave.core.policy.language import (
@@ -73,11 +74,9 @@ def import_policies(namespace: NamespaceImport, obstacles: Obstacles) -> None:
 
 
 def _check_rules(namespace: NamespaceImport, path: str, policy: Policy) -> None:
-    for group in policy.control_groups:
-        if namespace.run.runtime.cluster_version < group.feature.version:  # An older node would not guard anything.
-            raise Unavailable(
-                f"{path} has a control group, and can be imported once every node of the cluster is upgraded"
-            )
+    for feature in policy.features:
+        if namespace.run.runtime.cluster_version < feature.version:
+            raise Unavailable(f"{path}: {feature.subject} can be imported {ONCE_UPGRADED}")
     for warning in policy.warnings():
         namespace.run.report.note(path, warning, "check that the policy does what you need")
 

@@ -4,10 +4,9 @@ import base64
 import zlib
 
 import pytest
-from msgspec import json, structs
+from msgspec import structs
 
 from conclave.core.policy import language
-from conclave.core.policy.compiling import current_path
 from conclave.core.policy.language import (
     REPEATED,
     InvalidPolicy,
@@ -63,21 +62,11 @@ def test_a_block_is_parsed_and_stored_as_its_rule(body, fields):
     assert unpack_rules(document.packed_rules) == document.rules
 
 
-@pytest.mark.parametrize("more", ["", 'expiration = "2100-01-01T00:00:00Z"'])
-def test_a_repeat_is_stored_as_expired_for_programs_that_do_not_know_it(more):
-    text = f'path "a/*" {{ policy = "read" }}\n{REPEATED}"p".\npath "a/b" {{ policy = "read"\n{more} }}'
-    document = read_document(text)
+def test_a_denial_on_the_line_of_a_repeat_is_no_repeat():
+    text = f'{REPEATED}"p".\npath "a/b" {{ policy = "read" }}'
 
-    older = json.decode(zlib.decompress(document.packed_rules), type=list[Rule])
-
-    assert [current_path(each, None, 10**18) for each in older] == ["a/*", None]
-    assert unpack_rules(document.packed_rules) == document.rules
-
-
-def test_a_denial_on_the_line_of_a_repeat_is_stored_as_it_is():
-    document = read_document(f'{REPEATED}"p".\npath "a/b" {{ policy = "read" }} path "a/c" {{ policy = "deny" }}')
-
-    assert json.decode(zlib.decompress(document.packed_rules), type=tuple[Rule, ...]) == document.rules
+    assert parse_policy("p", text).repeats == {2}
+    assert parse_policy("p", text + ' path "a/c" { policy = "deny" }').repeats == set()
 
 
 def test_stored_rules_share_their_sets():

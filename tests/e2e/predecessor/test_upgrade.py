@@ -116,7 +116,7 @@ def test_an_archive_and_a_secondary_lose_no_write_in_an_upgrade_a_rollback_and_a
     assert lost(west.nodes[0], written) == []
 
 
-def test_a_later_denial_also_stops_nested_grants_after_a_rollback(release, new_box):  # noqa: F811  # a fixture
+def test_a_grant_survives_a_rollback_and_a_nested_one_waits_for_the_finish(release, new_box):  # noqa: F811  # a fixture
     old, box = {"PYTHONPATH": str(release)}, new_box()
     use(box, old)
     box.found()
@@ -134,13 +134,17 @@ def test_a_later_denial_also_stops_nested_grants_after_a_rollback(release, new_b
         write("sys/access/add-member", group="staff", name=name, create=True)
         tokens.append(write(f"auth/people/login/{name}", password="long enough")[1]["auth"]["client_token"])
     write("sys/access/grant", group="staff", level="write", path="team/shop/")
-    write("sys/access/grant", name="ann", level="read", path="team/shop/prod/")
+    nested = {"name": "ann", "level": "read", "path": "team/shop/prod/"}
+    assert "upgrade finish" in str(write("sys/access/grant", **nested))
     write("sys/policies/acl/of-cid", policy='path "team/data/shop/*" { capabilities = ["deny"] }')
 
-    results = []
-    for program in (NEW, old, NEW):
-        site.roll(program)
-        results.append([write("team/data/shop/prod/db", each, data={"k": "v"})[0] for each in tokens])
+    def statuses():
+        return [write("team/data/shop/prod/db", each, data={"k": "v"})[0] for each in tokens]
 
-    assert [each[1] for each in results] == [403] * 3
-    assert results[0][0] == results[2][0] == 200
+    for program in (old, NEW):
+        site.roll(program)
+        assert statuses() == [200, 403]
+    box.run("operator", "upgrade", "finish", "-yes")
+    site.wait_for("sys/upgrade", state="finished")
+    assert write("sys/access/grant", **nested)[0] == 200
+    assert statuses() == [200, 403]

@@ -6,6 +6,7 @@ import signal
 import pytest
 
 from conclave.cluster.features import PROTOCOL
+from conclave.core.policy.language import REPEATED
 from tests.e2e.backup.archives import SNAPSHOT, run, write
 from tests.e2e.replication import regions
 from tests.e2e.upgrade.released import ask, finish_upgrade, wait_finished
@@ -13,7 +14,7 @@ from tests.e2e.upgrade.trials import NEW, check_the_way_back, load, lost, mount_
 from tests.support.harness import started, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
-LONG_PASSWORDS = {"policy": 'length = 500\nrule "charset" { charset = "abc" }'}
+REPEAT = {"policy": f'{REPEATED}"b".\npath "a" {{ policy = "read" }}'}
 
 
 @pytest.fixture
@@ -26,9 +27,9 @@ def operator(cluster, *arguments, node=None):
     return run(cluster.directory, "operator", "upgrade", *arguments, VAULT_ADDR=address, VAULT_TOKEN=cluster.token)
 
 
-@pytest.mark.parametrize("names", ["abc", "a"])
-def test_an_upgraded_cluster_goes_back_under_load_and_its_archive_restores(tmp_path, names):
-    check_the_way_back(tmp_path, names)
+@pytest.mark.parametrize(("names", "releases_ago"), [("abc", 1), ("a", 1), ("abc", 2)])
+def test_an_upgraded_cluster_goes_back_under_load_and_its_archive_restores(tmp_path, names, releases_ago):
+    check_the_way_back(tmp_path, names, releases_ago)
 
 
 def test_a_hold_outlasts_a_restore_and_the_old_release_until_the_operator_finishes(tmp_path, old):
@@ -41,14 +42,14 @@ def test_a_hold_outlasts_a_restore_and_the_old_release_until_the_operator_finish
         cluster.insist(cluster.leader(), "POST", SNAPSHOT, snapshot)
         roll(cluster, old)
         roll(cluster, NEW)
-        rejected = ask(cluster.leader(), "POST", "sys/policies/password/a", LONG_PASSWORDS, cluster.token)
+        rejected = ask(cluster.leader(), "POST", "sys/policies/acl/a", REPEAT, cluster.token)
         assert "conclave operator upgrade finish" in str(rejected)
         assert "-yes" in operator(cluster, "finish").stderr
         assert status(cluster)["state"] == "held"
 
         assert operator(cluster, "finish", "-yes").returncode == 0
 
-        write(cluster, "sys/policies/password/a", **LONG_PASSWORDS)
+        write(cluster, "sys/policies/acl/a", **REPEAT)
 
 
 def test_a_member_that_returns_to_the_old_release_too_late_is_refused_and_named(tmp_path, old):
@@ -74,7 +75,7 @@ def test_a_member_that_returns_to_the_old_release_too_late_is_refused_and_named(
         wait_until(lambda: status(cluster)["refused"] == [node.name], "it is named")
         wait_until(lambda: "upgrade this node" in str(node.conditions()), "it halts")
         assert status(cluster)["cluster_version"] == PROTOCOL
-        write(cluster, "sys/policies/password/a", **LONG_PASSWORDS)
+        write(cluster, "sys/policies/acl/a", **REPEAT)
         roll(cluster, NEW, [node])
         assert status(cluster)["refused"] == []
 

@@ -15,8 +15,8 @@ NEW: dict[str, str] = {}
 PAUSE_SECONDS = 0.05
 
 
-def old_program(tmp_path):
-    unpacked(older_packs()[-1], tmp_path / "release")
+def old_program(tmp_path, releases_ago=1):
+    unpacked(older_packs()[-releases_ago], tmp_path / "release")
     return program_of(tmp_path / "release")
 
 
@@ -81,9 +81,9 @@ def mount_pki(cluster):
     write(cluster, "pki/roles/any", allow_any_name=True, key_type="ec")
 
 
-def check_the_way_back(tmp_path, names, **storage):
+def check_the_way_back(tmp_path, names, releases_ago=1, **storage):
     """No write is lost, and the release restores the archive and a snapshot of the trial."""
-    old = old_program(tmp_path)
+    old = old_program(tmp_path, releases_ago)
     archive = regions.local_archive(tmp_path)
     with regions.region(tmp_path, "east", len(names), is_forked=False, more_environment=old, **storage) as cluster:
         cluster.start()

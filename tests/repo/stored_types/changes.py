@@ -9,7 +9,6 @@ from typing import Final
 from tests.repo.stored_types.rules import Change, Harmless, NotStored
 
 CHANGES: Final[dict[str, Change]] = {
-    "core.policy.rules:Rule.repeat_expires_ns": Harmless("without it, a repeat has expired, and so grants nothing"),
     "core.audit.search.query:Row.detail": Harmless("only sent; an older member serves no grants"),
     "core.audit.search.query:Row.first_ns": Harmless("only sent; without it, a group counts as its last request"),
     "core.audit.search.query:Row.fingerprints": Harmless("only sent; without it, a secret is not checked"),

@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 import msgspec
 import pytest
 
-from conclave.core.policy.language import parse_policy
+from conclave.core.policy.language import REPEATED, parse_policy
 from conclave.core.policy.passwords import parse_password_policy
 from conclave.formats import hcl, import_stream
 from conclave.sdk.engine import Operation
@@ -104,6 +104,19 @@ async def test_a_control_group_is_imported_once_every_node_enforces_it(monkeypat
             assert isinstance(await outcome_of(fake, records), Unavailable)
 
         assert "self_auth_allowed has no effect" in (await findings_of(fake, records))["sys/policies/acl/p"]
+        assert (await read(fake, "sys/policies/acl/p"))["policy"] == text
+
+
+@on_loop
+async def test_a_repeat_is_imported_once_every_node_lets_it_yield(monkeypatch):
+    records = {"sys/policy/p": {"Raw": (text := f'{REPEATED}"q".\n{READ}')}}
+    async with started_vault() as fake:
+        with monkeypatch.context() as older:
+            older.setattr(fake.replica, "cluster_version", lambda: 8)
+            assert "upgrade finish" in str(await outcome_of(fake, records))
+            assert "p" not in (await read(fake, "sys/policy"))["keys"]
+
+        assert await findings_of(fake, records) == {}
         assert (await read(fake, "sys/policies/acl/p"))["policy"] == text
 
 

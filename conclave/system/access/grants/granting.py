@@ -119,6 +119,8 @@ class Change:
             known, cases = len(wider), await self._cases(subject, rules, [each.name for each in wider])
             whole, *wider = await self._with_repeats(grant, cases)
         await self._check(cases, whole.policy, {each.name: each.policy for each in wider})
+        for feature in (it for each in (whole, *wider) for it in each.policy.features):
+            self._ctx.require(feature)  # The policy's route would refuse it only after the other writes.
         self.writes = [*subject.assignment(self._ctx, [name]), *self._rewriting(wider)]
         self.writes += _writing(name, whole.text, stored, ttl_seconds)
         if approvers:

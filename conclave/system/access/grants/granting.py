@@ -7,10 +7,10 @@ from typing import Any, Final
 
 from msgspec import structs
 
+from conclave.cluster.features import ONCE_UPGRADED
 from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.groups import EXTERNAL
 from conclave.core.policy.acl import Acl
-from conclave.core.policy.covering import Covering
 from conclave.core.policy.language import parse_policy
 from conclave.core.policy.rules import Policy, Rule
 from conclave.core.policy.store import PolicyStore, StoredPolicy
@@ -120,7 +120,8 @@ class Change:
             whole, *wider = await self._with_repeats(grant, cases)
         await self._check(cases, whole.policy, {each.name: each.policy for each in wider})
         for feature in (it for each in (whole, *wider) for it in each.policy.features):
-            self._ctx.require(feature)  # The policy's route would refuse it only after the other writes.
+            if not self._ctx.supports(feature):  # The policy's route would refuse it only after the other writes.
+                raise refusal(f"{feature.subject} can be used {ONCE_UPGRADED}")
         self.writes = [*subject.assignment(self._ctx, [name]), *self._rewriting(wider)]
         self.writes += _writing(name, whole.text, stored, ttl_seconds)
         if approvers:
@@ -272,12 +273,12 @@ class Change:
                     if case.is_subject and rule.path == place == own[0]:
                         raise refusal(f"{text} {case.who}. Remove or change that policy first")
                     self._report.note_about(case, f"Exception: {text}")
-                    self._note_cause(case, rule, place)
+                    self._note_cause(case, rule.permissions.policies - {new.name}, place)
             self._report.add(case, rows)
 
-    def _note_cause(self, case: Case, exception: Covering, place: str) -> None:
-        """Say what an exception does not cover, or when it ends."""
-        grants = list(filter(None, map(self._grant_named, sorted(exception.permissions.policies))))
+    def _note_cause(self, case: Case, policies: set[str], place: str) -> None:
+        """Say what an exception by these policies does not cover, or when it ends."""
+        grants = list(filter(None, map(self._grant_named, sorted(policies))))
         for each in grants:
             end_ns = each.stored.expires_ns if each.stored and each.header.approval else 0
             if end_ns and not 0 < self._end_ns <= end_ns:
@@ -286,7 +287,7 @@ class Change:
                 self._report.note_about(case, f"{start} This grant then applies there without the approval, to")
         if grants:
             self._report.note("An exception by a grant ends with that grant.")
-        if len(grants) < len(exception.permissions.policies):
+        if len(grants) < len(policies):
             self._report.note(_ONE_ROUTE * ("/data/" in place), _OWN_TOKENS)
 
     async def _let_approve(self, approvers: Subject, name: str, ttl_seconds: int) -> None:

@@ -34,6 +34,18 @@ def test_each_use_of_a_key_can_need_an_approval(vault, alice):
         assert result_of(alice.write, f"transit/{route}", {"input": "eA==", "plaintext": "eA=="}) == "approval"
 
 
+@pytest.mark.usefixtures("alice")
+def test_a_granted_approval_gets_no_notes_about_written_exceptions(vault):
+    join(vault, "leads", "bob")
+    grant(vault, "alice", "read", "secret/shop/prod/", approval="leads")
+
+    notes = " ".join(grant(vault, "alice", "manage", "secret/shop/")["notes"])
+
+    assert "ends with that grant" in notes
+    assert "only the route" not in notes
+    assert "issued without it" not in notes
+
+
 def test_an_approval_works_without_any_other_policy(vault, alice, bob):
     join(vault, "payments", "alice")
     join(vault, "leads", "bob")

@@ -8,6 +8,7 @@ from conclave.core.policy.language import REPEATED
 from conclave.sdk.errors import Unavailable
 from tests.support.fakes import data_of, on_loop, started_vault
 from tests.support.grants import (
+    BEFORE_THE_FINISH,
     READING,
     TRIES,
     WRITING,
@@ -22,8 +23,6 @@ from tests.support.grants import (
     rule,
     tried,
 )
-
-BEFORE_THE_FINISH = ("conclave.testing.replica.FakeReplica.cluster_version", lambda _: 8)
 
 
 @pytest.mark.parametrize("order", [1, -1])
@@ -46,12 +45,9 @@ def test_a_nested_grant_waits_for_the_finished_upgrade_and_writes_nothing(vault,
     with monkeypatch.context() as older:
         older.setattr(*BEFORE_THE_FINISH)
         grant(vault, *first)
-        before = records(vault)
 
-        with pytest.raises(Unavailable, match=r"above or below another .* upgrade finish"):
-            grant(vault, *second, dry_run=dry_run)
+        refused(vault, "above or below another .* upgrade finish", *second, dry_run=dry_run)
 
-        assert records(vault) == before
     grant(vault, *second)
     assert allowed(alice, "shop/prod/db") == set(TRIES)
 

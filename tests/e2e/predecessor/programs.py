@@ -9,6 +9,9 @@ from importlib.machinery import PathFinder
 from itertools import dropwhile
 from pathlib import Path
 
+OPEN_DATA = ("server", "backup drill", "operator diagnose", "operator migrate", "operator raft recover")
+"""These commands open a node's data or a backup, so they need the server's version. So does `setup` on a node with data."""
+
 
 class Finder:
     """Finds the package in `root`, whatever the working directory is."""
@@ -21,9 +24,12 @@ class Finder:
 
 
 def is_client(command):
-    """Whether a command line of Python runs `conclave`, but no server."""
+    """Whether a command line of Python runs `conclave`, but opens no data."""
     words = list(dropwhile(lambda word: Path(word).name != "conclave", command))
-    return bool(words) and words[1:2] != ["server"]
+    line = " ".join([*words[1:], ""])
+    if line.startswith("setup "):
+        return not any(any(Path(it.removeprefix("-dir=")).glob("data/*")) for it in words if it.startswith("-dir="))
+    return bool(words) and not line.startswith(tuple(f"{each} " for each in OPEN_DATA))
 
 
 def install(checkout, release, client):

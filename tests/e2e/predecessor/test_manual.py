@@ -58,13 +58,15 @@ SUITES = [f"--suite={name}" for name in ("emergencies", "events", "external_keys
 
 
 @pytest.mark.parametrize("client", CLIENTS)
-def test_only_the_old_client_is_the_releases_program(release, pythons, client):
+def test_only_the_old_client_is_the_releases_program(release, pythons, client, tmp_path):
     def package(*words):
         command = [pythons[client], "-c", "import conclave; print(conclave.__path__[0])", "conclave", *words]
         return Path(subprocess.check_output(command, cwd=release, text=True).strip())
 
-    assert package("server") == ROOT / "conclave"
-    assert package("status") == {"old": release, "new": ROOT}[client] / "conclave"
+    setup = ("setup", f"-dir={tmp_path}")
+    assert package("status") == package(*setup) == {"old": release, "new": ROOT}[client] / "conclave"
+    (tmp_path / "data" / "state").mkdir(parents=True)
+    assert package("server") == package("backup", "drill") == package(*setup) == ROOT / "conclave"
 
 
 @pytest.mark.parametrize("client", CLIENTS)

@@ -35,7 +35,7 @@ def block(request, monkeypatch):
         server.remove()
 
 
-@pytest.fixture(params=sorted({older_packs()[-1], packs()[-1]}), ids=lambda path: path.name.partition(".")[0])
+@pytest.fixture(params=packs()[-2:], ids=lambda path: path.name.partition(".")[0])
 def packed(request):
     return request.param
 

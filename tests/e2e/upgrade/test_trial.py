@@ -32,11 +32,15 @@ def test_an_upgraded_cluster_goes_back_under_load_and_its_archive_restores(tmp_p
     check_the_way_back(tmp_path, names, releases_ago)
 
 
-def test_a_hold_outlasts_a_restore_and_the_old_release_until_the_operator_finishes(tmp_path, old):
+@pytest.mark.parametrize(
+    ("releases_ago", "said", "shown"), [(1, "holds the next", "held"), (2, "step-down", "Finishes")]
+)
+def test_a_hold_outlasts_a_restore_and_the_old_release_until_the_operator_finishes(tmp_path, releases_ago, said, shown):
+    old = old_program(tmp_path, releases_ago)  # Release 0.4.0 has no hold.
     with started(tmp_path, "a", more_environment=old) as cluster:
-        assert "step-down" in operator(cluster, "hold").stderr
+        assert said in operator(cluster, "hold").stderr
         roll(cluster, NEW)
-        assert "Finishes" in operator(cluster, "status").stdout
+        assert shown in operator(cluster, "status").stdout
         snapshot = ask(cluster.leader(), "GET", SNAPSHOT, token=cluster.token)[1]
         assert operator(cluster, "hold").returncode == 0
         cluster.insist(cluster.leader(), "POST", SNAPSHOT, snapshot)

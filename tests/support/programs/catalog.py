@@ -61,7 +61,7 @@ CONDA = {
     "seaweedfs=4.18": ["weed"],
     "actionlint": ["actionlint"],
     "docker-compose=5": ["docker-compose"],
-    "openjdk=21": ["java", "keytool"],
+    "openjdk=25": ["java", "keytool"],
     "python=3.13": ["python3.13"],
     "--platform=win-64 python=3.12": ["python.exe"],
 }

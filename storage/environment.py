@@ -25,7 +25,7 @@ from typing import Any, Final, TypeAlias
 
 import lmdb
 
-from conclave.formats.files import sync_directory
+from conclave.formats.files import exists, sync_directory
 from conclave.storage.errors import Corrupt, Fenced, Full, InUse, NotCreated, StorageError
 
 MAP_BYTES: int = 1 << 40
@@ -157,7 +157,7 @@ class GuestEnvironment(Environment):
         self.directory = directory
         self._fenced = "another process owns this environment"
         file, unfinished = directory / LMDB_FILE, NotCreated(f"{directory.name}: it is not created yet")
-        if not file.exists() or not file.stat().st_size:
+        if not exists(file) or not file.stat().st_size:
             raise unfinished
         # The owner may exchange the directory at any time. Data of one directory with the lock file of another would
         # corrupt both.
@@ -187,7 +187,7 @@ def restrict(file: Path | int, mode: int) -> None:
 
 def make_directory(directory: Path) -> None:
     """Create `directory` and its missing parents durably, with mode 0700."""
-    if not directory.exists():
+    if not exists(directory):
         make_directory(directory.parent)
         with contextlib.suppress(FileExistsError):
             directory.mkdir(mode=0o700)
@@ -220,7 +220,7 @@ def _open(directory: Path, table_count: int, map_bytes: int, *, is_read_only: bo
 def open_lmdb(path: Path, map_bytes: int, **options: Any) -> lmdb.Environment:
     """Open a directory or a single file, with a smaller map if the address space lacks room: a Raspberry Pi has 512 GiB."""
     file = path / LMDB_FILE if path.is_dir() else path
-    used_bytes = file.stat().st_size if file.exists() else 0
+    used_bytes = file.stat().st_size if exists(file) else 0
     if not used_bytes:  # LMDB_DEFAULT_LIB_VERSION could select a format that `state/verification.py` cannot check.
         options["lib_version"] = 0
     size = max(map_bytes, 2 * used_bytes)

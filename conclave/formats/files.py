@@ -14,6 +14,15 @@ READER_PAUSES_SECONDS: Final = (0.01, 0.05, 0.2, 0.5, 1.0) if sys.platform == "w
 """Windows cannot replace a file while another command or a virus scanner reads it."""
 
 
+def exists(path: Path) -> bool:
+    """Tell whether a path exists. From Python 3.14 on, `Path.exists` also returns False after an error of the disk."""
+    try:
+        path.stat()
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    return True
+
+
 @contextmanager
 def replacing(path: Path, *, prefix: str = "") -> Iterator[IO[bytes]]:
     """Yield a new file with mode 0600. Unless the block fails, it then replaces `path`, even if that is a link or device.

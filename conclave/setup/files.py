@@ -14,7 +14,7 @@ from conclave.client.errors import CommandError
 from conclave.config.addresses import addresses, join, node_name, split
 from conclave.config.reader import ConfigError, load
 from conclave.config.schema import Listener
-from conclave.formats.files import replacing
+from conclave.formats.files import exists, replacing
 from conclave.setup.machine import Machine, packaged
 from conclave.setup.progress import Progress, digest
 
@@ -94,7 +94,7 @@ def writable(files: Sequence[File], progress: Progress) -> Iterator[File]:
     """Yield the files, but for edited ones that need no change. Raises `CommandError` if another file is in the way."""
     for file in files:
         if (
-            not file.path.exists()
+            not exists(file.path)
             or progress.has_written(file.path)
             or file.path.read_bytes() in (file.content, packaged("conclave.hcl").encode())
         ):
@@ -109,11 +109,11 @@ def install(files: Sequence[File], machine: Machine, progress: Progress) -> None
         progress.written.setdefault(str(file.path), []).append(digest(file.content))
     progress.save(machine.progress_file)
     for path, content, _ in files:
-        if path.exists() and path.read_bytes() != content:
+        if exists(path) and path.read_bytes() != content:
             path.rename(f"{path}.{time.time_ns()}.old")  # It may have the key of a seal.
         write(path, content, 0o640, (-1, machine.owner()[1]))
     for path, text in machine.service_files():
-        if not path.exists():
+        if not exists(path):
             path.parent.mkdir(exist_ok=True)
             write(path, text.encode(), 0o644)
 

@@ -33,7 +33,7 @@ import msgspec
 from msgspec import structs
 from typing_extensions import override
 
-from conclave.formats.files import sync_directory
+from conclave.formats.files import exists, sync_directory
 from conclave.storage.checksums import checksum
 from conclave.storage.environment import (
     LMDB_FILE,
@@ -377,7 +377,7 @@ class LmdbState(StateStore):
     @property
     @override
     def is_copy(self) -> bool:
-        return (self.directory / COPY_MARKER).exists()
+        return exists(self.directory / COPY_MARKER)
 
     @override
     def clear_copy_mark(self) -> None:
@@ -589,7 +589,7 @@ def verify_unless_open(directory: Path) -> None:
 def marked_damage(directory: Path) -> str:
     """Return the finding with which a state is marked as damaged; empty if it is not."""
     marker = directory / DAMAGE_MARKER
-    if not marker.exists():
+    if not exists(marker):
         return ""
     return marker.read_text(errors="replace").strip() or "it is marked as damaged"  # A full disk takes no text.
 
@@ -614,7 +614,7 @@ def mark_damage(directory: Path, finding: str) -> None:
 
 def keep_damaged_file(directory: Path) -> None:
     """Move the file of a closed and marked state aside, which leaves an empty state."""
-    if not (directory / LMDB_FILE).exists():
+    if not exists(directory / LMDB_FILE):
         return
     kept = directory.with_name(directory.name + ".damaged")
     make_private_directory(kept)
@@ -652,17 +652,17 @@ def replace_directory(directory: Path) -> None:
 
 def recover(directory: Path) -> None:
     """Complete a replacement that a crash interrupted; without one, change nothing."""
-    if not directory.exists() and _old(directory).exists():
+    if not exists(directory) and exists(_old(directory)):
         # Only replace_directory moves the old state aside, and only for a completed new one.
-        (_new(directory) if _new(directory).exists() else _old(directory)).rename(directory)
+        (_new(directory) if exists(_new(directory)) else _old(directory)).rename(directory)
         sync_directory(directory.parent)
-    if directory.exists():
+    if exists(directory):
         remove_directory(_old(directory))
 
 
 def remove_directory(directory: Path) -> None:
     """Remove an environment's directory and files, if it exists."""
-    while directory.exists():
+    while exists(directory):
         for file in directory.iterdir():
             file.unlink()
         try:
@@ -673,7 +673,7 @@ def remove_directory(directory: Path) -> None:
 
 
 def _is_complete(directory: Path, map_bytes: int) -> bool:
-    if not directory.exists():
+    if not exists(directory):
         return False
     env = Environment(directory, TABLES, map_bytes=map_bytes)
     with contextlib.closing(env), env.read() as transaction:

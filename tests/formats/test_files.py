@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from conclave.formats.files import replacing, sync_file
+from conclave.formats.files import exists, replacing, sync_file
 
 
 @pytest.fixture
@@ -71,3 +71,9 @@ def test_macos_flushes_the_drive_unless_the_file_system_cannot(monkeypatch, code
         calls.append("failed")
 
     assert calls == expected
+
+
+def test_an_error_does_not_count_as_a_missing_file(target):
+    assert [exists(each) for each in (target, target / "below", target.with_name("none"))] == [True, False, False]
+    with pytest.raises(OSError, match="too long"):
+        exists(target.with_name("x" * 300))

@@ -15,6 +15,7 @@ from conclave.client.named_servers import FILE_FLAGS, FLAGS, SERVER_VARIABLE, Na
 from conclave.client.settings import Settings
 from conclave.client.stored_token import TokenStore
 from conclave.formats.documents import cell
+from conclave.formats.files import exists
 from conclave.formats.text import TextError, clean_value
 
 
@@ -79,7 +80,7 @@ def _fetched_ca(call: Call, address: str, flags: dict[str, str | bool]) -> str:
 def _existing(flag: str, name: str) -> str:
     """Return a path that works in any directory. Links stay links, because renewals replace them."""
     path = Path(name).expanduser().absolute()
-    if not path.exists():
+    if not exists(path):
         raise UsageError(f"-{flag}: {path} does not exist")
     return str(path)
 

@@ -13,6 +13,7 @@ from conclave.config.addresses import API_PORT
 from conclave.crypto.primitives import PASSWORD_BYTES_MAX
 from conclave.crypto.server_certificates import server_name
 from conclave.formats import pem
+from conclave.formats.files import exists
 from conclave.formats.text import clean_value, read_file
 from conclave.setup import seal_files
 from conclave.setup.files import OWN_TLS_FILES, File
@@ -110,12 +111,12 @@ def take_files(call: Call, machine: Machine, progress: Progress) -> list[File]:
     files = [file for flag in filter(call.flags.text, FILE_FLAGS) for file in _copies(call, machine, flag)]
     certificate = machine.config / OWN_TLS_FILES["tls-cert"]
     for flag, copy in (("seal", machine.seal_file), ("tls-cert", certificate)):
-        if copy.exists() and not call.flags.text(flag) and progress.stage < Stage.KEYS_SHOWN:
+        if exists(copy) and not call.flags.text(flag) and progress.stage < Stage.KEYS_SHOWN:
             call.warn(f"Using the existing {copy}. To do without -{flag}, move that file away.")
     if call.flags.text("tls-cert"):
         progress.is_tls_managed = False
         progress.ca_file = str(machine.config / "ca.pem") if call.flags.text("ca-cert") else ""
-    elif progress.is_tls_managed or not certificate.exists():
+    elif progress.is_tls_managed or not exists(certificate):
         progress.is_tls_managed, progress.ca_file = True, str(machine.tls / "ca.pem")
     return files
 

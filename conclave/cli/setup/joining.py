@@ -12,6 +12,7 @@ from conclave.cli.setup.founding import abandon
 from conclave.cli.setup.node import Node
 from conclave.client.errors import CommandError, UsageError
 from conclave.crypto.server_certificates import key_pem, new_key
+from conclave.formats.files import exists
 from conclave.formats.pem import certificates
 from conclave.formats.text import TextError
 from conclave.setup import seal_files
@@ -98,7 +99,7 @@ def _seal(node: Node, admission: Admission) -> list[File]:
     call, file, kind = node.call, node.machine.seal_file, admission.seal_type
     if kind == "shamir" or call.flags.text("seal"):
         return []
-    if file.exists() and not (call.can_prompt and node.progress.has_written(file)):
+    if exists(file) and not (call.can_prompt and node.progress.has_written(file)):
         return []
     if admission.seal_secrets and not call.can_prompt:
         lacking = ", ".join(admission.seal_secrets)

@@ -14,6 +14,7 @@ from conclave.cli.setup.node import Node
 from conclave.client.errors import CommandError, UsageError
 from conclave.crypto.pgp.encryption import encrypt
 from conclave.crypto.pgp.keys import PgpError
+from conclave.formats.files import exists
 from conclave.server.diagnose.machine import write_problem
 from conclave.setup import files
 from conclave.setup.progress import Stage, digest
@@ -45,7 +46,7 @@ class Handover:
             with suppress(OSError):
                 if os.path.samestat(os.fstat(self._node.call.stdout.fileno()), Path(os.devnull).stat()):
                     raise UsageError("The output is discarded, so nobody would see the key shares. Use -keys-file.")
-        elif file.exists():
+        elif exists(file):
             raise UsageError(f"-keys-file: {file} exists, and may have the keys of another cluster")
         elif any(map(file.is_relative_to, (machine.config, machine.data, machine.logs, machine.backups))):
             raise UsageError("-keys-file must not lie in the server's directories")

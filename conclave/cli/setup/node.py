@@ -15,6 +15,7 @@ from conclave.client.errors import CommandError, ServerError
 from conclave.client.named_servers import SERVER_VARIABLE, NamedServers, is_present
 from conclave.client.settings import Settings
 from conclave.client.stored_token import TokenStore
+from conclave.formats.files import exists
 from conclave.formats.text import TextError
 from conclave.migration.errors import Unreadable
 from conclave.migration.shares import read_shares
@@ -37,7 +38,7 @@ class Node:
         self.call, self.machine, self._stack = call, machine, stack
         self.is_changed = False
         self._is_locked = False
-        if machine.config.exists():
+        if exists(machine.config):
             self._lock()
         self.progress = Progress.load(machine.progress_file)
         source = call.flags.text("shares-file")
@@ -69,7 +70,7 @@ class Node:
     def runs_with(self, others: Sequence[files.File]) -> bool:
         """Tell whether `install` has nothing to do."""
         wanted = files.writable([*others, files.configuration(self.machine, self.progress)], self.progress)
-        is_current = all(file.path.exists() and file.path.read_bytes() == file.content for file in wanted)
+        is_current = all(exists(file.path) and file.path.read_bytes() == file.content for file in wanted)
         return is_current and bool(data.entries(self.machine)) and self.machine.is_running()
 
     def clear(self) -> None:

@@ -5,6 +5,7 @@ import os
 from collections.abc import Iterator
 
 from conclave.config.schema import ServerConfig
+from conclave.formats.files import exists
 from conclave.sdk.seals import SealFailed
 from conclave.server.diagnose.results import Result, Status
 from conclave.server.diagnose.storage import known_state
@@ -26,7 +27,7 @@ def initialization(config: ServerConfig, name: str) -> Iterator[Result]:
     """Check the `initialize` blocks of a new node, or that they have run to their end."""
     marker = incomplete_marker(config)
     if known_state(config).membership.members:
-        if marker is not None and marker.exists():
+        if marker is not None and exists(marker):
             yield Result(name, Status.FAIL, "they have not run to their end", f"Wipe the data, or remove {marker}.")
     elif config.initialize and all(seal.disabled or seal.type == SHAMIR for seal in config.seal):
         yield Result(name, Status.WARN, "they need an automatic seal")

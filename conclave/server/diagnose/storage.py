@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 from conclave.cluster.membership.records import MembershipRecord, decode_record
 from conclave.config.addresses import join, split
 from conclave.config.schema import ExternalStorage, RaftStorage, ServerConfig
+from conclave.formats.files import exists
 from conclave.server.diagnose import external_store
 from conclave.server.diagnose.machine import write_problem
 from conclave.server.diagnose.results import Result, Status
@@ -48,7 +49,7 @@ def read_state(config: ServerConfig) -> Stored:
     if config.storage.data_directory is None:
         return Stored()
     directory = config.storage.data_directory / "state"
-    if not (directory / LMDB_FILE).exists():
+    if not exists(directory / LMDB_FILE):
         return Stored()
     verify_unless_open(directory)
     try:

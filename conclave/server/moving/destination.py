@@ -11,6 +11,7 @@ from conclave.cluster.membership.records import decode_identity
 from conclave.cluster.replica import NodeState
 from conclave.config.addresses import API_PORT, Addresses, join
 from conclave.config.schema import AnyStorage, ExternalStorage, MigrationConfig, ServerConfig
+from conclave.formats.files import exists
 from conclave.server.moving.common import MigrationFailed, failing_as, new_machine, offline_store
 from conclave.server.storages import open_node_storage, open_storage
 from conclave.storage.barrier.seal import KEYRING_KEY
@@ -46,7 +47,7 @@ async def require_empty(settings: AnyStorage) -> None:
 
 def _require_empty_directory(settings: AnyStorage) -> None:
     directory = settings.data_directory
-    if directory is None or not directory.exists() or not any(directory.iterdir()):
+    if directory is None or not exists(directory) or not any(directory.iterdir()):
         return
     log_store, state = open_storage(ServerConfig(storage=settings, listener=()))
     with contextlib.closing(log_store), contextlib.closing(state):

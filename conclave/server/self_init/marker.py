@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import Final
 
 from conclave.config.schema import ServerConfig
-from conclave.formats.files import sync_directory
+from conclave.formats.files import exists, sync_directory
 from conclave.server.options import StartFailed
 from conclave.system.lifecycle import Lifecycle
 
@@ -18,7 +18,7 @@ def require_complete(config: ServerConfig, lifecycle: Lifecycle) -> None:
         StartFailed: one has.
     """
     marker = incomplete_marker(config)
-    if marker is None or not marker.exists():
+    if marker is None or not exists(marker):
         return
     if lifecycle.is_initialized:
         raise StartFailed(

@@ -9,7 +9,7 @@ from typing import IO, Any, Final
 
 from conclave.cli import reading
 from conclave.client.errors import UsageError
-from conclave.formats.documents import parse_json
+from conclave.formats.documents import compact_json, parse_json
 from conclave.formats.text import TextError, without_last_commas
 
 _NOT_JSON: Final = (
@@ -64,6 +64,9 @@ def _object(name: str, stdin: IO[str]) -> dict[str, Any]:
     text = reading.document(name, stdin)
     try:
         value = parse_json(without_last_commas(text))
+        compact_json([[value]])  # The parser takes deeper nesting than a request can be written with.
+    except RecursionError:
+        raise ValueError("it is nested too deeply") from None
     except ValueError as error:
         if text.lstrip()[:1] in ("{", "[", ""):
             raise

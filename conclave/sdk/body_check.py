@@ -73,10 +73,9 @@ class ValueCount:
                 f"the numbers in a request may have {DIGITS_MAX} digits together; send them as strings"
             )
         if opened or closed:
-            steps = array("b", structure.translate(_STEPS, _NO_BRACKETS))
-            if max(accumulate(steps, initial=self._depth)) > DEPTH_MAX:
+            if _deepest(structure) + self._depth > DEPTH_MAX:
                 raise _too_deep()
-            self._depth += sum(steps)
+            self._depth += opened - closed
 
     def _without_strings(self, text: bytes) -> bytes:
         self._escape = b""
@@ -91,6 +90,15 @@ class ValueCount:
         structure = b"".join(parts[1::2] if self._is_in_string else parts[::2])
         self._is_in_string ^= len(parts) % 2 == 0
         return structure
+
+
+def depth_of(text: bytes) -> int:
+    """Return the depth of JSON text that is no request's body. From Python 3.14 on, decoders accept almost any depth."""
+    return _deepest(b"".join(text.replace(rb"\\", b"").replace(rb"\"", b"").split(b'"')[::2]))
+
+
+def _deepest(structure: bytes) -> int:
+    return max(accumulate(array("b", structure.translate(_STEPS, _NO_BRACKETS)), initial=0))
 
 
 def check_body(body: bytes, *, is_counted: bool = False) -> bytes:

@@ -55,6 +55,7 @@ CORPUS = {
     "bad wrap": b"GET /v1/secret/data/a HTTP/1.1\r\nHost: a\r\nX-Vault-Wrap-TTL: abc\r\n\r\n",
     "negative wrap": b"GET /v1/secret/data/a HTTP/1.1\r\nHost: a\r\nX-Vault-Wrap-TTL: -5\r\n\r\n",
     "bad index": b"GET /v1/secret/data/a HTTP/1.1\r\nHost: a\r\nX-Vault-Index: garbage\r\n\r\n",
+    "deep index": b"GET /v1/secret/data/a HTTP/1.1\r\nHost: a\r\nX-Vault-Index: eyJ4Ijog%b\r\n\r\n" % (b"W1tb" * 700),
     "index": b"GET /v1/secret/data/a HTTP/1.1\r\nHost: a\r\nX-Vault-Index: eyJjbHVzdGVyIjoiYiIsInZhbHVlIjoiOTk5OSJ9\r\n\r\n",
 }
 

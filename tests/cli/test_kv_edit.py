@@ -208,12 +208,14 @@ def test_a_change_that_keeps_the_version_number_is_a_conflict(kv, edit, drafts, 
     assert {"k": 1} not in kv.values(path)
 
 
-def test_very_deep_nesting_is_an_error_that_keeps_the_text(kv, edit, drafts):
-    text = '{"k": ' + "[" * 700 + "]" * 700 + "}"
+@pytest.mark.parametrize("depth", [700, 5000])
+def test_very_deep_nesting_is_an_error_that_keeps_the_text(kv, edit, drafts, depth):
+    text = '{"k": ' + "[" * depth + "]" * depth + "}"
 
     run = edit(stored(kv, {"k": 0}), lambda _: text)
 
-    assert ("not valid JSON" in run.err, kept(drafts)) == (True, [text])
+    assert "not valid JSON" in run.err or "exceeded max depth" in run.err  # by the version of Python
+    assert kept(drafts) == [text]
 
 
 @pytest.mark.usefixtures("script")

@@ -55,5 +55,10 @@ def test_what_cannot_be_read_is_rejected(word: str, message: str) -> None:
     assert str(raised.value) == message
 
 
+def test_a_document_that_is_nested_too_deeply_is_rejected():
+    with pytest.raises(UsageError, match="nested too deeply"):
+        parse_data(["-"], StringIO('{"a": ' + "[" * 2000 + "]" * 2000 + "}"), print)
+
+
 def test_a_query_has_texts_only() -> None:
     assert parse_params(["-", "a=1", "a=2"], StringIO('{"n": 1}'), print) == {"n": "1", "a": ["1", "2"]}

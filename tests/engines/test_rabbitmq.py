@@ -185,6 +185,7 @@ def test_a_connection_is_not_tried_when_nobody_asks_for_it(world: World) -> None
     [
         ({}, "both tags and vhosts not specified"),
         ({"vhosts": "x"}, "vhosts"),
+        ({"vhosts": "[" * 300_000}, "vhosts"),
         ({"vhosts": {"/": {"read": 7}}}, "vhosts"),
         ({"tags": "a", "vhost_topics": "[]"}, "vhost_topics"),
     ],

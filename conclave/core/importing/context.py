@@ -33,7 +33,7 @@ from conclave.storage.errors import LimitExceeded
 from conclave.storage.state.scratch import Scratch
 
 RECREATE: Final = "create it again after the import"
-_UNEXPECTED_FORM: Final = (ValueError, LookupError, TypeError, OverflowError, DecodeError)
+_UNEXPECTED_FORM: Final = (ValueError, LookupError, TypeError, OverflowError, DecodeError, RecursionError)
 """Their messages may quote a secret, so the report has only a general sentence."""
 
 

@@ -429,7 +429,7 @@ def _json_field(value: Any, name: str, as_type: Any) -> Any:
             if value is None or value == ""
             else msgspec.convert(msgspec.json.decode(value) if isinstance(value, str) else value, as_type)
         )
-    except (TypeError, msgspec.ValidationError, msgspec.DecodeError) as error:
+    except (TypeError, msgspec.ValidationError, msgspec.DecodeError, RecursionError) as error:
         raise InvalidRequest(f"failed to unmarshal {name}: {error}") from None
     if len(parsed) > RIGHTS_MAX or any(isinstance(each, dict) and len(each) > RIGHTS_MAX for each in parsed.values()):
         raise InvalidRequest(f"{name} has more than {RIGHTS_MAX} entries")

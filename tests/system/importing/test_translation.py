@@ -434,6 +434,16 @@ async def test_an_unfinished_upgrade_loses_no_secret():
 
 
 @on_loop
+async def test_a_secret_is_skipped_only_if_not_every_python_could_decode_it():
+    usual, deep = (b'{"a":%b}' % (b"[" * depth + b"]" * depth) for depth in (300, 2000))
+    async with started_vault() as fake:
+        findings = await findings_of(fake, VERSIONED | versioned("usual", usual) | versioned("deep", deep))
+
+        assert ["nested too deeply" in text for path, text in findings.items() if "deep" in path] == [True]
+        assert (await read(fake, "kv/metadata/usual"))["versions"]["1"]["destroyed"] is False
+
+
+@on_loop
 async def test_an_unusable_version_does_not_cost_the_others():
     async with started_vault() as fake:
         huge = json.dumps({"a": "x" * VALUE_BYTES_MAX}).encode()

@@ -10,6 +10,7 @@ import msgspec
 from conclave.api.ui.client import Number, encode_json
 from conclave.api.ui.filters import pretty_json
 from conclave.formats.text import clean_value, plain_lines, without_last_commas
+from conclave.sdk.body_check import DEPTH_MAX, depth_of
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import canonical_json
 
@@ -91,6 +92,8 @@ def parse_typed_json(typed: str) -> Any:
     """
     text = plain_lines(typed)
     text = "\n" * text[: text.find(clean_value(text))].count("\n") + clean_value(text)
+    if depth_of(text.encode(errors="replace")) > DEPTH_MAX:
+        raise ValueError("this JSON is nested too deeply")
     try:
         value = json.loads(
             without_last_commas(text), parse_float=Number, parse_constant=_no_constant, object_pairs_hook=_unique
@@ -100,8 +103,8 @@ def parse_typed_json(typed: str) -> Any:
         raise ValueError(f"line {error.lineno} is not valid JSON: {_cause(error)}") from None
     except UnicodeEncodeError:
         raise ValueError("a \\u escape in this JSON is only half of a character") from None
-    except (RecursionError, InvalidRequest):
-        raise ValueError("this JSON is nested too deeply, or a number in it is too long") from None
+    except InvalidRequest:
+        raise ValueError("a number in this JSON is too long") from None
     return value
 
 

@@ -4,7 +4,7 @@
 #   docker buildx build --platform linux/amd64,linux/arm64 -t REGISTRY/conclave:0.6.0 --push .
 #   docker run --rm -p 127.0.0.1:8200:8200 conclave server -dev -dev-listen-address=0.0.0.0:8200
 # Any Debian image with Python 3.11 or newer and pip will do. bench/interpreters.py compares the versions.
-ARG BASE=python:3.14-slim
+ARG BASE=python:3.15-slim
 FROM $BASE AS build
 WORKDIR /src
 COPY . .

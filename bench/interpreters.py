@@ -2,8 +2,8 @@
 
 Each installation runs a cluster of one node, with its data on disk. They alternate for each request in each round.
 
-    make install PYTHON=python3.14 VENV=build/3.14
-    .venv/bin/python -m bench.interpreters .venv build/3.14
+    make install PYTHON=python3.15 VENV=build/3.15
+    .venv/bin/python -m bench.interpreters .venv build/3.15
 """
 
 import argparse

@@ -4,7 +4,7 @@ name: make
 on:
   workflow_call:
     inputs:
-      python: {type: string, default: "3.11"}
+      python: {type: string, default: "3.15"}
       command: {type: string, required: true}
 permissions:
   contents: read

@@ -10,7 +10,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.14"]
+        python: ["3.11", "3.15"]
     uses: ./.github/workflows/make.yml
     with:
       python: ${{ matrix.python }}

@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from msgspec import Raw, Struct
 from starlette.responses import Response
 
+from conclave.formats.base64_text import decode_url
 from conclave.sdk.errors import TooLarge
 from conclave.storage.barrier.derived_keys import CookieKeys
 
@@ -84,7 +85,7 @@ class Cookies:
         if key is None:
             return None
         try:
-            data = base64.urlsafe_b64decode(text + "==")
+            data = decode_url(text)
             plaintext = AESGCM(key).decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], name.encode())
             expires_seconds, record = msgspec.msgpack.decode(plaintext, type=tuple[float, Raw])
             return msgspec.msgpack.decode(record, type=as_type) if time.time() < expires_seconds else None

@@ -56,7 +56,8 @@ class Credentials(Struct, frozen=True, array_like=True):
         import jwt  # noqa: PLC0415  # Only nodes with signed tokens load it.
 
         key: Any = load_pem_private_key(self.private_key.encode(), None, unsafe_skip_rsa_key_validation=True)
-        return jwt.encode(dict(claims), key, "RS256", {"kid": self.private_key_id} if self.private_key_id else {})
+        headers = {"kid": self.private_key_id} if self.private_key_id else {}
+        return jwt.encode(dict(claims), jwt.Key.load(key, "RS256"), headers=headers)
 
 
 class KeyMissing(ValueError):

@@ -35,6 +35,16 @@ def decode(text: str, alphabet: str = _ALPHABET) -> bytes:
     raise ValueError(f"illegal base64 data at input byte {wrong}")
 
 
+def decode_url(text: str, *, is_strict: bool = False) -> bytes:
+    """Decode URL-safe base64 whose padding may be missing. Unlike Go, this also accepts "+" and "/".
+
+    Raises:
+        ValueError: the text is invalid. Other characters are ignored, unless it `is_strict`.
+    """
+    standard = text.replace("-", "+").replace("_", "/")
+    return binascii.a2b_base64(standard + "=" * (-len(text) % 4), strict_mode=is_strict)
+
+
 def _decoded(text: str) -> bytes:
     if len(text) <= _PIECE_CHARACTERS:
         return binascii.a2b_base64(text, strict_mode=True)

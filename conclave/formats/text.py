@@ -17,7 +17,7 @@ sentence with the source, the position and the cause, but never the text itself,
 
 import codecs
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -185,6 +185,12 @@ def unseen_in(text: str) -> str:
 def printable(text: str) -> str:
     """Return text for one line of a terminal: control characters and invisible ones become escapes."""
     return text if text.isprintable() else "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
+
+
+def common_prefix(texts: Sequence[str]) -> str:
+    """Return the longest start that all of one or more texts share."""
+    first, last = min(texts), max(texts)
+    return next((first[:at] for at, each in enumerate(first) if each != last[at]), first)
 
 
 def shortened(message: str, characters_max: int) -> str:

@@ -46,10 +46,11 @@ class KeyPair(Struct, frozen=True, array_like=True, dict=True):
 
     def sign(self, claims: Claims, media_type: str | None = None) -> str:
         """Return a signed token; `media_type` is the `typ` of its header."""
-        from jwt import api_jws  # noqa: PLC0415  (an idle node does not need it)
+        from jwt import Key, api_jws  # noqa: PLC0415  (an idle node does not need it)
 
         headers = {"kid": self.jwk["kid"], "typ": media_type}
-        return api_jws.encode(msgspec.json.encode(claims, order="sorted"), self._private_key, self.algorithm, headers)
+        key = Key.load(self._private_key, self.algorithm)
+        return api_jws.encode(msgspec.json.encode(claims, order="sorted"), key, headers=headers)
 
     def signature(self, signed: bytes) -> str:
         """Return the third part of a token for its first two, which have a dot between them."""

@@ -37,3 +37,14 @@ def test_padding_in_the_midst_of_long_base64_is_rejected() -> None:
 
     with pytest.raises(ValueError, match="illegal base64 data"):
         base64_text.decode(first + first)
+
+
+@pytest.mark.parametrize("text", ["-_8", "-_8=", "+/8", "-/8"])
+def test_url_safe_base64_needs_no_padding_and_may_have_the_standard_alphabet(text):
+    assert base64_text.decode_url(text) == base64_text.decode_url(text, is_strict=True) == b"\xfb\xff"
+
+
+def test_strict_url_safe_base64_rejects_other_characters():
+    assert base64_text.decode_url("-_....8") == b"\xfb\xff"
+    with pytest.raises(ValueError, match="base64"):
+        base64_text.decode_url("-_....8", is_strict=True)

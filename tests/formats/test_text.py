@@ -11,6 +11,7 @@ from hypothesis.strategies import binary, dictionaries, lists, recursive, text
 from conclave.formats.text import (
     TextError,
     clean_value,
+    common_prefix,
     decode_exactly,
     decode_text,
     one_word,
@@ -123,3 +124,10 @@ def test_a_file_that_cannot_be_read_is_named(tmp_path: Path) -> None:
         read_file(tmp_path)
     with pytest.raises(TextError, match="large: larger than 10 bytes"):
         read_file(tmp_path / "large", bytes_max=10)
+
+
+@pytest.mark.parametrize(
+    ("texts", "shared"), [(["a/b"], "a/b"), (["a/bd", "a/b", "a/bc"], "a/b"), (["ab", "b"], ""), (["xab", "xac"], "xa")]
+)
+def test_a_common_prefix_is_one_of_characters(texts, shared):
+    assert common_prefix(texts) == shared

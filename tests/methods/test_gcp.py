@@ -44,7 +44,11 @@ class World:
     def signed(self, number=3, **changes):
         claims = {"sub": WEB, "aud": AUDIENCE, "exp": int(self.google.now()) + 600} | changes
         header = {"kid": json.loads(self.key_file)["private_key_id"]}
-        return jwt.encode({name: each for name, each in claims.items() if each}, private_key(number), "RS256", header)
+        return jwt.encode(
+            {name: each for name, each in claims.items() if each},
+            jwt.Key.load(private_key(number), "RS256"),
+            headers=header,
+        )
 
     def identity(self, **changes):
         return self.google.identity(WEB, "web-1", AUDIENCE, **changes)

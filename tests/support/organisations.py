@@ -111,7 +111,7 @@ def _members(vault, random, namespace):
     for name in NAMES["jwt"]:
         role = {"role_type": "jwt", "user_claim": "sub", "bound_subject": name}
         _write(vault, f"{namespace}auth/jwt/role/for-{name}", **role, token_policies=_some(random, POLICIES))
-        signed = jwt.encode({"sub": name, "iat": 1, "nbf": 1, "exp": 2**32}, _KEY, "ES256")
+        signed = jwt.encode({"sub": name, "iat": 1, "nbf": 1, "exp": 2**32}, jwt.Key.load(_KEY, "ES256"))
         yield Member(vault, namespace, f"jwt/{name}", "auth/jwt/login", {"role": f"for-{name}", "jwt": signed})
     for name in NAMES["approle"]:
         path = f"{namespace}auth/approle/role/{name}"

@@ -12,7 +12,6 @@ The messages are read by hand, so that no request waits for the protobuf library
 Source: tokens of real servers.
 """
 
-import base64
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final
@@ -23,6 +22,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from msgspec import Struct
 
 from conclave.core.seal.batch_keys import IMPORTED_KEYS
+from conclave.formats.base64_text import decode_url
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest
@@ -144,7 +144,7 @@ def _batch_token(message: "_Message", ahead_ns: int) -> BatchToken | None:
 
 
 def _decoded(text: str) -> bytes:
-    return base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
+    return decode_url(text, is_strict=True)
 
 
 class _Message:

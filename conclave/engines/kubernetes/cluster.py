@@ -5,7 +5,6 @@ Kubernetes removes them with it. Each is deleted with its uid as a precondition:
 object of the same name stays. If a uid was not recorded, the mark tells whether the object is the lease's.
 """
 
-import base64
 import re
 from typing import Any, Final
 from urllib.parse import quote
@@ -17,6 +16,7 @@ from conclave.engines.kubernetes.roles import Role
 from conclave.sdk import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.connectors.http_client import Reply, rejected
 from conclave.sdk.connectors.kubernetes_client import ApiServer, Object
+from conclave.sdk.formats import base64_text
 
 TOKEN_SECONDS_MIN: Final = 600
 """Kubernetes issues no shorter token. The token of a generated account is revoked earlier, with the account."""
@@ -162,7 +162,7 @@ def _lifetime(token: str) -> int:
     """Return the seconds from a token's issue to its expiry; it is not verified, since the API server has just sent it."""
     try:
         part = token.split(".")[1]
-        claims = msgspec.json.decode(base64.urlsafe_b64decode(part + "=" * (-len(part) % 4)))
+        claims = msgspec.json.decode(base64_text.decode_url(part))
         return int(claims["exp"]) - int(claims["iat"])
     except (IndexError, KeyError, TypeError, ValueError):
         raise Unavailable("the API server returned an invalid token") from None

@@ -7,7 +7,6 @@ kube-apiserver writes is accepted: known names, each of them once, whole numbers
 Source: Kubernetes' pkg/serviceaccount/claims.go, and its page "Managing service accounts".
 """
 
-import base64
 import json
 from typing import Annotated, Any, Final, TypeAlias
 
@@ -15,6 +14,7 @@ import msgspec
 from msgspec import Meta, Struct, field
 
 from conclave.sdk import InvalidRequest
+from conclave.sdk.formats import base64_text
 from conclave.sdk.key_pairs import url_base64
 
 CLAIMS_CHARACTERS_MAX: Final = 16 * 1024
@@ -137,7 +137,7 @@ def _decoded(text: str) -> bytes:
     if len(text) > CLAIMS_CHARACTERS_MAX:
         raise InvalidRequest(f"the claims have more than {CLAIMS_CHARACTERS_MAX} characters")
     try:
-        content = base64.urlsafe_b64decode(text + "==")
+        content = base64_text.decode_url(text)
     except ValueError:
         content = b""
     if url_base64(content) != text:  # decoders differ in what else they accept

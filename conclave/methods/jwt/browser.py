@@ -8,7 +8,7 @@ Source: OpenID Connect Core 1.0, sections 3.1 and 3.2; RFC 7636 (PKCE).
 """
 
 import hashlib
-from base64 import b64encode, urlsafe_b64decode, urlsafe_b64encode
+from base64 import b64encode, urlsafe_b64encode
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final
@@ -26,6 +26,7 @@ from conclave.sdk.auth import redirect_uris
 from conclave.sdk.auth.identity_provider import USERINFO, Provider
 from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.connectors.http_client import rejected
+from conclave.sdk.formats import base64_text
 from conclave.sdk.jwt import BadToken, Leeways, audiences, check_audience, check_times
 
 LOGIN_SECONDS_MAX: Final = 600
@@ -88,7 +89,7 @@ def opened(state: str, key: bytes, now_seconds: float) -> BegunLogin | None:
     """Return the login in a `state`; None if that is invalid or expired."""
     state = state.partition(_NAMESPACE)[0]
     try:
-        sealed = urlsafe_b64decode(state + "=" * (-len(state) % 4))
+        sealed = base64_text.decode_url(state)
         content = AESGCM(key).decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None)
         begun = msgspec.msgpack.decode(content, type=BegunLogin)
     except (ValueError, InvalidTag):

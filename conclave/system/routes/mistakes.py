@@ -5,7 +5,6 @@ A missing mount or route is no mistake by itself, because a test server need not
 
 import re
 from collections.abc import Iterable
-from os.path import commonprefix
 from typing import Final
 
 from msgspec import structs
@@ -13,6 +12,7 @@ from msgspec import structs
 from conclave.core.policy.explain import Explanation, Query, explain, for_any_entity, narrowed
 from conclave.core.policy.lint import may_be_kv_path
 from conclave.core.policy.rules import Policy
+from conclave.formats.text import common_prefix
 from conclave.system.access.decisions import result_of
 from conclave.system.access.paths import Resolved
 
@@ -51,7 +51,7 @@ def _is_typo(typed: str, meant: str) -> bool:
     if _LABEL.sub("", typed) == _LABEL.sub("", meant):
         return False
     for _ in ("start", "end"):
-        names = [each.removeprefix(commonprefix(names))[::-1] for each in names]  # noqa: RUF071  # no paths
+        names = [each.removeprefix(common_prefix(names))[::-1] for each in names]
     return max(map(len, names)) <= 1 or (len(names[0]) == 2 and names[0] == names[1][::-1])
 
 

@@ -38,7 +38,7 @@ def test_traffic_can_be_neither_read_nor_changed():
     wire.write(seen[:5] + bytes([seen[5] ^ 1]) + seen[6:])
 
     assert b"a secret" not in seen
-    with pytest.raises(ssl.SSLError, match="BAD_RECORD_MAC"):
+    with pytest.raises(ssl.SSLError, match=r"BAD_RECORD_MAC|RECORD_LAYER_FAILURE"):  # by the version of OpenSSL
         server.read()
 
 

@@ -157,7 +157,7 @@ class Tenant:
     def change_by_login(self, user=""):
         claims = {"sub": user or self.random.choice(USERS), "groups": self._one_of(COLOURS), **self._metadata()}
         claims |= {"aud": "a", "iat": START_NS // 10**9, "exp": 2 * START_NS // 10**9}
-        return self._write("auth/jwt/login", role="r", jwt=jwt.encode(claims, _KEY, "ES256"))
+        return self._write("auth/jwt/login", role="r", jwt=jwt.encode(claims, jwt.Key.load(_KEY, "ES256")))
 
     def change_by_renewing(self):
         return self._write("auth/token/renew", token=self._token(), increment=self.random.choice([20, 500]))

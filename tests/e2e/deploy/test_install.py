@@ -89,7 +89,7 @@ def test_a_newer_python_is_chosen_if_python3_is_too_old_as_on_macos(checkout, mo
     script = checkout / "scripts/install"
     script.write_text(script.read_text().replace("/usr/bin/python3", "python3"))
     write_interpreter(checkout / "python3", "exit 1")
-    write_interpreter(checkout / "python3.14", WITHOUT_PIP)
+    write_interpreter(checkout / "python3.15", WITHOUT_PIP)
     monkeypatch.setenv("PATH", str(checkout), prepend=os.pathsep)
 
     done = make(checkout, "install")

@@ -107,7 +107,7 @@ class Company:
         for mount, name in (each.split("/") for each in person.logins):
             if mount == SSO:
                 claims = {"sub": name, "email": name, "aud": "conclave", "exp": int(time.time()) + 60}
-                path, body = "login", {"role": "staff", "jwt": jwt.encode(claims, self._sso_key, "ES256")}
+                path, body = "login", {"role": "staff", "jwt": jwt.encode(claims, jwt.Key.load(self._sso_key, "ES256"))}
             else:
                 path, body = f"login/{self.chance.choice([name, name.title()])}", {"password": PASSWORD}
             with self.entry(person, f"logs in at {mount}"):

@@ -87,7 +87,7 @@ def test_renewals_outlast_the_token_of_the_login_until_its_pod_is_deleted(method
     header, claims = decoded(bound)
     # The API server issues no token for less than ten minutes, and accepts one for a minute after its end.
     claims |= {"iat": claims["iat"] - 600, "nbf": claims["nbf"] - 600, "exp": claims["iat"] - 45}
-    short = jwt.encode(claims, cluster.key_file.read_text(), "RS256", header)
+    short = jwt.encode(claims, jwt.Key.load(cluster.key_file.read_text(), "RS256"), headers=header)
     _, login = method.login(short)
     wait_until(lambda: cluster.user_of(short) is None, "the token expires", WAIT_SECONDS_MAX, poll_seconds=1)
 

@@ -5,6 +5,7 @@ environment, where a `.pth` file calls `install`.
 """
 
 import sys
+import warnings
 from importlib.machinery import PathFinder
 from itertools import dropwhile
 from pathlib import Path
@@ -38,4 +39,6 @@ def install(checkout, release, client):
         return
     other = release if Path(script).is_relative_to(release) else checkout
     Finder.root, Finder.release = client if is_client(sys.orig_argv) else other, release
+    if Finder.root == release:  # It cannot know what a later Python or library deprecates.
+        warnings.simplefilter("ignore", DeprecationWarning)
     sys.meta_path.insert(0, Finder)

@@ -62,7 +62,9 @@ class Site(Cluster):
             self.post(node, "sys/unseal", {"key": self.key})
 
     def log_in(self, node: Node) -> str:
-        signed = jwt.encode({"sub": "a", "nbf": int(time.time()), "exp": int(time.time()) + 300}, KEY, "ES256")
+        signed = jwt.encode(
+            {"sub": "a", "nbf": int(time.time()), "exp": int(time.time()) + 300}, jwt.Key.load(KEY, "ES256")
+        )
         return str(self.post(node, "auth/jwt/login", {"role": "a", "jwt": signed})["auth"]["client_token"])
 
     def wait_for(self, conditions: set[str]) -> None:

@@ -215,7 +215,9 @@ class Google(SymmetricCloud):
         }
 
     def respond(self, asked: Asked) -> HttpResponse:
-        jwt.PyJWS().decode(asked.headers["authorization"].removeprefix("Bearer "), self._key.public_key(), ["RS256"])
+        jwt.PyJWS().decode(
+            asked.headers["authorization"].removeprefix("Bearer "), jwt.Key.load(self._key.public_key(), "RS256")
+        )
         if asked.path == f"/v1/{self.NAME}:encrypt":
             return 200, {
                 "name": f"{self.NAME}/cryptoKeyVersions/1",

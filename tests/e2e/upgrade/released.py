@@ -21,6 +21,8 @@ SNAPSHOT: Final = "saved.snap"
 QUESTIONS: Final = "questions.json"
 PROGRAM: Final = "program"
 PROTOCOLS: Final = {"format-1": 0, "format-6": 3, "format-7": 5, "format-8": 6, "format-9": 7, "format-10": 8}
+_ALLOW_DEPRECATED: Final = 'import warnings\nwarnings.simplefilter("ignore", DeprecationWarning)\n'
+"""Nodes of tests treat warnings as errors, but a release cannot know what a later Python or library deprecates."""
 PASSING: Final = frozenset(
     {
         "request_id",
@@ -70,6 +72,7 @@ def unpacked(pack: Path, directory: Path) -> Pack:
     """Unpack a release into a directory and return what is known of it."""
     with tarfile.open(pack) as archive:
         extract(archive, directory)
+    (directory / PROGRAM / "sitecustomize.py").write_text(_ALLOW_DEPRECATED)
     return msgspec.json.decode((directory / QUESTIONS).read_bytes(), type=Pack)
 
 

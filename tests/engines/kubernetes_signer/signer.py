@@ -79,7 +79,7 @@ class Signer:
     def verifies(self, token):
         """Whether a published key has signed a token."""
         key = next((key for key in self.published() if key["key_id"] == key_id_of(token)), None)
-        return key is not None and bool(jwt.api_jws.decode(token, key["public_key"], [key["algorithm"]]))
+        return key is not None and bool(jwt.api_jws.decode(token, jwt.Key.load(key["public_key"], key["algorithm"])))
 
 
 def encoded(claims):

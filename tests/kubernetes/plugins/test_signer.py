@@ -95,7 +95,7 @@ def token(signer, seconds=600, version="v1"):
 
 def subject(text, fetched):
     (key,) = [key for key in fetched.keys if key.key_id == jwt.get_unverified_header(text)["kid"]]
-    return jwt.decode(text, load_der_public_key(key.key), ["ES256"], audience="api")["sub"]
+    return jwt.decode(text, jwt.Key.load(load_der_public_key(key.key), "ES256"), audience="api")["sub"]
 
 
 @pytest.mark.parametrize("version", ["v1", "v1alpha1"])

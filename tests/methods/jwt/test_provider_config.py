@@ -188,7 +188,7 @@ def google_response(asked: Asked) -> HttpResponse:
     if asked.path == "/token":
         assertion = dict(parse_qsl(asked.body))["assertion"]
         unchecked: Any = dict.fromkeys(("verify_aud", "verify_exp", "verify_iat"), False)
-        claims = jwt.decode(assertion, pem(OTHER_RSA), ["RS256"], unchecked)
+        claims = jwt.decode(assertion, jwt.Key.load(pem(OTHER_RSA), "RS256"), options=unchecked)
         assert (claims["iss"], claims["aud"]) == (ACCOUNT, "https://oauth2.googleapis.com/token")
         return (200, {"access_token": "reader"}) if claims.get("sub") == "admin" else (401, {"error": "unauthorized"})
     if asked.path.startswith(f"/accounts/{ACCOUNT}:") and asked.headers["authorization"] == "Bearer node":

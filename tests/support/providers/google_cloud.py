@@ -153,7 +153,7 @@ class GoogleCloud:
     def identity(self, email, instance, audience, **changes):
         """Return the token that the metadata server gives an instance."""
         claims = self.identity_claims(email, instance, audience) | changes
-        return jwt.encode(claims, private_key(1), "RS256", {"kid": "google-1"})
+        return jwt.encode(claims, jwt.Key.load(private_key(1), "RS256"), headers={"kid": "google-1"})
 
     def roles(self, resource, email):
         policy = self.policies[resource]
@@ -264,7 +264,7 @@ class GoogleCloud:
         key = self._keys(account).get(jwt.get_unverified_header(form["assertion"])["kid"])
         try:
             public = x509.load_pem_x509_certificate(key["pem"].encode() if key else b"").public_key()
-            jwt.PyJWS().decode(form["assertion"], public, ["RS256"])
+            jwt.PyJWS().decode(form["assertion"], jwt.Key.load(public, "RS256"))
         except (ValueError, jwt.PyJWTError):
             failure = Failure(400, "")
             failure.response = 400, {"error": "invalid_grant", "error_description": "Invalid JWT Signature."}
@@ -372,7 +372,9 @@ class GoogleCloud:
 
     def _sign(self, asked, name):
         self._find(name)
-        signed = jwt.encode(json.loads(asked.body["payload"]), private_key(2), "RS256", {"kid": "system"})
+        signed = jwt.encode(
+            json.loads(asked.body["payload"]), jwt.Key.load(private_key(2), "RS256"), headers={"kid": "system"}
+        )
         return {"keyId": "system", "signedJwt": signed}
 
     def _ancestry(self, asked, project):

@@ -9,6 +9,8 @@ from typing import Final
 from conclave.agent.templates.functions.tables import Function, Table, of_text, of_two_strings
 from conclave.formats.gotemplate.values import bytes_of, text_of
 
+_FROM_URL: Final = bytes.maketrans(b"-_", b"+/")
+
 
 def _encoder(encode: Callable[[bytes], bytes]) -> Function:
     return of_text(lambda text: encode(bytes_of(text)).decode())
@@ -37,7 +39,7 @@ def _htpasswd(user: str, password: str) -> str:
 OWN: Final[Table] = {
     "base64Decode": _decoder(lambda data: base64.b64decode(data, validate=True)),
     "base64Encode": _encoder(base64.b64encode),
-    "base64URLDecode": _decoder(lambda data: base64.b64decode(data, b"-_", validate=True)),
+    "base64URLDecode": _decoder(lambda data: base64.b64decode(data.translate(_FROM_URL), validate=True)),
     "base64URLEncode": _encoder(base64.urlsafe_b64encode),
     "hmacSHA256Hex": of_two_strings(lambda key, message: hmac.digest(bytes_of(key), bytes_of(message), "sha256").hex()),
     "md5sum": _hash("md5"),

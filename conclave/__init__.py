@@ -28,7 +28,7 @@ sys.meta_path.insert(0, _moved.Finder())
 
 __version__ = "0.6.0"
 
-BUILD_DATE = "2027-01-05T00:00:00Z"
+BUILD_DATE = "2027-01-08T00:00:00Z"
 """The date of this version, for builds without a known commit (`revision.py`)."""
 
 API_VERSION = "2.7.2"

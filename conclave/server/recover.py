@@ -17,6 +17,7 @@ from msgspec import Struct
 
 from conclave.cluster.errors import RecoveryRejected
 from conclave.cluster.membership.recovery import Survivor, examine, recover
+from conclave.formats.files import exists
 from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.store import StateStore, require_unmarked
 from conclave.storage.wal.store import LogStore
@@ -73,7 +74,8 @@ def use_peers_file(directory: Path, log: LogStore, state: StateStore) -> bool:
         OSError: it cannot be read or renamed.
         StorageError, ValueError: as for `recover_stores`.
     """
-    file = next((directory / name for name in PEERS_FILES if (directory / name).is_file()), None)
+    files = (directory / name for name in PEERS_FILES)
+    file = next((each for each in files if exists(each) and each.is_file()), None)
     if file is None:
         return False
     require_unmarked(directory / "state")

@@ -20,6 +20,7 @@ UNKNOWN: Final = object()
 DAMAGED: Final = "this form is damaged; reload the page"
 
 _ALTERED_BY_FORMS: Final = re.compile(r"[\r\0]")
+_TOO_DEEP: Final = "this JSON is nested too deeply"
 _TYPOGRAPHIC_QUOTES: Final = re.compile(r"[\u2018-\u201f«»]")
 _TYPES: Final = {bool: "boolean", int: "number", Number: "number", list: "list", dict: "object", type(None): "null"}
 
@@ -92,17 +93,19 @@ def parse_typed_json(typed: str) -> Any:
     """
     text = plain_lines(typed)
     text = "\n" * text[: text.find(clean_value(text))].count("\n") + clean_value(text)
-    if depth_of(text.encode(errors="replace")) > DEPTH_MAX:
-        raise ValueError("this JSON is nested too deeply")
     try:
         value = json.loads(
             without_last_commas(text), parse_float=Number, parse_constant=_no_constant, object_pairs_hook=_unique
         )
+        if depth_of(text.encode()) > DEPTH_MAX:
+            raise ValueError(_TOO_DEEP)
         canonical(value)
     except json.JSONDecodeError as error:
         raise ValueError(f"line {error.lineno} is not valid JSON: {_cause(error)}") from None
     except UnicodeEncodeError:
         raise ValueError("a \\u escape in this JSON is only half of a character") from None
+    except RecursionError:
+        raise ValueError(_TOO_DEEP) from None
     except InvalidRequest:
         raise ValueError("a number in this JSON is too long") from None
     return value

@@ -209,6 +209,7 @@ def test_an_edit_outlasts_a_new_login_and_the_removal_of_its_version(site, perso
         (r'{"a": "\ud800"}', "only half of a character"),
         ("[" * 100_000, "nested too deeply"),
         (f'{{"a": {"[" * 700}{"]" * 700}, "p": "{"x" * 70_000}"}}', "nested too deeply"),
+        ('{"a: 1,' + '"k": "[0m",' * 140, "Line 1 is not valid JSON"),
         ("[1]", "A secret is a JSON object"),
         ("{}", "A secret needs at least one key"),
         ('{" a": 1}', "begins or ends with a space"),

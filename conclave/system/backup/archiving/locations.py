@@ -100,6 +100,7 @@ class _LimitedDirectory(DirectoryStore):
 
     Only its configuration creates it. Later, a missing directory is an outage, such as an unmounted share.
     So is one that ends before `mark`, unless that is None: it may be a mount point on this node's own disk.
+    A share can vanish or return during a listing, so it is checked before and afterwards.
     """
 
     def __init__(
@@ -157,16 +158,19 @@ class _LimitedDirectory(DirectoryStore):
     async def read(self, name: str) -> bytes | None:
         if (content := await super().read(name)) is None:
             await self.check()
+            return await super().read(name)
         return content
 
     @override
     async def list(self, directory: str = "", *, after: str = "", before: str = "") -> dict[str, int]:
+        await self.check()
         sizes = await super().list(directory, after=after, before=before)
         await self.check()
         return sizes
 
     @override
     async def pages(self, directory: str = "", *, after: str = "") -> AsyncGenerator[dict[str, Stamp], None]:
+        await self.check()
         async for page in super().pages(directory, after=after):
             yield page
         await self.check()

@@ -149,6 +149,7 @@ async def test_a_new_leader_continues_from_its_own_buffer(tmp_path, monkeypatch,
         fake.replica.follow()
         mend()
         await other.unseal()
+        other.clock.advance(2)  # Otherwise its own first write has the date of the moment.
         other.replica.term = fake.replica.term
         other.replica.lead()
 

@@ -1,5 +1,6 @@
 """Typed records in a directory of the encrypted tree: the `Storage` of engines and of the core."""
 
+import builtins
 from collections.abc import Callable
 from typing import Any, ClassVar, Final, TypeVar, overload
 
@@ -73,7 +74,7 @@ class Records:
         """Remove a record; return False if it does not exist."""
         return self.directory.delete(path)
 
-    def list(self, path: str = "", *, after: str = "", limit: int | None = None) -> list[str]:
+    def list(self, path: str = "", *, after: str = "", limit: int | None = None) -> builtins.list[str]:
         """Return the sorted names in a directory; sub-directories have a trailing slash."""
         return self.directory.list(path, after=after, limit=limit, size_max=self.whole_list_names_max)
 
@@ -109,6 +110,6 @@ class WatchedRecords(Records):
         self.paths.append(path)
         return super().recall(path, as_type)
 
-    def list(self, path: str = "", *, after: str = "", limit: int | None = None) -> list[str]:
+    def list(self, path: str = "", *, after: str = "", limit: int | None = None) -> builtins.list[str]:
         self.paths.append(path.rstrip("/") + "/")
         return super().list(path, after=after, limit=limit)

@@ -96,7 +96,7 @@ class MongoDb(Plugin):
         "creation_statements": '{"db": "admin", "roles": [{"role": "read", "db": "app"}]}',
     }
     library = ("pymongo", "mongodb")
-    libraries = ("pymongo.asynchronous.auth",)
+    libraries = ("pymongo.asynchronous.auth", "_colorize")  # The driver formats a stack; Python 3.15 then imports that.
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._address = settings, address_of(settings)

@@ -50,7 +50,6 @@ class Redis(Plugin):
     connection_fields = ("host", "port", *POOL_FIELDS)
     samples: ClassVar = {"host": "localhost", "port": "6379", "creation_statements": default_creation[0]}
     library = ("redis", "redis")
-    libraries = ("email.parser",)
     feature = None
 
     def __init__(self, settings: Settings) -> None:
@@ -89,6 +88,7 @@ class Redis(Plugin):
             "socket_timeout": None,
             "socket_connect_timeout": None,
             "decode_responses": True,
+            "driver_info": None,  # The driver would read its version from the disk, on the event loop.
         }
         if not details.get("tls"):
             return redis.Connection(**arguments)

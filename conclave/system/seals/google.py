@@ -1,6 +1,7 @@
 """`seal "gcpckms"`: a symmetric key in Google Cloud KMS, through Google's library and its REST transport."""
 
 import json
+import warnings
 from typing import Any
 
 from google.cloud import kms_v1
@@ -10,6 +11,9 @@ from conclave.formats.client_tls import adapt_urllib3
 from conclave.formats.text import TextError
 from conclave.sdk.seals import NETWORK_SECONDS_MAX, BlockingService, SealFailed, secret_text, silence
 from conclave.storage.barrier.seal import StoredKey
+
+# protobuf decodes Google's responses in a way that Python 3.15 warns of.
+warnings.filterwarnings("ignore", "invalid character", FutureWarning, "google.protobuf")
 
 
 class GoogleKms(BlockingService):

@@ -18,7 +18,8 @@ from tests.e2e.kubernetes.vaults import Vault
 
 pytestmark = pytest.mark.suite("kubernetes")
 KILLS, ROTATIONS_BEFORE = 10, (0, 3, 6)
-MEMORY_BYTES_MAX = 60e6
+MEMORY_BYTES_MAX = 64 << 20
+"""What the manifests of `kubernetes setup` request for a plugin."""
 BURST = 1000
 """Concurrent calls. An API server admits 600 requests by default, and those of administrators on top."""
 

@@ -41,4 +41,5 @@ def install(checkout, release, client):
     Finder.root, Finder.release = client if is_client(sys.orig_argv) else other, release
     if Finder.root == release:  # It cannot know what a later Python or library deprecates.
         warnings.simplefilter("ignore", DeprecationWarning)
+        warnings.simplefilter("ignore", FutureWarning)
     sys.meta_path.insert(0, Finder)

@@ -77,7 +77,9 @@ def test_the_tests_of_the_release_pass(release, pythons, tests, client):
     variables = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST_", "PYTHON"))}
     variables |= {"PATH": f"{python.parent}:{os.environ['PATH']}", "PREDECESSOR_SCRIPTS": str(scripts)}
     options = ["-q", "--tb=short", "-p", "predecessor_plugin", "--timeout=600", *SUITES]
-    options += ["-W", "ignore::DeprecationWarning", "-W", "ignore:It looks like `register_random`"]
+    options += [
+        f"-Wignore:{each}" for each in (":DeprecationWarning", ":FutureWarning", "It looks like `register_random`")
+    ]
     options += ["-k", f"not ({' or '.join(CORRECTED)})"] if client == "new" and CORRECTED else []
 
     with tempfile.TemporaryDirectory() as short:  # The path of a Unix socket has at most 107 bytes.

@@ -21,7 +21,10 @@ SNAPSHOT: Final = "saved.snap"
 QUESTIONS: Final = "questions.json"
 PROGRAM: Final = "program"
 PROTOCOLS: Final = {"format-1": 0, "format-6": 3, "format-7": 5, "format-8": 6, "format-9": 7, "format-10": 8}
-_ALLOW_DEPRECATED: Final = 'import warnings\nwarnings.simplefilter("ignore", DeprecationWarning)\n'
+_ALLOW_DEPRECATED: Final = """import warnings
+warnings.simplefilter("ignore", DeprecationWarning)
+warnings.simplefilter("ignore", FutureWarning)
+"""
 """Nodes of tests treat warnings as errors, but a release cannot know what a later Python or library deprecates."""
 PASSING: Final = frozenset(
     {

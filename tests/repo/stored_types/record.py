@@ -11,6 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from tests.repo.stored_types import shapes
+from tests.repo.stored_types.shapes import Shape
 from tests.support.source import ROOT
 
 FILE: Final = Path(__file__).with_name("released.json")
@@ -20,7 +21,7 @@ class Release(Struct):
     """The protocol version of a release, and the shapes of its types by name."""
 
     protocol: int
-    shapes: dict[str, shapes.Shape]
+    shapes: dict[str, Shape]
     commit: str = ""
 
 

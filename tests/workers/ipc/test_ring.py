@@ -6,6 +6,7 @@ import os
 from hypothesis import given
 from hypothesis.strategies import binary, integers, lists
 
+from conclave.formats.pem import memory_file
 from conclave.workers.ipc.lease_page import PAGE_BYTES
 from conclave.workers.ipc.ring import Ring
 
@@ -62,7 +63,7 @@ def test_any_overwritten_byte_is_detected(place, change):
 
 
 def test_only_flushed_records_give_their_memory_back():
-    with os.fdopen(os.memfd_create("ring"), "wb") as file:
+    with os.fdopen(memory_file("ring"), "wb") as file:
         file.truncate(8 << 20)
         memory = mmap.mmap(file.fileno(), 0)
         memory[:PAGE_BYTES] = page = b"p" * PAGE_BYTES
@@ -79,7 +80,7 @@ def test_only_flushed_records_give_their_memory_back():
 
 
 def test_a_busy_ring_keeps_its_memory_until_a_small_flush():
-    with os.fdopen(os.memfd_create("ring"), "wb") as file:
+    with os.fdopen(memory_file("ring"), "wb") as file:
         file.truncate(16 << 20)
         ring, used = Ring(mmap.mmap(file.fileno(), 0)), []
         for size in [3 << 20] * 4 + [100]:

@@ -45,6 +45,7 @@ if __name__ == "sitecustomize":
     for module, names in LINUX_ONLY.items():
         for name in names.split():
             vars(importlib.import_module(module)).pop(name, None)
+    vars(os).update(process_cpu_count=os.cpu_count)  # as without `sched_getaffinity`
     _setrlimit(resource.RLIMIT_NOFILE, (256, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
     vars(fcntl).update(F_FULLFSYNC=F_FULLFSYNC, fcntl=_control)
     vars(resource).update(setrlimit=_set_limit)

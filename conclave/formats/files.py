@@ -23,6 +23,11 @@ def exists(path: Path) -> bool:
     return True
 
 
+def is_directory(path: Path) -> bool:
+    """Tell whether a path is a directory; raises like `exists`."""
+    return exists(path) and path.is_dir()
+
+
 @contextmanager
 def replacing(path: Path, *, prefix: str = "") -> Iterator[IO[bytes]]:
     """Yield a new file with mode 0600. Unless the block fails, it then replaces `path`, even if that is a link or device.

@@ -31,7 +31,7 @@ from conclave.core.local_node import Event
 from conclave.core.scope import ENDED
 from conclave.core.state.view import Limits
 from conclave.engines import REGISTRY as ENGINES
-from conclave.formats.files import exists
+from conclave.formats.files import exists, is_directory
 from conclave.formats.network.address_rules import AddressRules
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.seals import SealFailed
@@ -79,7 +79,7 @@ def recover_directory(directory: Path, *, is_dry: bool) -> int:
     """Describe a stopped node's data, or make that node the only member; return the process's exit code."""
     from conclave.server.directories import CACHE_MARKER
 
-    if not exists(directory / "state") or exists(directory / CACHE_MARKER):
+    if not is_directory(directory / "state") or exists(directory / CACHE_MARKER):
         print(f"Error recovering: {directory} holds no node's data; {NO_RECOVERY}", file=sys.stderr)  # noqa: T201  (there is no log)
         return 1
     try:

@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from conclave.formats.files import exists, replacing, sync_file
+from conclave.formats.files import exists, is_directory, replacing, sync_file
 
 
 @pytest.fixture
@@ -75,5 +75,7 @@ def test_macos_flushes_the_drive_unless_the_file_system_cannot(monkeypatch, code
 
 def test_an_error_does_not_count_as_a_missing_file(target):
     assert [exists(each) for each in (target, target / "below", target.with_name("none"))] == [True, False, False]
-    with pytest.raises(OSError, match="too long"):
-        exists(target.with_name("x" * 300))
+    assert [is_directory(each) for each in (target.parent, target, target / "below")] == [True, False, False]
+    for check in (exists, is_directory):
+        with pytest.raises(OSError, match="too long"):
+            check(target.with_name("x" * 300))

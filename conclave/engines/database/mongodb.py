@@ -12,6 +12,7 @@ Source: Vault's page "MongoDB database plugin HTTP API"; MongoDB's "User Managem
 import asyncio
 import contextlib
 import logging
+import sys
 from collections.abc import Awaitable, Sequence
 from pathlib import Path
 from types import SimpleNamespace
@@ -96,7 +97,8 @@ class MongoDb(Plugin):
         "creation_statements": '{"db": "admin", "roles": [{"role": "read", "db": "app"}]}',
     }
     library = ("pymongo", "mongodb")
-    libraries = ("pymongo.asynchronous.auth", "_colorize")  # The driver formats a stack; Python 3.15 then imports that.
+    # The driver formats a stack, and Python 3.15 then imports `_colorize`.
+    libraries = ("pymongo.asynchronous.auth", *["_colorize"] * (sys.version_info >= (3, 15)))
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._address = settings, address_of(settings)

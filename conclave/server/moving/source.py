@@ -23,7 +23,7 @@ from conclave.cluster.transport.certificates import client_context
 from conclave.cluster.waiting import to_the_end
 from conclave.config.addresses import split
 from conclave.config.schema import ExternalStorage, Storage
-from conclave.formats.files import exists
+from conclave.formats.files import is_directory
 from conclave.server.moving.common import MigrationFailed, ShowProgress, failing_as, new_machine, offline_store
 from conclave.storage.barrier.seal import CLEAR_KEYS, check_clear_records
 from conclave.storage.environment import lock_directory
@@ -158,10 +158,10 @@ async def _copy_locked(directory: Path, stack: contextlib.AsyncExitStack, show: 
 
 
 def _parts_of(directory: Path) -> list[Path]:
-    if not (exists(directory) and directory.is_dir()):
+    if not is_directory(directory):
         raise MigrationFailed(f"{BLOCK}: there is no directory {directory}")
     parts = [directory / "log", directory / "state"]
-    if not all(map(exists, parts)):
+    if not all(map(is_directory, parts)):
         raise MigrationFailed(NO_DATA)
     return parts
 

@@ -12,9 +12,6 @@ from conclave.formats.text import TextError
 from conclave.sdk.seals import NETWORK_SECONDS_MAX, BlockingService, SealFailed, secret_text, silence
 from conclave.storage.barrier.seal import StoredKey
 
-# protobuf decodes Google's responses in a way that Python 3.15 warns of.
-warnings.filterwarnings("ignore", "invalid character", FutureWarning, "google.protobuf")
-
 
 class GoogleKms(BlockingService):
     """One crypto key. The name of its primary version is the key id."""
@@ -26,6 +23,8 @@ class GoogleKms(BlockingService):
         )
         super().__init__(block, self._name)
         silence("google", "urllib3")
+        # protobuf decodes Google's responses in a way that Python 3.15 warns of.
+        warnings.filterwarnings("ignore", "invalid character", FutureWarning, "google.protobuf")
         adapt_urllib3()
 
     def encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:

@@ -3,6 +3,7 @@
 import json
 import subprocess
 import sys
+import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -35,8 +36,12 @@ def environments(root: Path) -> set[Path]:
 
 def get(port: int, path: str) -> bytes:
     request = urllib.request.Request(f"http://127.0.0.1:{port}/{path}", headers={"X-Vault-Token": "root"})
-    with urllib.request.urlopen(request, timeout=60) as response:
-        return bytes(response.read())
+    try:
+        with urllib.request.urlopen(request, timeout=60) as response:
+            return bytes(response.read())
+    except urllib.error.HTTPError as error:
+        error.close()
+        raise
 
 
 def version_at(port: int) -> str:

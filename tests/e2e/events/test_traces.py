@@ -296,6 +296,7 @@ def test_a_seal_is_traced_over_mutual_tls_until_the_stop(tmp_path):
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=files["ca"])
     tls.load_cert_chain(files["cert"], files["key"])
     tls.verify_mode = ssl.CERT_REQUIRED
+    tls.verify_flags &= ~ssl.VERIFY_X509_STRICT  # like a collector in Go
     node, keys = Node(tmp_path, "a"), "".join(f'tls_{name}_file = "{file}"\n' for name, file in files.items())
     seal = f'seal "static" {{\n current_key_id = "k"\n current_key = "{"ab" * 32}"\n}}'
     with collecting(tls) as collector:

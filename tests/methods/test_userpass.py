@@ -10,6 +10,7 @@ from conclave.core.login.lockout import DEFAULTS
 from conclave.core.request.outcomes import Outcome
 from conclave.crypto import primitives
 from conclave.crypto.primitives import PASSWORD_COST, PASSWORD_COST_MAX, hash_password
+from conclave.methods.userpass import method
 from conclave.methods.userpass.method import _NOBODYS_HASH, USERS, User
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, RequestError
@@ -280,9 +281,17 @@ def test_the_right_password_is_only_quicker_if_no_guess_beside_it_has_failed(rou
     counted.clear()
     assert auth_of(vault.run(_login(vault.fake, "pw")))
     assert counted == [2**10]
-    has_failed, check = threading.Event(), bcrypt.checkpw
+    has_begun, has_failed = threading.Event(), threading.Event()
+    check, authenticated = bcrypt.checkpw, method._authenticated
+
+    async def noting(ctx, name, password):
+        if password == "pw":
+            has_begun.set()  # The guess waits for this, so that both logins overlap.
+        return await authenticated(ctx, name, password)
+
+    monkeypatch.setattr(method, "_authenticated", noting)
     monkeypatch.setattr(
-        bcrypt, "checkpw", lambda text, salt: (text == b"no" or has_failed.wait()) and check(text, salt)
+        bcrypt, "checkpw", lambda text, salt: (has_begun if text == b"no" else has_failed).wait() and check(text, salt)
     )
 
     async def burst():

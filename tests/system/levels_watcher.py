@@ -123,7 +123,11 @@ class Watcher:
 
     def _new_task(self, loop, coroutine, **more):
         task = asyncio.Task(coroutine, loop=loop, **more)
-        self._tasks[task] = self._began("task", _name_of(coroutine))
+        name, needs, period = self._began("task", _name_of(coroutine))
+        parent = asyncio.current_task(loop)
+        if needs is None and not _is_unbound(name) and parent and self._tasks[parent][1]:
+            _, needs, period = self._tasks[parent]  # A part of its work, as in `gather`, must end with that work.
+        self._tasks[task] = name, needs, period
         return task
 
     def _call_at(self, call_at, when, callback, *arguments, **more):

@@ -301,7 +301,7 @@ def test_a_reloaded_certificate_is_shown_by_all_workers(tmp_path):
         authority.issue("a")
 
         node.send(signal.SIGHUP)
-        wait_until(lambda: node.serial_number() != before, "one shows the new certificate")
+        wait_until(lambda: "reloaded: " in node.log.read_text(), "it has reloaded")
 
         assert before not in {node.serial_number() for _ in range(8)}
         assert len(children(node.process.pid)) == 4

@@ -25,6 +25,8 @@ VALUES_MAX: Final = 110_000
 takes up to 40 ms, during which all other requests wait."""
 DEPTH_MAX: Final = 128
 """Limit of nested lists and objects, because decoders are recursive; real bodies stay far below it."""
+FOREIGN_DEPTH_MAX: Final = 1000
+"""The same for JSON that is no request's body: about what Python 3.11 can decode. Vault's own limit is lower."""
 DIGITS_MAX: Final = 3_000_000
 """Limit of digits outside strings, because the time to decode a number grows with the square of its length."""
 COUNTED_BYTES_MIN: Final = 64 * 1024
@@ -92,9 +94,14 @@ class ValueCount:
         return structure
 
 
-def depth_of(text: bytes) -> int:
-    """Return the depth of JSON text that is no request's body. From Python 3.14 on, decoders accept almost any depth."""
-    return _deepest(b"".join(text.replace(rb"\\", b"").replace(rb"\"", b"").split(b'"')[::2]))
+def is_too_deep(text: bytes, depth_max: int = FOREIGN_DEPTH_MAX) -> bool:
+    """Check JSON text that is no request's body.
+
+    From Python 3.14 on, decoders accept 20,000 levels and more. Even `str` of such a value can take a second.
+    """
+    if text.count(b"[") + text.count(b"{") <= depth_max:
+        return False
+    return _deepest(b"".join(text.replace(rb"\\", b"").replace(rb"\"", b"").split(b'"')[::2])) > depth_max
 
 
 def _deepest(structure: bytes) -> int:

@@ -142,6 +142,7 @@ def place(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
         (Request("POST", "/agent/v1/cache-clear", {}), 412, b"X-Vault-Request"),
         (Request("POST", "/agent/v1/quit", ASKING), 404, b"errors"),
         (Request("POST", "/agent/v1/cache-clear", ASKING, b"["), 400, b"invalid type"),
+        (Request("POST", "/agent/v1/cache-clear", ASKING, b'{"type": "lease", "value": {"a": 1}}'), 400, b"strings"),
         (Request("GET", "/agent/v1/metrics", {}), 200, b'"vault.agent.auth.success"'),
         (Request("GET", "/agent/v1/metrics?format=prometheus", {}), 200, b"\nvault_agent_authenticated 1\n"),
     ],

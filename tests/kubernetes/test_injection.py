@@ -236,6 +236,7 @@ DOUBLING = json.dumps([{"op": "copy", "from": "/env", "path": "/env/-"}] * 60)
         ({"agent-json-patch": "{"}, {}, "a JSON patch"),
         ({"agent-json-patch": '[{"op": "remove", "path": "/a/b"}]'}, {}, "a JSON patch"),
         ({"agent-json-patch": '[{"op": "move", "path": "/a", "from": 1}]'}, {}, "a JSON patch"),
+        ({"agent-json-patch": "[" * 2000 + "]" * 2000}, {}, "nested less deeply"),
         ({"agent-json-patch": DOUBLING}, {}, "keeps the container below"),
         ({"agent-inject-containers": "other"}, {}, "one of the pod's containers"),
         ({"agent-run-as-same-user": "true"}, {}, "needs a runAsUser"),

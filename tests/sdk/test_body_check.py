@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis.strategies import binary, dictionaries, integers, lists, recursive, text
 
-from conclave.sdk.body_check import COUNTED_BYTES_MIN, DEPTH_MAX, VALUES_MAX, ValueCount, check_body, depth_of
+from conclave.sdk.body_check import COUNTED_BYTES_MIN, DEPTH_MAX, VALUES_MAX, ValueCount, check_body, is_too_deep
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import canonical_json, decode_as_sent
 from tests.clients import client, rejection
@@ -18,7 +18,8 @@ JSON = recursive(
 
 @pytest.mark.parametrize(("content", "depth"), [(b"1", 0), (b'{"a": [[], [1]]}', 3), (rb'["[[\"[", "\\", [], "]"]', 2)])
 def test_the_depth_omits_brackets_in_strings(content, depth):
-    assert depth_of(content) == depth
+    assert is_too_deep(content, depth - 1)
+    assert not is_too_deep(content, depth)
 
 
 @pytest.mark.parametrize("body", [b"", b" \r\n\t", b"null", b" null ", b"\xef\xbb\xbf"])

@@ -23,6 +23,7 @@ log = logging.getLogger(__name__)
 LOGIN_WAIT_SECONDS_MAX: Final = 5.0
 """How long a request waits for the first login: applications start together with their agent."""
 _JSON: Final = (("Content-Type", "application/json"),)
+_CLEAR_FIELDS: Final = ("type", "value", "namespace")
 
 
 def rejection(status: int, *messages: str) -> Reply:
@@ -88,9 +89,11 @@ class ApiProxy:
 
     def _clear(self, request: Request) -> Reply:
         fields = json_object(request.body)
+        if any(isinstance(fields.get(name), list | dict) for name in _CLEAR_FIELDS):
+            return rejection(400, "type, value and namespace must be strings")
         try:
             if self._cache:
-                self._cache.clear(*(str(fields.get(name) or "") for name in ("type", "value", "namespace")))
+                self._cache.clear(*(str(fields.get(name) or "") for name in _CLEAR_FIELDS))
         except CommandError as error:
             return rejection(400, str(error))
         if self._static_cache:

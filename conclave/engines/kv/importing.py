@@ -15,7 +15,7 @@ from typing_extensions import override
 from conclave.engines.kv import records
 from conclave.engines.kv.authors import ACTOR_CHARACTERS_MAX, AUTHORS_MAX, Author
 from conclave.engines.kv.records import Config, Secret, Version
-from conclave.sdk.body_check import depth_of
+from conclave.sdk.body_check import is_too_deep
 from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
 from conclave.sdk.importing import (
     DecodeError,
@@ -72,8 +72,6 @@ _Config: Final = message(
 _Upgrade: Final = message("Upgrade", done=(2, bool))
 
 _VERSIONED_PATHS: Final = ("archive/", "config", "metadata/", "policy/", "salt", "upgrading", "versions/")
-_DEPTH_MAX: Final = 1000
-"""About what Python 3.11 can decode. Vault's own limit is lower."""
 _check_json: Final = msgspec.json.Decoder(msgspec.Raw).decode
 
 
@@ -234,7 +232,7 @@ def _checked(data: bytes | None) -> bytes:
         raise Unsupported("the snapshot does not have its value", "write it again")
     if len(data) > VALUE_BYTES_MAX:
         raise Unsupported(f"its value has more than {VALUE_BYTES_MAX} bytes", "split it into several secrets")
-    if len(data) > _DEPTH_MAX and depth_of(data) > _DEPTH_MAX:
+    if is_too_deep(data):
         raise Unsupported("its value is nested too deeply", "write it again")
     try:
         _check_json(data)

@@ -18,6 +18,7 @@ from conclave.kubernetes.injector.annotations import (
     filled,
     invalid,
 )
+from conclave.sdk.body_check import is_too_deep
 
 INIT: Final = "vault-agent-init"
 SIDECAR: Final = "vault-agent"
@@ -191,6 +192,8 @@ def _patched(container: Json, notes: Annotations, name: str) -> Json:
     """Apply the user's patch (RFC 6902)."""
     if not notes.text(name):
         return container
+    if is_too_deep(notes.text(name).encode()):
+        raise invalid(name, "a patch that is nested less deeply")
     patched = msgspec.json.decode(msgspec.json.encode(container))  # a copy, because the containers share parts
     try:
         operations = msgspec.json.decode(notes.text(name), type=list[Json])

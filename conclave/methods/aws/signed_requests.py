@@ -169,8 +169,8 @@ def _headers(sent: object) -> dict[str, str]:
     for count, (name, value) in enumerate(_header_lines(sent)):
         if count == HEADERS_MAX:
             raise InvalidRequest(f"iam_request_headers has at most {HEADERS_MAX} headers")
-        text = str(value).strip(" ")
-        if not (_HEADER_NAME.fullmatch(name) and type(value) in (str, int) and text.isascii() and text.isprintable()):
+        text = str(value).strip(" ") if type(value) in (str, int) else None
+        if text is None or not (_HEADER_NAME.fullmatch(name) and text.isascii() and text.isprintable()):
             raise InvalidRequest(f"invalid request header: {name[:64]!r} has a name or value that cannot be sent")
         key = name.lower()
         headers[key] = f"{headers[key]},{text}" if key in headers else text

@@ -36,6 +36,7 @@ from conclave.formats.client_tls import KeyPairError, Tls, https_context
 from conclave.formats.network.proxies import proxy_for
 from conclave.formats.pem import authorities
 from conclave.formats.redaction import redacted, shown_address
+from conclave.sdk.body_check import is_too_deep
 from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
@@ -158,6 +159,8 @@ class Reply(Struct, frozen=True):
     def _check_size(self) -> None:
         if sum(map(self.body.count, (b",", b"[", b"{"))) > JSON_VALUES_MAX:
             raise Unavailable(f"the external system returned {self.status} with more than {JSON_VALUES_MAX} values")
+        if is_too_deep(self.body):
+            raise Unavailable(f"the external system returned {self.status} with a body that is nested too deeply")
 
 
 class HttpClient:

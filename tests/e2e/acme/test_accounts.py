@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
+from conclave.engines.pki.acme import jws
 from conclave.engines.pki.acme.nonces import Nonces
 from conclave.engines.pki.acme.problems import Problem
 from tests.clients import rejection
@@ -82,6 +83,11 @@ def test_a_used_nonce_stays_invalid_when_its_bit_is_used_again() -> None:
 )
 def test_an_invalid_header_is_rejected(ca: Authority, header: dict[str, Any], problem: str) -> None:
     assert ca.stranger().post("new-account", {}, **header).problem == problem
+
+
+def test_a_deeply_nested_header_is_not_decoded() -> None:
+    with pytest.raises(Problem, match="nested too deeply"):
+        jws._json(b'{"jwk": {"kty": %b}}' % (b"[" * 2000 + b"]" * 2000), dict, "protected")
 
 
 @pytest.mark.parametrize("path", ["new-order", "key-change", "revoke-cert"])

@@ -238,3 +238,10 @@ async def test_an_invalid_header_is_named_without_its_value(value: str) -> None:
     await clients.aclose()
 
     assert str(error.value) == f"{server.address}: the header Authorization has characters that HTTP does not allow"
+
+
+@pytest.mark.parametrize("decode", [Reply.json, lambda reply: reply.read(list)])
+def test_a_deeply_nested_body_is_rejected_but_a_wide_one_is_not(decode):
+    assert len(decode(Reply(200, "OK", b"[" + b"[[]]," * 2000 + b"1]"))) == 2001
+    with pytest.raises(Unavailable, match="nested too deeply"):
+        decode(Reply(200, "OK", b"[" * 2000 + b"]" * 2000))

@@ -10,7 +10,7 @@ import msgspec
 from conclave.api.ui.client import Number, encode_json
 from conclave.api.ui.filters import pretty_json
 from conclave.formats.text import clean_value, plain_lines, without_last_commas
-from conclave.sdk.body_check import DEPTH_MAX, depth_of
+from conclave.sdk.body_check import DEPTH_MAX, is_too_deep
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import canonical_json
 
@@ -97,7 +97,7 @@ def parse_typed_json(typed: str) -> Any:
         value = json.loads(
             without_last_commas(text), parse_float=Number, parse_constant=_no_constant, object_pairs_hook=_unique
         )
-        if depth_of(text.encode()) > DEPTH_MAX:
+        if is_too_deep(text.encode(), DEPTH_MAX):
             raise ValueError(_TOO_DEEP)
         canonical(value)
     except json.JSONDecodeError as error:

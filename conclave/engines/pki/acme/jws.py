@@ -14,6 +14,7 @@ from msgspec import Meta, Struct
 
 from conclave.engines.pki.acme.problems import Problem
 from conclave.sdk import jwt
+from conclave.sdk.body_check import is_too_deep
 from conclave.sdk.formats import base64_text
 
 T = TypeVar("T")
@@ -146,6 +147,8 @@ def parse(sent: Signed, url: str) -> Message:
 
 
 def _json(text: bytes, as_type: type[T], field: str) -> T:
+    if is_too_deep(text):
+        raise Problem("malformed", f"invalid '{field}': it is nested too deeply")
     try:
         return msgspec.json.decode(text, type=as_type)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

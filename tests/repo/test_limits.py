@@ -92,7 +92,12 @@ FIGURES: dict[str, list[float]] = {
     "body": [translate.REQUEST_BYTES_MAX, body_check.VALUES_MAX],
     "body without a token, or with only names and settings": [bodies.FIELDS_BYTES_MAX],
     "duration of a request": [REQUEST_SECONDS_MAX],
-    "response of an external system": [HEADER_BYTES_MAX, responses.FIELDS_BYTES_MAX, REDIRECTS_MAX],
+    "response of an external system": [
+        HEADER_BYTES_MAX,
+        responses.FIELDS_BYTES_MAX,
+        body_check.FOREIGN_DEPTH_MAX,
+        REDIRECTS_MAX,
+    ],
     "connections": [capacity.CONNECTIONS_MAX],
     "queued requests": [
         admission.LONG_QUEUE,

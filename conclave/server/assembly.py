@@ -35,9 +35,9 @@ from conclave.formats.files import exists, is_directory
 from conclave.formats.network.address_rules import AddressRules
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.seals import SealFailed
-from conclave.server import traces
+from conclave.server import dev, traces
 from conclave.server.early_warnings import EarlyWarnings, written_paths
-from conclave.server.options import StartFailed
+from conclave.server.options import DevOptions, StartFailed
 from conclave.server.recover import recover_stores
 from conclave.server.reloading import in_use
 from conclave.server.self_init.marker import require_complete
@@ -183,8 +183,10 @@ class Server:
         BUDGET.resize(process_cache_bytes(config, processes))
         self.metrics.cache_limit_bytes.set(BUDGET.limit_bytes * processes)
 
-    async def start(self, *, is_invited: bool = False) -> None:
+    async def start(self, *, is_invited: bool = False, dev_options: DevOptions | None = None) -> dev.DevVault | None:
         """Start every part; if one fails, stop those before it. An invited node joins only the cluster of `retry_join`.
+
+        Development mode is prepared before the listeners open, because scripts use its token after the first response.
 
         Raises:
             StartFailed: an address is in use, a certificate cannot be read, the data is corrupt.
@@ -204,6 +206,7 @@ class Server:
             await self.node.start(lambda: require_complete(self.config, self.lifecycle))
             self._renew(managed)
             self.vault.spawn(self._warnings.run())
+            prepared = None if dev_options is None else await dev.prepare(self.vault, dev_options)
             await self.listeners.start()
             if self._pool is not None:
                 self._pool.share_sockets()
@@ -218,6 +221,7 @@ class Server:
         except StartFailed:
             await self.stop()
             raise
+        return prepared
 
     async def _prepare_certificate(
         self, config: ServerConfig, *, is_serving: bool = False

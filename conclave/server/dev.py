@@ -23,7 +23,7 @@ from conclave.crypto.primitives import new_uuid
 from conclave.formats.text import TextError
 from conclave.sdk.engine import Operation, Request, Response
 from conclave.server.dev_certificates import AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, certificates
-from conclave.server.options import DEV_LISTEN_ADDRESS, DevOptions
+from conclave.server.options import DEV_LISTEN_ADDRESS, DevOptions, StartFailed
 
 EVERYWHERE: Final = ("", "0.0.0.0", "::")  # noqa: S104  (compared with, not bound to)
 
@@ -35,7 +35,7 @@ class DevVault(Struct, frozen=True):
     root_token: str
 
 
-class DevFailed(Exception):
+class DevFailed(StartFailed):
     """Development mode could not be prepared; the message says which step failed."""
 
 

@@ -28,8 +28,7 @@ from conclave.config.reader import ENVIRONMENT_PREFIXES, ConfigError, Loaded, lo
 from conclave.config.schema import ServerConfig
 from conclave.server import dev, interpreter, traces
 from conclave.server.assembly import Server
-from conclave.server.dev import DevFailed
-from conclave.server.options import DevOptions, Options, StartFailed
+from conclave.server.options import Options, StartFailed
 from conclave.server.process import Action, Signals, show
 from conclave.server.reloading import Reloader
 from conclave.server.settings import is_invited
@@ -65,7 +64,7 @@ def serve(options: Options, signals: Signals) -> int:
             resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # a core dump would hold the keys
             fork_server = _fork_server(loaded.config, options, stack)
             uvloop.run(run(loaded, options, signals, fork_server))
-    except (ConfigError, StartFailed, DevFailed, plugins.PluginError) as error:
+    except (ConfigError, StartFailed, plugins.PluginError) as error:
         for handler in logging.getLogger().handlers:  # Threads write the log, and the cause must be the last line.
             handler.flush()
         print(f"Error starting the server: {error}", file=sys.stderr)  # noqa: T201  (before there is a log)
@@ -134,12 +133,12 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: "
     loop.set_task_factory(server.vault.slow_log.new_task)
     manager = Notifier(os.environ, lambda: server.lifecycle.condition)
     with _pid_file(config.pid_file):
-        await server.start(is_invited=is_invited(options.config_paths))
+        prepared = await server.start(is_invited=is_invited(options.config_paths), dev_options=options.dev)
         following = loop.create_task(manager.follow(), name="service manager")
         releasing = loop.create_task(release_memory(server.vault.pipeline.caches.forget_unused), name="memory")
         try:
-            if options.dev is not None:
-                await _prepare_dev(server, options.dev)
+            if prepared is not None and options.dev is not None:
+                show(dev.notice(prepared, options.dev, where.api) + dev.store(prepared, options.dev, where.api))
             await server.initialize_itself(stopped)
             show("==> Conclave server started! Log data will stream in below:\n")
             settle_memory()
@@ -195,12 +194,6 @@ def _log_metrics(metrics: Metrics) -> None:
     for line in prometheus.prometheus(metrics).decode().splitlines():
         if not line.startswith("#"):
             logs.say(log, line)
-
-
-async def _prepare_dev(server: Server, options: DevOptions) -> None:
-    created = await dev.prepare(server.vault, options)
-    address = server.where.api
-    show(dev.notice(created, options, address) + dev.store(created, options, address))
 
 
 @contextlib.contextmanager

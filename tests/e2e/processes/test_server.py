@@ -7,6 +7,7 @@ import signal
 import socket
 import subprocess
 from collections.abc import Iterator
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -272,6 +273,23 @@ def test_development_mode_is_ready_at_once(tmp_path: Path, prefix: str) -> None:
     assert "Root Token: root" in log.read_text()
     assert address in log.read_text()
     assert {file.name for file in tmp_path.iterdir()} == {".vault-token", "log"}
+
+
+def test_the_first_response_in_development_mode_comes_from_a_prepared_node(tmp_path: Path) -> None:
+    port = free_ports(1)[0]
+    command = conclave("server", "-dev", "-dev-root-token-id=root", f"-dev-listen-address=127.0.0.1:{port}")
+    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, env=environment(tmp_path))
+    try:
+        with contextlib.closing(HTTPConnection("127.0.0.1", port, timeout=30)) as connection:
+            while connection.sock is None and process.poll() is None:  # A pause would miss the first moment.
+                with contextlib.suppress(ConnectionRefusedError):
+                    connection.connect()
+            connection.request("GET", "/v1/sys/mounts/secret", headers={"X-Vault-Token": "root"})
+
+            assert connection.getresponse().status == 200
+    finally:
+        process.terminate()
+        process.wait(30)
 
 
 def test_it_serves_without_standard_streams(node: Node, tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 import json
 import logging
+import reprlib
 import threading
 from collections.abc import Callable
 from typing import Final
@@ -23,7 +24,6 @@ log = logging.getLogger(__name__)
 LOGIN_WAIT_SECONDS_MAX: Final = 5.0
 """How long a request waits for the first login: applications start together with their agent."""
 _JSON: Final = (("Content-Type", "application/json"),)
-_CLEAR_FIELDS: Final = ("type", "value", "namespace")
 
 
 def rejection(status: int, *messages: str) -> Reply:
@@ -89,11 +89,9 @@ class ApiProxy:
 
     def _clear(self, request: Request) -> Reply:
         fields = json_object(request.body)
-        if any(isinstance(fields.get(name), list | dict) for name in _CLEAR_FIELDS):
-            return rejection(400, "type, value and namespace must be strings")
         try:
             if self._cache:
-                self._cache.clear(*(str(fields.get(name) or "") for name in _CLEAR_FIELDS))
+                self._cache.clear(*(_text(fields.get(name) or "") for name in ("type", "value", "namespace")))
         except CommandError as error:
             return rejection(400, str(error))
         if self._static_cache:
@@ -125,6 +123,11 @@ class ApiProxy:
         if self._auth and token and reply.status == 403:
             self._auth.report_denied(token)
         return _without_token(reply, token) if uses_own_token and token.encode() in reply.body else reply
+
+
+def _text(value: object) -> str:
+    """Lists and objects match no entry. `str` of a deep one would take seconds, or overflow the stack."""
+    return reprlib.repr(value) if isinstance(value, list | dict) else str(value)
 
 
 def _without_token(reply: Reply, token: str) -> Reply:

@@ -99,7 +99,7 @@ def is_too_deep(text: bytes, depth_max: int = FOREIGN_DEPTH_MAX) -> bool:
 
     From Python 3.14 on, decoders accept 20,000 levels and more. Even `str` of such a value can take a second.
     """
-    if text.count(b"[") + text.count(b"{") <= depth_max:
+    if not _may_be_too_deep(text, depth_max):
         return False
     return _deepest(b"".join(text.replace(rb"\\", b"").replace(rb"\"", b"").split(b'"')[::2])) > depth_max
 
@@ -169,9 +169,9 @@ def decode_json(decoder: msgspec.json.Decoder[Any], text: bytes) -> Any:
         raise _no_json(text, error) from None
 
 
-def _may_be_too_deep(text: bytes) -> bool:
-    """Whether JSON text has more opening brackets than `DEPTH_MAX`."""
-    return len(text) > DEPTH_MAX and len(text) - len(text.replace(b"[", b"").replace(b"{", b"")) > DEPTH_MAX
+def _may_be_too_deep(text: bytes, depth_max: int = DEPTH_MAX) -> bool:
+    """Whether JSON text has more opening brackets than `depth_max`."""
+    return len(text) > depth_max and len(text) - len(text.replace(b"[", b"").replace(b"{", b"")) > depth_max
 
 
 def _too_many() -> InvalidRequest:

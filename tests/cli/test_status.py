@@ -151,7 +151,7 @@ def test_the_commands_of_a_seal_migration_work_and_a_forgotten_member_is_named(s
         def differing():
             return [each["nodes"] for each in verdict(shell)["notices"] if each["name"] == "seal_config"]
 
-        cluster.insist(forgotten, "PUT", "sys/step-down")
+        cluster.step_down(forgotten)
 
         wait_until(lambda: differing() == [[forgotten.name]], "the migration is complete")
         wait_until(lambda: verdict(shell)["state"] == "healthy", "it is only a notice")
@@ -166,6 +166,5 @@ def test_the_commands_of_a_seal_migration_work_and_a_forgotten_member_is_named(s
         restart([forgotten], current=1)
         wait_until(lambda: differing() == [], "the block is corrected")
         restart(standbys, current=2, previous=1)
-        if forgotten.is_active():
-            cluster.insist(forgotten, "PUT", "sys/step-down")
+        cluster.step_down(forgotten)
         wait_until(lambda: differing() == [[forgotten.name]], "the cluster has a key that it lacks")

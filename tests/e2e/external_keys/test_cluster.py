@@ -95,9 +95,7 @@ def test_a_failing_holder_affects_only_its_keys_and_is_used_again(api, name, fau
 
 
 def test_a_new_leader_signs(api, name, tmp_path):
-    before = api.cluster.leader()
-    api.write("sys/step-down")
-    wait_until(lambda: api.cluster.leader() is not before, "another node leads")
+    api.cluster.step_down(api.cluster.leader())
     api.node = api.cluster.standbys()[0]
 
     leaf = issue(api, name)["certificate"]

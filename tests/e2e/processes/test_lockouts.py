@@ -30,12 +30,6 @@ def statuses(cluster):
     return {status_of(node, *login("right")) for node in cluster.nodes for login in LOGINS.values()}
 
 
-def step_down(cluster):
-    leader = cluster.leader()
-    leader.request("PUT", "sys/step-down", token=cluster.token)
-    wait_until(lambda: cluster.leader() is not leader, "another node leads")
-
-
 @pytest.mark.long
 def test_a_lockout_and_its_removal_survive_failovers_and_restarts(tmp_path, monkeypatch):
     monkeypatch.setenv("VAULT_WORKERS", "2")
@@ -47,7 +41,7 @@ def test_a_lockout_and_its_removal_survive_failovers_and_restarts(tmp_path, monk
             guesses = [pool.submit(status_of, node, *login("wrong")) for node in cluster.nodes * 4]
             assert Counter(each.result() for each in guesses) == {400: 5, 403: 7}
 
-        step_down(cluster)
+        cluster.step_down(cluster.leader())
         assert statuses(cluster) == {403}
         cluster.stop()
         list(pool.map(lambda node: node.start(), cluster.nodes))
@@ -58,5 +52,5 @@ def test_a_lockout_and_its_removal_survive_failovers_and_restarts(tmp_path, monk
         (locked,) = standby.request("GET", "sys/locked-users", token=cluster.token)[1]["data"]["by_namespace"]
         for each in locked["mount_accessors"]:
             standby.request("POST", f"sys/locked-users/{each['mount_accessor']}/unlock/bob", token=cluster.token)
-        step_down(cluster)
+        cluster.step_down(cluster.leader())
         assert statuses(cluster) == {200}

@@ -3,7 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from tests.support.harness import Cluster, wait_until
+from tests.support.harness import Cluster
 
 
 def statuses(cluster: Cluster, path: str, fields: dict[str, Any]) -> list[int]:
@@ -23,8 +23,7 @@ def test_codes_and_passwords_work_once_in_the_whole_cluster(cluster: Cluster) ->
     }
 
     first = [statuses(cluster, *use) for use in uses.items()]
-    leader.request("POST", "sys/step-down", token=token)
-    wait_until(lambda: cluster.leader() is not leader, "another node leads")
+    cluster.step_down(leader)
 
     assert first == [[200, 400, 400, 400, 400, 400]] * 2
     assert [statuses(cluster, *use) for use in uses.items()] == [[400] * 6] * 2

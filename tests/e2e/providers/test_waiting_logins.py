@@ -22,7 +22,7 @@ def test_the_login_ends_with_one_token(tmp_path, change):
         wait_until(lambda: okta.polls, "the push")
 
         if change == "step-down":
-            leader.request("POST", "sys/step-down", token=cluster.token)
+            cluster.step_down(leader)
         elif change == "SIGKILL":
             leader.end()
         else:

@@ -59,12 +59,6 @@ def restart(cluster: Cluster, node: Node, program: Mapping[str, str]) -> None:
     cluster.unseal(node)
 
 
-def lets_a_new_node_lead(cluster: Cluster) -> bool:
-    if (leader := cluster.leader()).more_environment:
-        leader.request("PUT", "sys/step-down", token=cluster.token)
-    return not leader.more_environment
-
-
 def write(cluster: Cluster, path: str, fields: dict[str, Any]) -> None:
     status, response = ask(cluster.leader(), "POST", path, fields, cluster.token)
     assert status in (200, 204), (path, response)
@@ -98,7 +92,7 @@ def test_a_node_goes_back_with_its_data_and_a_cluster_with_the_earlier_snapshot(
 
     for node in cluster.standbys():
         restart(cluster, node, {})
-    wait_until(lambda: lets_a_new_node_lead(cluster), "a new node leads")
+    cluster.step_down(next(node for node in cluster.nodes if node.more_environment))
     leader = cluster.leader()
     write(cluster, "sys/policies/acl/later", {"policy": 'path "a" { policy = "read" }\n' * 2000})
     restart(cluster, leader, old)

@@ -28,8 +28,7 @@ def test_new_shares_wait_for_the_last_member_of_the_first_release_to_be_upgraded
         let_lead(cluster, last)
         new_share(cluster, upgraded[0])  # by the earlier version, in its way
         assert [node.request("GET", "sys/health?standbyok=true")[0] for node in cluster.nodes] == [200, 200, 200]
-        last.request("PUT", "sys/step-down", token=cluster.token)
-        wait_until(lambda: cluster.leader() in upgraded, "an upgraded node leads")
+        cluster.step_down(last)
 
         rejected = upgraded[0].request("POST", INIT, ONE, cluster.token)
         last.end(signal.SIGTERM)

@@ -82,8 +82,7 @@ def secrets(cluster):
 def upgrade_by_the_guide(cluster, run):
     for node in [*cluster.standbys(), last := cluster.leader()]:
         if node is last:
-            cluster.insist(node, "PUT", "sys/step-down", {})
-            wait_until(lambda: cluster.leader() is not last, "an upgraded node leads")
+            cluster.step_down(node)
         with run.fault("upgrade", node):
             assert node.end(signal.SIGTERM) == 0
             node.more_environment = {}

@@ -135,6 +135,16 @@ class Cluster:
         )
         return found
 
+    def step_down(self, node: Node) -> None:
+        """Let any other node lead. If a process stalls during a step-down, the same node can win the election again."""
+
+        def another_leads() -> bool:
+            if self.leader() is node:
+                node.request("PUT", "sys/step-down", token=self.token)
+            return self.leader() is not node
+
+        wait_until(another_leads, f"{node.name} has handed over")
+
     def standbys(self) -> list[Node]:
         leader = self.leader()
         return [node for node in self.alive() if node is not leader]

@@ -130,7 +130,10 @@ class Workload:
     async def _observe(self, client: Client, _number: int) -> None:
         assert "large" in (await self._ask(client, "LIST", "secret/metadata"))["data"]["keys"]
         await self._ask(client, "GET", "sys/metrics")
-        await self._ask(client, "GET", "sys/monitor")
+        # Several at once reach every process. A process loads 7 MB of modules for its first one, which is no leak.
+        with contextlib.ExitStack() as stack:
+            for _ in range(SUBSCRIBERS):
+                await self._ask(stack.enter_context(Client(self._node, self._token)), "GET", "sys/monitor")
         client.close()
 
     async def _rotate_audit(self, _client: Client, _number: int) -> None:

@@ -1,7 +1,7 @@
 """Switchovers and disasters under load, judged only by the responses that clients got. See docs/internals/faults.md.
 
 One cluster has Raft and key shares, the other an external store and a static seal. Clients write to both, and no cluster may
-accept a write while the other is the primary. `test_chaos.py` has the other rules.
+serve a write while the other is the primary. `test_chaos.py` has the other rules.
 """
 
 import contextlib
@@ -44,8 +44,8 @@ class Run:
         self.primary, self.secondary, self.bucket, self.chooser = primary, secondary, bucket, random.Random(seed)
         self.folders = {}
         self._numbers = itertools.count()
-        self._periods = {primary: [[0, math.inf]], secondary: []}  # when each cluster may accept writes
-        self._accepted = []
+        self._periods = {primary: [[0, math.inf]], secondary: []}  # when each cluster may serve writes
+        self._served = []
         write(primary, f"sys/mounts/{MOUNT}", type="kv-v2")
         self._client = token_with(primary, "client", {f"{MOUNT}/*": "create update delete"})
         self._tokens = {
@@ -160,14 +160,15 @@ class Run:
 
     def _send(self, cluster, node, *request):
         sent, result = time.time(), node.request(*request)
-        if result[0] in (200, 204):
-            self._accepted.append((cluster, sent, time.time()))
-        return (503, None) if result == REJECTION or result[0] in UNAVAILABLE else result
+        if result == REJECTION or result[0] in UNAVAILABLE:
+            return 503, None
+        self._served.append((cluster, sent, time.time()))  # A stale primary may also fail a check-and-set.
+        return result
 
     def _check_periods(self):
-        for cluster, sent, acknowledged in self._accepted:
+        for cluster, sent, acknowledged in self._served:
             is_allowed = any(began <= acknowledged and sent <= ended for began, ended in self._periods[cluster])
-            assert is_allowed, f"{cluster.directory.name} accepted a write while the other cluster was the primary"
+            assert is_allowed, f"{cluster.directory.name} served a write while the other cluster was the primary"
 
     def _check(self, timelines, earliest):
         write(self.primary, "cubbyhole/settled", at=earliest)  # This decides all writes with an unknown outcome.

@@ -122,5 +122,5 @@ def test_a_planted_primary_that_serves_before_it_looks_for_a_claim_is_detected(b
         run = Run(*clusters, bucket, SEED)
         run.lose_primary(has_faults=False)
 
-        with pytest.raises(AssertionError, match="east accepted a write"):
+        with pytest.raises(AssertionError, match="east served a write"):
             run.fail_back()

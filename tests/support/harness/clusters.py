@@ -140,7 +140,7 @@ class Cluster:
 
         def another_leads() -> bool:
             if self.leader() is node:
-                node.request("PUT", "sys/step-down", token=self.token)
+                self.insist(node, "PUT", "sys/step-down")
             return self.leader() is not node
 
         wait_until(another_leads, f"{node.name} has handed over")

@@ -32,6 +32,13 @@ class Uploads(AsyncExitStack):
         client.send(data)
         return client
 
+    async def stall(self, data):
+        """Begin a request, and wait until its bytes are counted. A form may wait for an import in a thread first."""
+        before = self.unfinished.bytes
+        client = await self.begin(data)
+        await until(lambda: self.unfinished.bytes > before)
+        return client
+
 
 @pytest.mark.parametrize("length", [100, 200_000])
 @pytest.mark.parametrize(
@@ -43,8 +50,8 @@ def test_a_write_passes_beside_stalled_requests_that_trickle(head, count, length
     async def scenario(served):
         async with Uploads(served) as uploads:
             data = head + b"GET /".ljust(BYTES_MAX // count, b"x")
-            stalled = [await uploads.begin(data) for _ in range(count)]
-            await until(lambda: uploads.unfinished.bytes == BYTES_MAX)
+            stalled = [await uploads.stall(data) for _ in range(count)]
+            assert uploads.unfinished.bytes == BYTES_MAX
             honest = await uploads.begin(WRITE % length)
             for _ in range(10):
                 honest.send(b" " * (length // 10))

@@ -3,7 +3,7 @@
 import asyncio
 import socket
 import ssl
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import partial
 
 import pytest
@@ -67,13 +67,15 @@ def at_node(tls, call, **settings):
 def at_agent(tls, call):
     names = ("cert_file", "key_file", "client_ca_file", "require_and_verify_client_cert")
     settings = config.Listener("tcp", "127.0.0.1:0", **{f"tls_{name}": getattr(tls, name) for name in names})
-    with closing(agent_listeners.Listener(settings, lambda *_: Reply(200))) as agent:
+    agent = agent_listeners.Listener(settings, lambda *_: Reply(200))
+    try:
         agent.start()
-        try:
-            return call(agent._sockets[0].getsockname()[1])
-        finally:
-            for _ in range(agent_listeners.CONNECTIONS_MAX - 1):  # until the connections have ended
-                assert agent._slots.acquire(timeout=10)
+        return call(agent._sockets[0].getsockname()[1])
+    finally:
+        agent.close()  # An open listener holds a slot for the next connection, but not at every moment.
+        for _ in range(agent_listeners.CONNECTIONS_MAX):  # until the connections have ended
+            assert agent._slots.acquire(timeout=10)
+        agent._slots.release()  # for an accepting thread that has not seen the end yet
 
 
 def context_of(*chain):

@@ -13,6 +13,7 @@ import threading
 from abc import ABC, abstractmethod
 from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Iterable
+from contextlib import suppress
 from contextvars import copy_context
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -226,5 +227,5 @@ class BlockingCalls:
 def _tell(
     loop: asyncio.AbstractEventLoop, settle: Callable[[Callable[[], None]], None], set_response: Callable[[], None]
 ) -> None:
-    if not loop.is_closed():
+    with suppress(RuntimeError):  # The loop is closed. A check before the call could be outdated.
         loop.call_soon_threadsafe(settle, set_response)

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import traceback
+from contextlib import suppress
 
 from msgspec import Struct, structs
 
@@ -76,7 +77,7 @@ class LogSender(logging.Handler):
         if record.exc_info:
             fields["error"] = _encodable("".join(traceback.format_exception(*record.exc_info)))
         line = Log(record.name, record.levelno, _encodable(record.getMessage()), {**fields, "worker": record.process})
-        if not self._loop.is_closed():
+        with suppress(RuntimeError):  # The loop is closed. A check before the call could be outdated.
             self._loop.call_soon_threadsafe(self._channel.tell, line)
 
 

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from conclave.sdk.connectors import resources
 from conclave.sdk.connectors.resources import BlockingCalls, ResourcePool
-from tests.support.fakes import on_loop, on_real_loop
+from tests.support.fakes import on_loop, on_real_loop, until
 
 
 class Settings(Struct, frozen=True):
@@ -75,6 +75,29 @@ async def test_a_blocking_call_returns_or_raises_what_it_does() -> None:
     assert await calls.run("mount", lambda: 7) == 7
     with pytest.raises(ZeroDivisionError):
         await calls.run("mount", lambda: 1 // 0)
+
+
+def test_a_blocking_call_ends_quietly_while_its_loop_closes(monkeypatch):
+    threads, errors, closed = [], [], threading.Event()
+    monkeypatch.setattr(threading, "excepthook", errors.append)
+
+    class Loop(asyncio.SelectorEventLoop):
+        def call_soon_threadsafe(self, *args):
+            threads.append(threading.current_thread())
+            closed.wait(60)
+            return super().call_soon_threadsafe(*args)
+
+    async def abandon():
+        call = asyncio.create_task(BlockingCalls().run("mount", lambda: 7))
+        await until(lambda: threads)
+        call.cancel()
+
+    with asyncio.Runner(loop_factory=Loop) as runner:
+        runner.run(abandon())
+    closed.set()
+    threads[0].join()
+
+    assert errors == []
 
 
 @on_real_loop

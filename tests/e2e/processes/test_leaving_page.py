@@ -102,8 +102,7 @@ def test_each_credential_fails_or_is_listed_with_a_command_that_ends_it(tmp_path
             return json.loads(follow(command, variables).stdout)["remaining"]
 
         assert working() == (set(tokens), set(accounts))
-        leader = cluster.leader()
-        cluster.insist(leader, "PUT", "sys/step-down")
+        cluster.step_down(cluster.leader())
         cluster.wait_whole()
 
         left = remaining()

@@ -135,12 +135,12 @@ class Cluster:
         )
         return found
 
-    def step_down(self, node: Node) -> None:
+    def step_down(self, node: Node, through: Node | None = None) -> None:
         """Let any other node lead. If a process stalls during a step-down, the same node can win the election again."""
 
         def another_leads() -> bool:
             if self.leader() is node:
-                self.insist(node, "PUT", "sys/step-down")
+                self.insist(through or node, "PUT", "sys/step-down")
             return self.leader() is not node
 
         wait_until(another_leads, f"{node.name} has handed over")

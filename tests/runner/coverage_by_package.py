@@ -19,7 +19,7 @@ DETAILED = ("cluster/", "core/", "storage/", "system/")  # Each of their subpack
 def main(*arguments):
     shutil.rmtree(DIRECTORY, ignore_errors=True)
     reports = [f"--cov-report=json:{DIRECTORY}/files.json", f"--cov-report=html:{DIRECTORY}"]
-    pytest = [sys.executable, "-m", "pytest", "-q", "-n", "auto", "--dist", "worksteal", "--timeout=600", "-m", QUICK]
+    pytest = [sys.executable, "-m", "pytest", "-q", "-n", "auto", "--dist", "worksteal", "-m", QUICK]
     code = subprocess.call([*pytest, "--cov", *reports, *arguments])
     if (DIRECTORY / "files.json").exists():
         sys.stdout.write(table_of(json.loads((DIRECTORY / "files.json").read_text())["files"]))

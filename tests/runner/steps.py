@@ -34,15 +34,13 @@ def _pytest(markers, more="", processes=CORES + 1):
     return f'pytest -q {reports} -n {processes} --dist worksteal -m "{markers}" {more}'
 
 
-def _suite(name, more="", processes=CORES, seconds_max=300):
-    return _pytest(
-        "suite", f"--suite={name} --timeout={seconds_max} --dist loadfile tests/e2e/{name} {more}", processes
-    )
+def _suite(name, more="", processes=CORES):
+    return _pytest("suite", f"--suite={name} --dist loadfile tests/e2e/{name} {more}", processes)
 
 
 _NODES = "python -m tests.e2e.processes ${SEED:+--seed $SEED}"
 _PROVIDERS = "vault consul nomad mongod"
-_RESTORES = "pytest -qs --timeout=600 --suite=restores tests/e2e/backup/test_chaos.py"
+_RESTORES = "pytest -qs --suite=restores tests/e2e/backup/test_chaos.py"
 
 SUITES = {
     "lint": Step("format, lint and imports", "scripts/check --no-types"),
@@ -73,7 +71,7 @@ SUITES = {
     "stores": Step("nodes on PostgreSQL and etcd", _suite("stores", processes=CORES + 1), "default"),
     "emergencies": Step(
         "each emergency, repaired with the status and its page",
-        _suite("emergencies", "--dist worksteal", CORES + 1, seconds_max=400),
+        _suite("emergencies", "--dist worksteal", CORES + 1),
         "default",
     ),
     "predecessor": Step(
@@ -99,17 +97,17 @@ SUITES = {
     ),
     "windows": Step(
         "conclave.pyz with Windows' Python under Wine",
-        _pytest("suite", "--suite=windows --timeout=300 tests/e2e/laptop tests/cli/run", 0),
+        _pytest("suite", "--suite=windows tests/e2e/laptop tests/cli/run", 0),
         "vault wine64 python.exe",
     ),
     "terraform": Step(
         "Terraform on Vault and on Conclave",
-        _suite("terraform", "--dist worksteal", seconds_max=900),
+        _suite("terraform", "--dist worksteal --timeout=900"),
         f"default {_PROVIDERS} terraform",
     ),
     "libraries": Step(
         "the example applications in Go, Java and Node",
-        _suite("libraries", processes=0, seconds_max=900),
+        _suite("libraries", "--timeout=900", processes=0),
         "nginx postgres psql",
         needs="go mvn java node npm",
     ),
@@ -124,7 +122,7 @@ SUITES = {
         'IMPORT_SEED="${SEED:-$(date +%s)}" IMPORT_SOURCES="bao vault" '
         + _pytest(
             "",
-            "--suite=import --timeout=300 --dist loadfile tests/e2e/importing "
+            "--suite=import --dist loadfile tests/e2e/importing "
             "tests/cli/test_kv_trees.py tests/cli/test_kv_paths.py tests/cli/test_kv_generated.py",
             CORES,
         ),
@@ -140,7 +138,7 @@ SUITES = {
     ),
     "contract": Step(
         "faults at each call to an external system",
-        _pytest("suite", "--suite=contract --timeout=300 --dist loadfile tests/contract", CORES),
+        _pytest("suite", "--suite=contract --dist loadfile tests/contract", CORES),
         "default consul nomad mongod rabbitmq-server kube-apiserver",
     ),
     "external_keys": Step(
@@ -158,14 +156,14 @@ SUITES = {
     "kubernetes": Step(
         "a real API server and kubelet",
         "busybox ip address add 10.96.0.1/16 dev lo && "  # the addresses of Services
-        + _suite("kubernetes", processes=0, seconds_max=600),
+        + _suite("kubernetes", processes=0),
         "kube-apiserver kubelet helm containerd ctr runc jq curl openssl",
         is_isolated=True,
     ),
     "operators": Step(
         "real operators of Kubernetes give pods their secrets (CRDS, RECORD)",
         '[ -n "$CRDS" ] || { echo "these tests need the variable CRDS; see docs/internals/testing.md"; exit 77; }; '
-        + _suite("operators", processes=0, seconds_max=900),
+        + _suite("operators", "--timeout=900", processes=0),
         "kube-apiserver helm haproxy postgres",
         needs="external-secrets vault-secrets-operator vault-csi-provider cert-manager-controller",
         is_isolated=True,

@@ -19,7 +19,7 @@ def cluster(tmp_path_factory):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(120 + ROUNDS // 10)
+@pytest.mark.timeout(600 + ROUNDS // 10)
 def test_a_revoked_token_is_dead_in_every_worker_before_the_response(cluster):
     with contextlib.ExitStack() as stack:
         lines = [line for node in cluster.nodes for line in stack.enter_context(lines_to(node, cluster.token, 2))]

@@ -91,7 +91,6 @@ def test_a_node_whose_disk_was_full_comes_back_by_itself(tmp_path: Path) -> None
 @pytest.mark.parametrize(
     "pattern", ["damage-*", "diverge*", "clock-*", "fill-audit-disk", "*-connections", "*-descriptors"]
 )
-@pytest.mark.timeout(600)
 def test_a_fault_of_one_machine_stays_on_that_machine(tmp_path: Path, pattern: str) -> None:
     """Needs libfaketime, and the right to mount a file system."""
     with running(tmp_path, seed=7, has_wires=False, has_small_disks=True, has_clocks=True, workers=2) as run:

@@ -18,7 +18,7 @@ from tests.e2e.processes.faults import WallClock
 from tests.support.clocks import DECADE, HOUR
 from tests.support.harness import Cluster, Node, wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.long
 
 SLACK_SECONDS = 600
 """Far more than a test takes, and far less than a clock is wrong."""

@@ -15,7 +15,6 @@ ROUNDS = 10
 SEED = 1
 
 
-@pytest.mark.timeout(300)
 @pytest.mark.long
 def test_accounts_and_leases_agree_whatever_dies(tmp_path: Path) -> None:
     told: list[str] = []

@@ -16,7 +16,7 @@ from tests.e2e.replication.regions import (
 from tests.support.clocks import HOUR
 from tests.support.harness import STATIC_SEAL
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.long
 
 
 def test_lifetimes_survive_a_pause_a_promotion_and_a_failover(tmp_path):

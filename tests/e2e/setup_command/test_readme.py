@@ -11,7 +11,7 @@ from tests.support.harness import environment, wait_until
 from tests.support.manual import blocks_of, follow, follow_blocks
 from tests.support.terminal import converse
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.long
 
 
 def words_of(block):

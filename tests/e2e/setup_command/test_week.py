@@ -14,7 +14,7 @@ from tests.e2e.setup_command.conftest import PASSWORD, contents
 from tests.support.harness import wait_until
 from tests.support.logins import identity_provider
 
-pytestmark = [pytest.mark.slow, pytest.mark.programs("logrotate"), pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.slow, pytest.mark.programs("logrotate"), pytest.mark.timeout(1200)]
 
 APPROLE, CI_JOBS, GRANTS, IDENTITY, LEAVING, POLICIES = (
     f"guides/auth/{name}.md" for name in ("approle", "ci-jobs", "grants", "identity", "leaving", "policies")

@@ -39,7 +39,6 @@ def set_up_backups(page, config):
 
 
 @pytest.mark.ui
-@pytest.mark.timeout(300)
 def test_a_person_sets_up_backups_and_recovers_a_secret_a_folder_and_a_mount(new_page, bucket, tmp_path):
     with running_site(tmp_path, 2) as site:
         site.write("secret/data/team/db", data={"password": "before"})

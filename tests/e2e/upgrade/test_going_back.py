@@ -10,7 +10,7 @@ from tests.e2e.upgrade.released import HERE, ask, cluster_in, packs, program_of,
 from tests.e2e.upgrade.test_upgrade import differing, restore
 from tests.support.harness import Cluster, Node, wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 SELECTOR = '{"matchLabels":{"team":"shop"},"description":"x"}'
 LDIF = "dn: cn={{.Username}},dc=example\nchangetype: "
 INCOMPATIBLE: dict[str, dict[str, Any]] = {

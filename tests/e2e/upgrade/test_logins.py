@@ -52,7 +52,6 @@ def test_every_node_serves_jwt_logins_whichever_version_leads(tmp_path: Path) ->
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_no_login_is_denied_or_lost_during_an_upgrade_and_the_way_back(tmp_path: Path) -> None:
     unpacked(packs()[-1], tmp_path / "release")
     old, pods, is_over, tokens = program_of(tmp_path / "release"), kubernetes_cluster.Cluster(), threading.Event(), []

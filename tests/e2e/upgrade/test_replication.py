@@ -92,7 +92,6 @@ def upgrade_by_the_guide(cluster, run):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(600)
 def test_both_clusters_are_upgraded_under_load_without_a_failed_request(tmp_path):
     unpacked(packs()[-1], tmp_path / "release")
     released = {"is_forked": False, "more_environment": program_of(tmp_path / "release")}

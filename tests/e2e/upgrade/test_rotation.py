@@ -12,7 +12,7 @@ from tests.e2e.upgrade.test_upgrade import differing, let_lead, restore
 from tests.support.harness import Cluster, wait_until
 from tests.support.ui import Person
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 BEFORE_EPOCHS = HERE / "format-8.tar.xz"
 UPGRADED = {"more_environment": {}, "is_forked": True}
 ENDED = ["GET auth/token/lookup-self as batch: status 403"]

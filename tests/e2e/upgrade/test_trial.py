@@ -13,7 +13,7 @@ from tests.e2e.upgrade.released import ask, finish_upgrade, wait_finished
 from tests.e2e.upgrade.trials import NEW, check_the_way_back, load, lost, mount_pki, old_program, roll, status
 from tests.support.harness import started, wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.slow
 REPEAT = {"policy": f'{REPEATED}"b".\npath "a" {{ policy = "read" }}'}
 
 

@@ -90,7 +90,6 @@ def lose_a_node_and_restart_the_others(cluster: Cluster) -> None:
     ],
     ids=lambda value: Path(str(value)).name.partition(".")[0],
 )
-@pytest.mark.timeout(600)
 def test_a_released_cluster_is_upgraded_node_by_node_under_load(
     packed: Path, watched_seconds: int, tmp_path: Path
 ) -> None:

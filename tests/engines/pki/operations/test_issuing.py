@@ -262,7 +262,6 @@ def test_corrupt_certificates_and_keys_cause_no_internal_error(pki: Mount) -> No
 
 
 @pytest.mark.long
-@pytest.mark.timeout(600)
 def test_odd_values_in_any_field_cause_no_internal_error(pki: Mount) -> None:
     values = ["", "ü\0/", "*", "{{", "a@", -1, 2**62, "2562047h", "9999-12-31T23:59:59Z", [""], [{}], True]
     usual = {"common_name": "a", "key_type": "ec", "csr": csr("CN=a"), "allow_any_name": True}

@@ -12,7 +12,7 @@ from google.protobuf.struct_pb2 import Struct
 from websockets.asyncio.client import connect
 from websockets.exceptions import ConnectionClosed, InvalidStatus
 
-from conclave.api import listener, streaming
+from conclave.api import streaming
 from conclave.api.listener import Listeners, ListenerSettings
 from conclave.cli.command import Call
 from conclave.cli.commands.events import subscribe
@@ -156,7 +156,10 @@ async def test_an_old_client_gets_events_without_chunks():
 
 @on_real_loop
 async def test_a_client_that_reads_nothing_is_disconnected(monkeypatch):
-    monkeypatch.setattr(listener, "SWEEP_SECONDS", 0.001)
+    def is_gone_after_a_sweep():
+        fake.listeners._listeners[0].sweep()
+        return subscribers(fake) == 0
+
     monkeypatch.setattr(streaming, "SEND_BUFFER_BYTES", 1024)
     async with served() as fake:
         with socket.socket() as deaf:
@@ -168,7 +171,7 @@ async def test_a_client_that_reads_nothing_is_disconnected(monkeypatch):
 
             await put(fake, *["a" * 200] * 120)
 
-            await until(lambda: subscribers(fake) == 0)
+            await until(is_gone_after_a_sweep)
 
 
 @on_real_loop

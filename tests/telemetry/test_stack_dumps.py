@@ -5,7 +5,7 @@ import sys
 import threading
 
 from conclave.telemetry.stack_dumps import log_stacks, stacks
-from tests.support.fakes import on_loop, on_real_loop
+from tests.support.fakes import on_loop, on_real_loop, until
 
 SECRET = "hvs.this-must-not-be-shown"
 
@@ -37,8 +37,9 @@ async def test_equal_tasks_are_shown_once_down_to_where_they_wait_and_without_va
 @on_real_loop
 async def test_every_thread_is_shown_by_its_name() -> None:
     end = threading.Event()
-    thread = threading.Thread(target=end.wait, name="waits")
+    thread = threading.Thread(target=end.wait, name="waits", daemon=True)
     thread.start()
+    await until(lambda: sys._current_frames()[thread.ident].f_code.co_qualname == "Condition.wait")
 
     shown = {who: [function for _, _, function in stack] for who, stack in stacks(sys._getframe())}
     end.set()

@@ -162,13 +162,13 @@ class Run:
         sent, result = time.time(), node.request(*request)
         if result == REJECTION or result[0] in UNAVAILABLE:
             return 503, None
-        self._served.append((cluster, sent, time.time()))  # A stale primary may also fail a check-and-set.
+        self._served.append((cluster, sent, time.time(), result[0]))  # A stale primary may also fail a check-and-set.
         return result
 
     def _check_periods(self):
-        for cluster, sent, acknowledged in self._served:
+        for cluster, sent, acknowledged, code in self._served:
             is_allowed = any(began <= acknowledged and sent <= ended for began, ended in self._periods[cluster])
-            assert is_allowed, f"{cluster.directory.name} served a write while the other cluster was the primary"
+            assert is_allowed, f"{cluster.directory.name} served a write with {code} while the other was the primary"
 
     def _check(self, timelines, earliest):
         write(self.primary, "cubbyhole/settled", at=earliest)  # This decides all writes with an unknown outcome.

@@ -14,6 +14,7 @@ from tests.e2e.setup_command.conftest import PASSWORD, contents
 from tests.support.harness import wait_until
 from tests.support.logins import identity_provider
 
+# On shared cores, this test takes up to seven minutes.
 pytestmark = [pytest.mark.slow, pytest.mark.programs("logrotate"), pytest.mark.timeout(1200)]
 
 APPROLE, CI_JOBS, GRANTS, IDENTITY, LEAVING, POLICIES = (

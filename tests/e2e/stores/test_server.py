@@ -239,7 +239,7 @@ def test_operators_see_the_nodes_and_no_votes(tmp_path, block):
             assert not [link for link in links_of(person.get("")) if "raft/join" in link]
         site.stop()
         site.start(kv_version=1)
-        node, old = site.standbys()[0], site.leader()
+        node = site.standbys()[0]
         wait_until(lambda: len(site.get(node, "sys/ha-status")["nodes"]) == 3, "all are listed")
 
         for method, path in [("PUT", "join"), ("PUT", "remove-peer"), ("GET", "autopilot/state"), ("PUT", "demote")]:
@@ -255,4 +255,4 @@ def test_operators_see_the_nodes_and_no_votes(tmp_path, block):
             person.sign_in(site.token)
             wait_until(lambda: "2 may fail without an outage" in text_of(person.get("sys/cluster")), "all are healthy")
             assert not {"Voter", "Remove"} & set(text_of(person.get("sys/cluster")).split())
-        site.step_down(old, through=node)
+        site.step_down(site.leader(), through=site.standbys()[0])

@@ -136,11 +136,16 @@ class Cluster:
         return found
 
     def step_down(self, node: Node, through: Node | None = None) -> None:
-        """Let any other node lead. If a process stalls during a step-down, the same node can win the election again."""
+        """Let any other node lead; `through` is a standby that gets the request instead of the node.
+
+        If a process stalls during a step-down, the same node can win the election again. On a store, a standby
+        redirects until it has connected to the leader.
+        """
 
         def another_leads() -> bool:
             if self.leader() is node:
-                self.insist(through or node, "PUT", "sys/step-down")
+                status, response = (through or node).request("PUT", "sys/step-down", token=self.token)
+                assert status in (0, 204, 307, 503), f"a step-down got the status {status}: {response}"
             return self.leader() is not node
 
         wait_until(another_leads, f"{node.name} has handed over")

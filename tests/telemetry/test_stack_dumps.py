@@ -39,7 +39,7 @@ async def test_every_thread_is_shown_by_its_name() -> None:
     end = threading.Event()
     thread = threading.Thread(target=end.wait, name="waits", daemon=True)
     thread.start()
-    await until(lambda: sys._current_frames()[thread.ident].f_code.co_qualname == "Condition.wait")
+    await until(lambda: sys._current_frames()[thread.ident or 0].f_code.co_qualname == "Condition.wait")
 
     shown = {who: [function for _, _, function in stack] for who, stack in stacks(sys._getframe())}
     end.set()

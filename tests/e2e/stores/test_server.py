@@ -255,4 +255,5 @@ def test_operators_see_the_nodes_and_no_votes(tmp_path, block):
             person.sign_in(site.token)
             wait_until(lambda: "2 may fail without an outage" in text_of(person.get("sys/cluster")), "all are healthy")
             assert not {"Voter", "Remove"} & set(text_of(person.get("sys/cluster")).split())
+        site.insist(node, "PUT", "sys/step-down", {"leader": "another"})  # It is forwarded, and changes nothing.
         site.step_down(site.leader(), through=site.standbys()[0])

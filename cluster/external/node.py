@@ -209,7 +209,8 @@ class ExternalNode(ClusterNode):
         is_connected = needs_none or self._links.reaches(leader)
         self._redirects.observe(now, self.term, is_connected=is_connected)
         before, address = self.health.message(Check.LEADER_CONNECTION), self.redirect_address
-        self._leader_watch.observe(now, is_connected=is_connected, finding=REDIRECTS if address else "")
+        finding = REDIRECTS if address and self._redirects.has_had_time_to_connect(now) else ""
+        self._leader_watch.observe(now, is_connected=is_connected, finding=finding)
         if (message := self.health.message(Check.LEADER_CONNECTION)) not in ("", before):
             dialled = self._roster.addresses().get(leader, "")
             log.warning(message, extra={"leader_api_address": address, "leader_cluster_address": dialled})

@@ -28,14 +28,19 @@ class Redirects:
         self._address_of = address_of
         self._missing_since: float | None = None
         self._newest_term = 0
+        self._term_since = 0.0
         self._target = (0, "")  # Nodes with the same cluster address overwrite each other's registration.
 
     def observe(self, now: float, term: int, *, is_connected: bool) -> None:
         """Note the current term, and the state of the connection."""
         if term > self._newest_term:
-            self._newest_term, self._target = term, (0, "")
+            self._newest_term, self._term_since, self._target = term, now, (0, "")
         if is_connected or self._missing_since is None:
             self._missing_since = None if is_connected else now
+
+    def has_had_time_to_connect(self, now: float) -> bool:
+        """Tell whether the term is old enough. Before that, a redirect after a slow failover is no fault."""
+        return now - self._term_since >= self._timing.round_seconds
 
     def address(self, now: float, leader: int, alive_at: float, own_address: str) -> str:
         """Return where clients go, given the leader's last sign of life; empty if they are not redirected."""

@@ -56,6 +56,23 @@ async def test_a_failover_redirects_nobody(has_history):
     assert await asyncio.gather(*map(addresses_of, others)) == [{""}, {""}]
 
 
+@on_loop
+async def test_after_a_slow_failover_a_standby_redirects_at_once_and_reports_it_later(caplog):
+    cluster = StoreCluster()
+    leader, successor, standby = await cluster.found(3)
+    successor.node._replica.resign(10)  # Both have just stepped down, and hold off.
+    standby.node._replica.resign(60)
+    cluster.kill(leader)
+    cluster.network.isolate(standby.raft_id)
+
+    await until(lambda: standby.node.redirect_address == f"http://{successor.name}")
+    standby.node.authority_changed()  # This starts a round of housekeeping.
+    await asyncio.sleep(TIMING.round_seconds / 2)
+
+    assert REDIRECTS not in caplog.messages
+    await until(lambda: standby.node.health.message(Check.LEADER_CONNECTION) == REDIRECTS)
+
+
 @pytest.mark.parametrize(("own", "expected"), [("http://other", "http://n21001"), ("http://n21001", "")])
 @on_loop
 async def test_nodes_with_one_cluster_address_redirect_unless_that_would_loop(own, expected):

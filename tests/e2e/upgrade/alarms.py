@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
+from conclave.cluster.external.redirects import REDIRECTS
 from conclave.cluster.health import Check
 from tests.support.harness import Node, wait_until
 
@@ -45,5 +46,6 @@ def _reported(node: Node, tolerated: str = "") -> str:
     status, body = node.request("GET", "sys/health", seconds_max=2)
     health = body or {}
     conditions = [each for each in health.get("conditions", ()) if each["name"] != tolerated]
-    is_alarm = status == 474 or health.get("fault") or conditions
+    is_excused = tolerated and health.get("fault") == REDIRECTS  # Released nodes report it right after a slow failover.
+    is_alarm = conditions or (not is_excused and (status == 474 or health.get("fault")))
     return f"{node.name}: {status} {health.get('fault')} {conditions}" if is_alarm else ""

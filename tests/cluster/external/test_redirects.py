@@ -57,10 +57,10 @@ async def test_a_failover_redirects_nobody(has_history):
 
 
 @on_loop
-async def test_after_a_slow_failover_a_standby_redirects_at_once_and_reports_it_later(caplog):
+async def test_after_a_slow_failover_a_standby_redirects_at_once_and_reports_it_later():
     cluster = StoreCluster()
     leader, successor, standby = await cluster.found(3)
-    successor.node._replica.resign(10)  # Both have just stepped down, and hold off.
+    successor.node._replica.resign(2)  # Both have just stepped down, and hold off.
     standby.node._replica.resign(60)
     cluster.kill(leader)
     cluster.network.isolate(standby.raft_id)
@@ -69,7 +69,7 @@ async def test_after_a_slow_failover_a_standby_redirects_at_once_and_reports_it_
     standby.node.authority_changed()  # This starts a round of housekeeping.
     await asyncio.sleep(TIMING.round_seconds / 2)
 
-    assert REDIRECTS not in caplog.messages
+    assert standby.node.health.conditions == ()
     await until(lambda: standby.node.health.message(Check.LEADER_CONNECTION) == REDIRECTS)
 
 

@@ -46,6 +46,6 @@ def _reported(node: Node, tolerated: str = "") -> str:
     status, body = node.request("GET", "sys/health", seconds_max=2)
     health = body or {}
     conditions = [each for each in health.get("conditions", ()) if each["name"] != tolerated]
-    is_excused = tolerated and health.get("fault") == REDIRECTS  # Released nodes report it right after a slow failover.
+    is_excused = tolerated and health.get("fault") == REDIRECTS  # A standby may be slow to connect after a failover.
     is_alarm = conditions or (not is_excused and (status == 474 or health.get("fault")))
     return f"{node.name}: {status} {health.get('fault')} {conditions}" if is_alarm else ""

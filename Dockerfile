@@ -1,7 +1,7 @@
 # Conclave's server, agent, injector and command line. The image runs as any user, also with a read-only root, and has the
 # commands and directories that manifests for Vault and OpenBao expect.
 #   docker build -t conclave --build-arg CONCLAVE_REVISION="$(git log -1 --format='%H %ct')" .
-#   docker buildx build --platform linux/amd64,linux/arm64 -t REGISTRY/conclave:0.6.0 --push .
+#   docker buildx build --platform linux/amd64,linux/arm64 -t REGISTRY/conclave:0.7.0.dev0 --push .
 #   docker run --rm -p 127.0.0.1:8200:8200 conclave server -dev -dev-listen-address=0.0.0.0:8200
 # Any Debian image with Python 3.11 or newer and pip will do. bench/interpreters.py compares the versions.
 ARG BASE=python:3.15-slim

@@ -26,7 +26,7 @@ from conclave import _moved
 
 sys.meta_path.insert(0, _moved.Finder())
 
-__version__ = "0.6.0"
+__version__ = "0.7.0.dev0"
 
 BUILD_DATE = "2027-01-08T00:00:00Z"
 """The date of this version, for builds without a known commit (`revision.py`)."""

@@ -18,6 +18,8 @@ TESTS = (
     "e2e/processes/test_quickstart.py",
     "e2e/processes/test_example_plugin.py",
     "e2e/processes/test_application_fixture.py",
+    "e2e/processes/test_auditor_policy.py",
+    "e2e/processes/test_grants_page.py",
     "e2e/processes/test_auto_unseal_page.py",
     "e2e/processes/test_databases_page.py",
     "e2e/processes/test_first_application.py::test_the_files_of_the_guide_read_the_secret",
@@ -47,12 +49,7 @@ TESTS = (
     "e2e/emergencies/test_work.py",
 )
 """Below the release's tests/. After a release, add its new tests of pages."""
-CORRECTED = (
-    # `status -cluster` printed a next command that failed.
-    "test_key_shares_let_an_administrator_back_in",
-    "test_a_lost_node_is_replaced",
-    "test_a_crashed_leader_on_a_store_is_missed_until_it_returns",
-)
+CORRECTED: tuple[str, ...] = ()
 """These tests expect a wrong result of the old client, so they run only with it. The changelog names each correction."""
 SUITES = [f"--suite={name}" for name in ("emergencies", "events", "external_keys", "stores")]
 

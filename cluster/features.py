@@ -9,16 +9,14 @@ capabilities.
 from enum import Enum, unique
 from typing import Final
 
-PROTOCOL: Final = 9
-"""This program's protocol version. Raise it with the first new feature after a release.
+PROTOCOL: Final = 10
+"""This program's protocol version. The last release, 0.6.0, has 9."""
+PROTOCOL_MIN: Final = 9
+"""The lowest cluster version: this program writes nothing in an older form, and talks to no older program.
 
-0   commit 29b59de (0.1.0)
-3   commit c90a1c8; 1, 2 and 4 were never released
-5   commit 98a0df56 (0.2.0)
-6   commit 955d98d3 (0.3.0)
-7   commit afa8ed49 (0.4.0)
-8   commit 1c2238c6 (0.5.0)
+Older data opens. A node raises its version to this one at once, so that the program which wrote it cannot open it again.
 """
+TOO_OLD: Final = "ignoring a node with a release before 0.6.0; stop all nodes, and start them with this version"
 ONCE_UPGRADED: Final = "once every node of the cluster is upgraded, and `conclave operator upgrade finish` has run"
 """The end of a message about a feature that waits."""
 

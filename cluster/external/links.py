@@ -17,6 +17,7 @@ from conclave.cluster.external import records
 from conclave.cluster.external.records import Batch, Head
 from conclave.cluster.external.replica import Observer, StoreReplica
 from conclave.cluster.external.roster import Roster
+from conclave.cluster.features import PROTOCOL_MIN, TOO_OLD
 from conclave.cluster.membership.join import check_address
 from conclave.cluster.node.dispatch import Handler
 from conclave.cluster.replica import NodeState
@@ -112,11 +113,13 @@ class Links(Receiver, Observer):
 
     def reaches(self, peer: int) -> bool:
         """Tell whether requests can be sent to a node. A connection outlasts a silent network for a while."""
+        if self._roster.is_outdated(peer):
+            return False
         return self._roster.hears(peer) and self._transport.is_connected(peer, Channel.BULK)
 
     async def call(self, peer: int, term: int, service: Service, body: bytes, timeout_seconds: float) -> bytes:
         """Call a service of another node; raises as `Peers.call_leader`."""
-        if peer in (0, self._raft_id):
+        if peer in (0, self._raft_id) or self._roster.is_outdated(peer):
             raise NotLeader("no other node is known for this request")
         return await self._rpcs.call(peer, term, service, body, timeout_seconds=timeout_seconds)
 
@@ -127,7 +130,8 @@ class Links(Receiver, Observer):
         if self._connected:
             frame = Committed(records.encode(head), records.encode(batch))
             for peer in self._connected:
-                self._transport.send(peer, Channel.BULK, frame)
+                if not self._roster.is_outdated(peer):
+                    self._transport.send(peer, Channel.BULK, frame)
 
     @override
     def leader_changed(self, leader: int) -> None:
@@ -147,6 +151,8 @@ class Links(Receiver, Observer):
     @override
     def frame_received(self, peer: int, frame: Frame, reply: Reply) -> None:
         self._roster.heard(peer)
+        if self._roster.is_outdated(peer):
+            return
         match frame:
             case Committed():
                 self.replica.batch_received(records.decode(frame.head, Head), records.decode(frame.batch, Batch))
@@ -159,6 +165,8 @@ class Links(Receiver, Observer):
             case ForwardReply():
                 self._rpcs.response_received(peer, frame)
             case Announce():
+                if frame.protocol < PROTOCOL_MIN:
+                    log.error(TOO_OLD, extra={"node_id": frame.node_id, "version": frame.version})
                 if self._roster.announced(peer, frame):
                     self.dial()
                 if self._clocks.heard(frame.cluster_address, frame.clock):

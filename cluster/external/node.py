@@ -25,7 +25,7 @@ from conclave.cluster.external.replica import StoreReplica
 from conclave.cluster.external.roster import Roster
 from conclave.cluster.external.stores.store import Store
 from conclave.cluster.external.timing import StoreTiming
-from conclave.cluster.features import PROTOCOL
+from conclave.cluster.features import PROTOCOL, PROTOCOL_MIN
 from conclave.cluster.health import Check, Health, LeaderWatch, Severity
 from conclave.cluster.membership.authority import Authority
 from conclave.cluster.membership.records import RECORD_VERSION, Identity
@@ -415,7 +415,8 @@ class ExternalNode(ClusterNode):
 
     @override
     def cluster_version(self) -> int:
-        return PROTOCOL if self._replica.head is None else self._replica.head.version
+        head = self._replica.head
+        return PROTOCOL if head is None else max(head.version, PROTOCOL_MIN)
 
     @override
     async def finish_upgrade(self) -> None:

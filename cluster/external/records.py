@@ -15,6 +15,7 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec import Struct, structs
 
+from conclave.cluster.features import PROTOCOL_MIN
 from conclave.cluster.transport.frames import Announce
 from conclave.storage.checksums import checksum
 from conclave.storage.errors import Corrupt, UnsupportedFormat
@@ -107,9 +108,11 @@ class Head(Struct, array_like=True, frozen=True):
         return self.term.leader if self.is_led else 0
 
     def claimed_by(self, leader: int) -> "Head":
-        """Return the head of a new term, before its first entry."""
+        """Return the head of a new term, before its first entry. Programs below `PROTOCOL_MIN` do not follow it."""
         term = Term(self.term.number + 1, leader, self.index + 1)
-        return structs.replace(self, terms=(*self.terms, term)[-TERMS_MAX:], is_led=True, is_renewable=False)
+        terms = (*self.terms, term)[-TERMS_MAX:]
+        version = max(self.version, PROTOCOL_MIN)
+        return structs.replace(self, version=version, terms=terms, is_led=True, is_renewable=False)
 
     def challenged(self) -> "Head":
         """Return the head that a challenge leaves. It is the same for each challenger, so the leader need not read it."""

@@ -18,6 +18,7 @@ from conclave.cluster.external.log import StoredLog
 from conclave.cluster.external.records import Registration
 from conclave.cluster.external.stores.store import Change
 from conclave.cluster.external.timing import StoreTiming
+from conclave.cluster.features import PROTOCOL_MIN
 from conclave.cluster.membership.authority import Authority
 from conclave.cluster.replica import Peer
 from conclave.cluster.succession import Rank, rank_of
@@ -68,6 +69,11 @@ class Roster:
         is_new, known.announce, known.is_authentic = not known.is_authentic, announce, True
         self.heard(raft_id)
         return is_new
+
+    def is_outdated(self, raft_id: int) -> bool:
+        """Tell whether a node has announced a program that this one does not talk to."""
+        known = self._known.get(raft_id)
+        return known is not None and known.is_authentic and known.announce.protocol < PROTOCOL_MIN
 
     def heard(self, raft_id: int) -> None:
         """Note a frame of a node."""

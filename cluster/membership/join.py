@@ -7,7 +7,7 @@ identities. Each rejection says what to do, and changes nothing.
 from enum import Enum
 
 from conclave.cluster.errors import JoinRejected
-from conclave.cluster.membership.records import INCARNATION_BYTES, RECORD_VERSION, Member, MembershipRecord
+from conclave.cluster.membership.records import INCARNATION_BYTES, Member, MembershipRecord
 
 NODE_ID_LENGTH_MAX = 255
 
@@ -34,7 +34,7 @@ def decide_join(
         node_id: the name chosen by the new node.
         cluster_address: where peers reach the new node, "host:port".
         incarnation: of its data directory.
-        protocol: of its program; 0 for release 0.1.0.
+        protocol: of its program.
         has_taken_part: whether the member of that name has ever acknowledged an entry. Then it had received its ticket, and a
             directory without it is an older copy, which must not use the old identity.
 
@@ -44,7 +44,7 @@ def decide_join(
     Raises:
         JoinRejected: the node may not join.
     """
-    if max(protocol, RECORD_VERSION) < record.version:
+    if protocol < record.cluster_version:
         raise JoinRejected("this node has an older version than the cluster; upgrade it, then join again")
     if not 0 < len(node_id) <= NODE_ID_LENGTH_MAX:
         raise JoinRejected(f"a node id has 1 to {NODE_ID_LENGTH_MAX} characters")

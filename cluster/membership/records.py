@@ -16,6 +16,9 @@ When an upgrade is finished, an entry raises the version of the membership recor
 Older programs reject such a record, so they cannot serve data that they would misread. The state is flushed later than
 the log, so a node raises the version of its identity's `seed` before it writes that entry. Every release checks the seed
 before it takes part, and names the cause; it would report another `Identity.version` as a bug.
+
+A version below `features.PROTOCOL_MIN` waits for no member: a node raises its seed before it takes part, and a leader raises
+the record before its first write.
 """
 
 from collections.abc import Sequence
@@ -24,7 +27,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct, structs
 
-from conclave.cluster.features import PROTOCOL
+from conclave.cluster.features import PROTOCOL, PROTOCOL_MIN
 from conclave.cluster.raft import ConfChange, ConfChangeKind, ConfChangeV2, ConfState
 
 RECORD_VERSION: Final = 1
@@ -61,6 +64,11 @@ class MembershipRecord(Struct, array_like=True, frozen=True):
     conf_state: ConfState = ConfState()
     members: tuple[Member, ...] = ()
     removed: tuple[int, ...] = ()
+
+    @property
+    def cluster_version(self) -> int:
+        """The lowest protocol that a member may run."""
+        return max(self.version, PROTOCOL_MIN)
 
     def member(self, raft_id: int) -> Member | None:
         return next((member for member in self.members if member.raft_id == raft_id), None)
@@ -138,6 +146,14 @@ def decode_identity(stored: bytes) -> Identity:
     if identity.version != RECORD_VERSION:
         raise ValueError(f"identity version {identity.version} is not {RECORD_VERSION}; a newer version wrote it")
     return identity
+
+
+def with_seed_version(identity: Identity, version: int) -> Identity:
+    """Return the identity with a seed that programs below this protocol version reject."""
+    seed = decode_record(identity.seed)
+    if seed.version >= version:
+        return identity
+    return structs.replace(identity, seed=encode_record(structs.replace(seed, version=version)))
 
 
 def change_for(kind: ConfChangeKind, member: Member, *, version: int = 0) -> ConfChangeV2:

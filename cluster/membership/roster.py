@@ -10,7 +10,7 @@ from typing import Final
 from conclave.cluster.announcing import conditions_of
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.membership.autopilot import Observation, is_healthy
-from conclave.cluster.membership.records import RECORD_VERSION, Member, MembershipRecord
+from conclave.cluster.membership.records import Member, MembershipRecord
 from conclave.cluster.replica import AutopilotRules, Peer, SnapshotStatus
 from conclave.cluster.succession import Rank, rank_of
 from conclave.cluster.transport.frames import Announce
@@ -256,13 +256,13 @@ class Roster:
 
     def cluster_version(self) -> int:
         """Return the recorded version. No member can lower it."""
-        return self.record.version
+        return self.record.cluster_version
 
     def is_outdated(self, raft_id: int) -> bool:
         """Tell whether a member has announced a program that would misread the cluster's data."""
         known = self._known.get(raft_id)
         said = None if known is None else known.announce
-        return said is not None and max(said.protocol, RECORD_VERSION) < self.record.version
+        return said is not None and said.protocol < self.record.cluster_version
 
     def unrecorded_version(self, now: float) -> int:
         """Return the version that all members run, if the record has an earlier one; otherwise 0."""

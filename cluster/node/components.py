@@ -20,7 +20,7 @@ from msgspec import structs
 from typing_extensions import override
 
 from conclave.cluster.clocks import Clocks
-from conclave.cluster.errors import ClusterError, DiskFailed, NotAlone
+from conclave.cluster.errors import DiskFailed, NotAlone
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.health import Health, LeaderWatch
 from conclave.cluster.membership.authority import Authority, Issued
@@ -29,8 +29,8 @@ from conclave.cluster.membership.records import (
     MembershipRecord,
     decode_record,
     encode_identity,
-    encode_record,
     version_of,
+    with_seed_version,
 )
 from conclave.cluster.membership.renewal import Renewal
 from conclave.cluster.membership.roster import Roster
@@ -57,7 +57,6 @@ from conclave.storage.wal.store import LogStore
 
 log = logging.getLogger(__name__)
 
-UPGRADE_SECONDS_MAX: Final = 5.0
 SOURCE_LOST_SECONDS_MAX: Final = 1.0
 """How long the sender of a snapshot may be disconnected before the receiver gives up."""
 
@@ -226,11 +225,6 @@ class Components(Observer):
         self.housekeeping.start()
         self._repair_task = asyncio.get_running_loop().create_task(self._repair.run(), name="repair")
         self.driver.schedule()
-        if self.driver.is_only_voter:  # Its start ends its upgrade, so its first request has the new features.
-            with contextlib.suppress(ClusterError):  # A halted node keeps running, to report its fault.
-                await self.driver.watch.until(
-                    lambda: not self.roster.unrecorded_version(self._clock()), timeout_seconds=UPGRADE_SECONDS_MAX
-                )
 
     async def stop(self) -> None:
         """Stop taking part. This does not hand over leadership; call `Members.step_down` before."""
@@ -289,10 +283,9 @@ class Components(Observer):
         """
         if (version := version_of(change)) > PROTOCOL:
             raise UnsupportedFormat(OUTDATED_TEXT)
-        if version > self._seed.version:
-            self._seed = structs.replace(self._seed, version=version)
-            self.identity = structs.replace(self.identity, seed=encode_record(self._seed))
-            self._writer.submit(SaveIdentity(encode_identity(self.identity)), lambda: None)
+        if (raised := with_seed_version(self.identity, version)) != self.identity:
+            self.identity = raised
+            self._writer.submit(SaveIdentity(encode_identity(raised)), lambda: None)
 
     @override
     def membership_changed(self, record: MembershipRecord) -> None:

@@ -25,6 +25,7 @@ from typing_extensions import override
 
 from conclave.cluster.clocks import Clocks
 from conclave.cluster.errors import JoinRejected, NotLeader, SignedAddressRejected
+from conclave.cluster.features import PROTOCOL_MIN, TOO_OLD
 from conclave.cluster.health import Check, Health
 from conclave.cluster.membership.join import check_address
 from conclave.cluster.membership.records import Member, MembershipRecord
@@ -138,6 +139,8 @@ class Links(Receiver):
 
     def send(self, peer: int, channel: Channel, frame: Frame) -> bool:
         """Send a frame; return False if it was dropped."""
+        if self._roster.is_outdated(peer):
+            return False
         if self._transport.send(peer, channel, frame):
             return True
         back = self._back.get(peer) if channel is Channel.CONTROL else None
@@ -282,11 +285,19 @@ class Links(Receiver):
             self._back.pop(peer, None)
             self._transport.reject(peer, Rejection.OLDER_COPY, OLDER_COPY_TEXT)
         elif self._roster.is_outdated(peer):
-            if not was_outdated:
-                log.error("refusing a member with an older version than the cluster", extra={"node_id": member.node_id})
-            self._transport.reject(peer, Rejection.OLDER_COPY, OUTDATED_TEXT)  # Older programs halt on this rejection.
+            self._refuse_outdated(peer, announce, is_known=was_outdated)
         elif self._roster.address_of(member) != before:
             self._dial_members()
+
+    def _refuse_outdated(self, peer: int, announce: Announce, *, is_known: bool) -> None:
+        if announce.protocol < PROTOCOL_MIN:
+            # It gets no rejection, on which it would halt: it may belong to an older majority that still serves.
+            if not is_known:
+                log.error(TOO_OLD, extra={"node_id": announce.node_id, "version": announce.version})
+            return
+        if not is_known:
+            log.error("refusing a member with an older version than the cluster", extra={"node_id": announce.node_id})
+        self._transport.reject(peer, Rejection.OLDER_COPY, OUTDATED_TEXT)
 
     @override
     def peer_connected(self, peer: int, channel: Channel) -> None:
@@ -340,7 +351,7 @@ class Links(Receiver):
     async def call_leader(self, service: Service, body: bytes, *, timeout_seconds: float) -> bytes:
         """Call a service of the leader; raises as `replica.Peers.call_leader`."""
         leader = self._driver.leader
-        if leader in {0, self._raft_id}:
+        if leader in {0, self._raft_id} or self._roster.is_outdated(leader):
             raise NotLeader("no other node is known to lead")
         return await self._rpcs.call(leader, self._driver.term, service, body, timeout_seconds=timeout_seconds)
 
@@ -348,7 +359,12 @@ class Links(Receiver):
         """Call a member; raises as `replica.Peers.call_member`."""
         member = self._driver.record.named(node_id)
         peer = self._roster.peer(member.raft_id, 0, self._clock()) if member is not None else None
-        if peer is None or peer.raft_id == self._raft_id or not peer.protocol:
+        if (
+            peer is None
+            or peer.raft_id == self._raft_id
+            or peer.protocol is None
+            or self._roster.is_outdated(peer.raft_id)
+        ):
             raise NotLeader("the node is not another member that serves requests")
         return await self._rpcs.call(
             peer.raft_id, self._driver.term, Service.MEMBER, body, timeout_seconds=timeout_seconds

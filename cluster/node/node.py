@@ -34,7 +34,7 @@ from conclave.cluster.errors import (
     NotLeader,
     WrongDirectory,
 )
-from conclave.cluster.features import PROTOCOL
+from conclave.cluster.features import PROTOCOL, PROTOCOL_MIN
 from conclave.cluster.health import Check, Health
 from conclave.cluster.membership.authority import Authority
 from conclave.cluster.membership.records import (
@@ -47,6 +47,7 @@ from conclave.cluster.membership.records import (
     decode_identity,
     encode_identity,
     encode_record,
+    with_seed_version,
 )
 from conclave.cluster.node.components import Components
 from conclave.cluster.node.dispatch import Handler
@@ -225,6 +226,10 @@ class Node(ClusterNode):
             log.info("finishing the installation of a snapshot")
             await self._write(job)
             identity = decode_identity(self._log.get_identity())
+        if identity.raft_id and (raised := with_seed_version(identity, PROTOCOL_MIN)) != identity:
+            log.warning("an older release wrote this data directory, and can no longer open it")
+            identity = raised
+            await self._write(SaveIdentity(encode_identity(identity)))
         return structs.replace(identity, node_id=self._node_id)
 
     async def _take_part(self, identity: Identity, transport: Transport | None = None) -> None:
@@ -490,6 +495,7 @@ class Node(ClusterNode):
             private_key_pem=private_key_pem,
             seed=ticket.membership,
         )
+        identity = with_seed_version(identity, PROTOCOL_MIN)
         try:
             transport = self._listening(identity)
         except ssl.SSLError as error:

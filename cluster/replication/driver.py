@@ -29,14 +29,16 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol
 
 from conclave.cluster.errors import NoQuorum, NotLeader
+from conclave.cluster.features import PROTOCOL_MIN
 from conclave.cluster.health import Check, Health
-from conclave.cluster.membership.records import MembershipRecord
+from conclave.cluster.membership.records import MembershipRecord, change_for
 from conclave.cluster.raft import (
     NO_NODE,
     AppendJob,
     ApplyJob,
     BecameFollower,
     BecameLeader,
+    ConfChangeKind,
     ConfChangeV2,
     CorruptLog,
     Message,
@@ -637,7 +639,17 @@ class Driver:
             and self.applied.term == raft.term
             and self.applied.index == raft.last_index
         ):
-            self._change_node_state(NodeState.LEADER)
+            if self.record.version < PROTOCOL_MIN:
+                self._record_lowest_version()
+            else:
+                self._change_node_state(NodeState.LEADER)
+
+    def _record_lowest_version(self) -> None:
+        """Shut out older programs before the first write. This node leads once that entry is applied."""
+        own = self.record.member(self._raft_id)
+        assert own is not None, "only a member is elected"
+        self._raft.propose_conf_change(change_for(ConfChangeKind.UPDATE, own, version=PROTOCOL_MIN))
+        self.schedule()
 
     def _change_node_state(self, node_state: NodeState) -> None:
         self.node_state, self._node_state_term = node_state, self._raft.term

@@ -116,7 +116,7 @@ def test_an_archive_and_a_secondary_lose_no_write_in_an_upgrade_a_rollback_and_a
     assert lost(west.nodes[0], written) == []
 
 
-def test_a_grant_survives_a_rollback_and_a_nested_one_waits_for_the_finish(release, new_box):  # noqa: F811  # a fixture
+def test_nested_grants_survive_a_rollback(release, new_box):  # noqa: F811  # a fixture
     old, box = {"PYTHONPATH": str(release)}, new_box()
     use(box, old)
     box.found()
@@ -134,8 +134,7 @@ def test_a_grant_survives_a_rollback_and_a_nested_one_waits_for_the_finish(relea
         write("sys/access/add-member", group="staff", name=name, create=True)
         tokens.append(write(f"auth/people/login/{name}", password="long enough")[1]["auth"]["client_token"])
     write("sys/access/grant", group="staff", level="write", path="team/shop/")
-    nested = {"name": "ann", "level": "read", "path": "team/shop/prod/"}
-    assert "upgrade finish" in str(write("sys/access/grant", **nested))
+    assert write("sys/access/grant", name="ann", level="read", path="team/shop/prod/")[0] == 200
     write("sys/policies/acl/of-cid", policy='path "team/data/shop/*" { capabilities = ["deny"] }')
 
     def statuses():
@@ -146,5 +145,4 @@ def test_a_grant_survives_a_rollback_and_a_nested_one_waits_for_the_finish(relea
         assert statuses() == [200, 403]
     box.run("operator", "upgrade", "finish", "-yes")
     site.wait_for("sys/upgrade", state="finished")
-    assert write("sys/access/grant", **nested)[0] == 200
     assert statuses() == [200, 403]

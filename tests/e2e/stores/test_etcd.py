@@ -9,8 +9,6 @@ import time
 
 import pytest
 
-from tests.e2e.upgrade.released import HERE, program_of, unpacked
-from tests.e2e.upgrade.test_upgrade import let_lead
 from tests.support.harness import Cluster, Node, wait_until
 from tests.support.programs import program
 from tests.support.stores.etcd import etcd_cluster
@@ -102,21 +100,6 @@ def wait_until_reads_leave_the_head_alone(cluster, etcd):
         return statuses == {200} and before and etcd.ask("get", "/vault//conclave/head", "--hex") == before
 
     wait_until(is_unchanged, "reads add no revision")
-
-
-def test_reads_add_no_revision_after_an_upgrade_node_by_node(tmp_path):
-    unpacked(HERE / "format-7.tar.xz", tmp_path)
-    with etcd_cluster() as etcd, nodes_on(etcd.block(), tmp_path, **program_of(tmp_path)) as cluster:
-        for node in cluster.nodes:
-            assert node.end(signal.SIGTERM) == 0
-            node.more_environment = {}
-            node.start()
-            cluster.unseal(*cluster.nodes)
-            for leader in (node, cluster.nodes[-1]):  # The last one is old, and claims the head of a new one.
-                let_lead(cluster, leader)
-                write_through_all(cluster, node.name)
-
-        wait_until_reads_leave_the_head_alone(cluster, etcd)
 
 
 @pytest.mark.suite("new-etcd")

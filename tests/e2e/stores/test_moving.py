@@ -11,8 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.upgrade.released import SNAPSHOT, packs, unpacked
-from tests.e2e.upgrade.test_upgrade import differing
+from tests.e2e.upgrade.released import RELEASES, SNAPSHOT, clock_after, differing, unpacked
 from tests.support.harness import Cluster, Node, conclave, environment, free_ports, wait_until
 from tests.support.manual import administrator, check_output, follow
 from tests.support.stores.etcd import etcd_cluster
@@ -188,11 +187,12 @@ def test_a_snapshot_goes_through_every_storage_and_further_nodes_follow(site):
     ]
 
 
-@pytest.mark.parametrize(
-    ("packed", "kind"), list(zip(packs(), itertools.cycle(STORES))), ids=lambda each: Path(each).name
-)
-def test_a_snapshot_of_an_earlier_release_initializes_a_store(site, packed, kind):
-    pack, node = unpacked(packed, site.directory), site.start(site.storage(kind))
+@pytest.mark.parametrize(("release", "kind"), list(zip(RELEASES, itertools.cycle(STORES))))
+def test_a_snapshot_of_an_earlier_release_initializes_a_store(site, release, kind):
+    pack = unpacked(release, site.directory)
+    node = site.configured(site.storage(kind))
+    node.configure(is_forked=False, more_environment=clock_after(pack, site.directory))
+    node.start()
     site.cluster.key = pack.key
 
     assert_restored(site.restoring(node, site.directory / SNAPSHOT))

@@ -1,22 +1,32 @@
-"""A rolling upgrade from the last release on each store, under load, with a rollback of one node."""
+"""The stores of all releases open, and the last release is upgraded node by node, under load."""
 
 import contextlib
 import itertools
 import signal
+import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from conclave.cluster.features import PROTOCOL
+from conclave.cluster.features import PROTOCOL, PROTOCOL_MIN
 from tests.e2e.processes.stores.findings import stops_of, stored
 from tests.e2e.upgrade.alarms import no_alarm
-from tests.e2e.upgrade.released import finish_upgrade, older_packs, packs, program_of, unpacked
+from tests.e2e.upgrade.released import (
+    DUMP,
+    cluster_of,
+    differing,
+    finish_upgrade,
+    last_program,
+    releases_with,
+    unpacked,
+)
 from tests.e2e.upgrade.test_upgrade import let_lead
 from tests.e2e.upgrade.trials import check_the_way_back
 from tests.support.harness import started, wait_until
+from tests.support.programs import program
 from tests.support.stores.etcd import etcd_cluster
-from tests.support.stores.postgresql import PostgresStore, storage_block
+from tests.support.stores.postgresql import PostgresStore, connection_url, storage_block
 
 pytestmark = pytest.mark.suite("stores")
 PAUSE_SECONDS = 0.3
@@ -35,15 +45,9 @@ def block(request, monkeypatch):
         server.remove()
 
 
-@pytest.fixture(params=packs()[-2:], ids=lambda path: path.name.partition(".")[0])
-def packed(request):
-    return request.param
-
-
 @pytest.fixture
-def cluster(tmp_path, block, packed):
-    unpacked(packed, tmp_path)
-    with started(tmp_path, storage=block, more_environment=program_of(tmp_path)) as cluster:
+def cluster(tmp_path, block):
+    with started(tmp_path, storage=block, more_environment=last_program(tmp_path)) as cluster:
         yield cluster
 
 
@@ -101,11 +105,44 @@ def lock_out(cluster, user):
     assert is_locked(cluster, user)
 
 
+@contextlib.contextmanager
+def restored_postgresql(dump):
+    server = PostgresStore()
+    try:
+        url = connection_url(server.port)
+        subprocess.run((program("pg_restore"), f"--dbname={url}", dump), check=True)
+        yield storage_block(url)
+    finally:
+        server.remove()
+
+
+@contextlib.contextmanager
+def restored_etcd(snapshot):
+    with etcd_cluster() as etcd:
+        etcd.stop()
+        etcd.members[0].restore(snapshot)
+        etcd.resume()
+        yield etcd.block()
+
+
+@pytest.mark.parametrize("release", releases_with("stores"))
+@pytest.mark.parametrize(("kind", "restored"), [("postgresql", restored_postgresql), ("etcd", restored_etcd)])
+def test_the_store_of_a_release_opens(tmp_path, release, kind, restored):
+    pack = unpacked(release, tmp_path, kind)
+    with restored(tmp_path / DUMP) as block, cluster_of(pack, tmp_path, "n", storage=block) as cluster:
+        cluster.start_nodes()
+        cluster.unseal(*cluster.nodes)
+
+        assert differing(pack, cluster.leader()) == []
+        assert differing(pack, cluster.leader(), last=True) == []
+        assert stored(cluster)[0].version == PROTOCOL_MIN
+
+
 def test_an_upgraded_cluster_goes_back_under_load_and_its_archive_restores(tmp_path, block):
     check_the_way_back(tmp_path, "abc", storage=block)
 
 
-def test_the_last_release_is_upgraded_node_by_node(cluster, block, packed):
+def test_the_last_release_is_upgraded_node_by_node(cluster, block):
     first, second, last = cluster.nodes
     cluster.insist(first, "POST", "sys/auth/userpass", {"type": "userpass"})
 
@@ -114,10 +151,10 @@ def test_the_last_release_is_upgraded_node_by_node(cluster, block, packed):
         restart(cluster, second)
         let_lead(cluster, second)
         lock_out(cluster, "during")
-        restart(cluster, second, **program_of(cluster.directory))
+        restart(cluster, second, **last_program(cluster.directory))
         let_lead(cluster, second)
         restart(cluster, second)
-        assert (stored(cluster)[0].version < PROTOCOL) == (packed in older_packs())
+        assert stored(cluster)[0].version < PROTOCOL
 
         restart(cluster, last)
         finish_upgrade(cluster)

@@ -1,6 +1,5 @@
-"""Upgrades: a cluster that a release left behind goes on with this version, node by node and under load.
+"""Upgrades: the data of every release opens, and a cluster of the last release is upgraded node by node.
 
-Each storage format has a packed file, `format-N.tar.xz`, with the program of the release that wrote it, the data
-directories of three nodes, a snapshot, and questions with the responses that the release gave. `python -m
-tests.e2e.upgrade.pack COMMIT N` makes one; `docs/internals/releases.md` names the commits.
+`packs/` has the data that each release wrote, and the program of the last one. `released.py` describes a pack, and
+`pack.py` makes one.
 """

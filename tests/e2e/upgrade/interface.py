@@ -1,6 +1,6 @@
-"""Records the stable interfaces of the program that Python imports as `conclave`: this version, or any release.
+"""Records the stable interfaces of the program that Python imports as `conclave`: this version, or the last release.
 
-`python interface.py MODULE…` prints a recording as JSON. The places of declarations are listed newest first.
+`python interface.py MODULE…` prints a recording as JSON.
 """
 
 import ast
@@ -11,19 +11,28 @@ import pkgutil
 import re
 import sys
 from collections.abc import Iterator
-from contextlib import suppress
 from importlib import import_module
 from typing import Any, get_args, get_origin
 
 from msgspec import Struct, structs
 
+from conclave import engines, methods
+from conclave.agent.config import METHODS, Config
+from conclave.cli import registry
+from conclave.cli.command import HTTP_FLAGS
+from conclave.config.schema import ENVIRONMENT, ServerConfig
+from conclave.config.seals import SEALS
+from conclave.system.routes.whole import System
+from conclave.telemetry.metrics import Metrics, prometheus_name
+from conclave.telemetry.prometheus import kind_of
+
 
 def routes() -> Iterator[str]:
     """Yield each operation, with its fields and with the rights that it does not need."""
     mounts = {
-        "sys": _first("system.routes.whole:System", "system.routes:System", "core.system:System"),
-        **_first("engines:REGISTRY"),
-        **{f"auth/{name}": method for name, method in _first("methods:REGISTRY").items()},
+        "sys": System,
+        **engines.REGISTRY,
+        **{f"auth/{name}": method for name, method in methods.REGISTRY.items()},
     }
     for mount, engine in mounts.items():
         for each in engine.declarations():
@@ -41,9 +50,8 @@ def routes() -> Iterator[str]:
 
 def flags() -> Iterator[str]:
     """Yield each command, with the names and environment variables of its flags."""
-    load = _first("cli.registry:load", "cli.main:load")
-    commands = {name: load(name).flags for name in _first("cli.registry:REGISTRY", "cli:REGISTRY")}
-    for command, declared in {**commands, "*": _first("cli.command:HTTP_FLAGS")}.items():
+    commands = {name: registry.load(name).flags for name in registry.REGISTRY}
+    for command, declared in {**commands, "*": HTTP_FLAGS}.items():
         yield command
         for flag in declared:
             value = "" if flag.kind.name == "BOOLEAN" else "="
@@ -54,21 +62,17 @@ def flags() -> Iterator[str]:
 
 def configuration() -> Iterator[str]:
     """Yield the keys of the server and the agent, and the server's environment variables."""
-    yield from _keys("server", _first("config.schema:ServerConfig", "config:ServerConfig"))
-    yield from _first("config.schema:ENVIRONMENT", "config:ENVIRONMENT")
-    with suppress(LookupError):  # The first release has neither seals nor an agent.
-        yield from _keys("agent", _first("agent.config:Config"))
-        blocks = {**_first("config.seals:SEALS", "config_seals:SEALS"), **_first("agent.config:METHODS")}
-        for label, kind in blocks.items():
-            yield from _keys(label, kind)
+    yield from _keys("server", ServerConfig)
+    yield from ENVIRONMENT
+    yield from _keys("agent", Config)
+    for label, kind in {**SEALS, **METHODS}.items():
+        yield from _keys(label, kind)
 
 
 def metrics() -> Iterator[str]:
     """Yield the name and the type of each metric."""
-    module = _first("telemetry.metrics:", "core.metrics:")
-    kind_of = _first("telemetry.prometheus:kind_of", "api.exposition:kind_of")
-    for each in module.Metrics():
-        yield f"{each.name} {module.prometheus_name(each.name)} {kind_of(each)}"
+    for each in Metrics():
+        yield f"{each.name} {prometheus_name(each.name)} {kind_of(each)}"
 
 
 NAMED = {each.__name__: each for each in (routes, flags, configuration, metrics)}
@@ -132,13 +136,6 @@ def _keys(place: str, kind: Any) -> Iterator[str]:
     else:
         for inner in get_args(kind):
             yield from _keys(place, inner)
-
-
-def _first(*places: str) -> Any:
-    for place in places:
-        with suppress(ImportError, AttributeError):
-            return pkgutil.resolve_name(f"conclave.{place}")
-    raise LookupError(places)
 
 
 if __name__ == "__main__":

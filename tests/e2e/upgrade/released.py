@@ -1,7 +1,17 @@
-"""A release as it was packed: its program and three nodes with its data, ready to be started on free ports."""
+"""The packs of the releases, and the program of the last one.
+
+A pack has up to four parts. Each is a vault of its own, with questions and the responses that the release gave.
+
+    cluster      the data directories of three nodes, and a snapshot
+    node         the data directory of one node with a sealed namespace, its audit log and its archive
+    postgresql   a dump of the store
+    etcd         a snapshot of the store
+"""
 
 import tarfile
+import time
 from collections.abc import Iterator, Mapping
+from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
@@ -9,18 +19,31 @@ from urllib.parse import quote
 import msgspec
 from msgspec import Struct
 
-from conclave.cluster.features import PROTOCOL
-from tests.e2e.upgrade.contents import LIFE, Question
-from tests.e2e.upgrade.contents_6 import NOWHERE
+from tests.e2e.processes.faults import WallClock
+from tests.e2e.upgrade.contents.since_0_1_0 import LIFE, Question
+from tests.e2e.upgrade.contents.since_0_1_1 import NOWHERE
 from tests.support.harness import Cluster, Node, wait_until
 from tests.support.harness.clients import exchange
 
-HERE: Final = Path(__file__).parent
-NAMES: Final = ("a", "b", "c")
+PACKS: Final = Path(__file__).with_name("packs")
+PROGRAM: Final = PACKS / "program.tar.xz"
+RELEASES: Final = ("0.1.0", "0.1.1", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0")
+LAST: Final = RELEASES[-1]
+FIRST_WITH: Final = {
+    "namespaces": "0.1.1",
+    "audit chains": "0.2.0",
+    "stores": "0.2.0",
+    "webhooks": "0.2.0",
+    "archives": "0.3.0",
+}
 SNAPSHOT: Final = "saved.snap"
 QUESTIONS: Final = "questions.json"
-PROGRAM: Final = "program"
-PROTOCOLS: Final = {"format-1": 0, "format-6": 3, "format-7": 5, "format-8": 6, "format-9": 7, "format-10": 8}
+AUDIT_LOG: Final = "audit.log"
+ARCHIVE: Final = "archive"
+DUMP: Final = "store.dump"
+LIFETIMES: Final = f'max_lease_ttl = "{LIFE}"\ndefault_lease_ttl = "{LIFE}"\n'
+WEBHOOKS: Final = f'webhooks {{ allowed_addresses = ["{NOWHERE}"] }}\n'
+HOUR_SECONDS: Final = 3600
 _ALLOW_DEPRECATED: Final = """import warnings
 warnings.simplefilter("ignore", DeprecationWarning)
 warnings.simplefilter("ignore", FutureWarning)
@@ -45,53 +68,87 @@ DRAWN: Final = frozenset({"client_token", "accessor"})
 
 
 class Pack(Struct):
-    """What is known of the packed data: the release's commit, its keys, and its responses."""
+    """What is known of one part of a pack.
+
+    Attributes:
+        time_seconds: when the release had written all of it.
+        namespace_key: the share of the namespace `safe`, if there is one.
+    """
 
     commit: str
     key: str
     tokens: dict[str, str]
     questions: list[Question]
+    time_seconds: int = 0
+    namespace_key: str = ""
 
 
-def packs() -> list[Path]:
-    """Return the packed releases, one for each storage format, oldest first."""
-    return sorted(
-        HERE.glob("format-*.tar.xz"), key=lambda each: int(each.name.removeprefix("format-").partition(".")[0])
-    )
+def releases_with(feature: str) -> tuple[str, ...]:
+    return RELEASES[RELEASES.index(FIRST_WITH[feature]) :]
 
 
-def older_packs() -> list[Path]:
-    """Return the releases with a lower protocol version than this program's. They must reject its data."""
-    return [each for each in packs() if PROTOCOLS[each.name.partition(".")[0]] < PROTOCOL]
-
-
-def extract(archive: tarfile.TarFile, directory: Path) -> None:
-    """Extract one of our own archives. Debian 12's Python has no extraction filters; later ones warn without a filter."""
-    archive.extraction_filter = getattr(tarfile, "data_filter", None)
-    archive.extractall(directory)
-
-
-def unpacked(pack: Path, directory: Path) -> Pack:
-    """Unpack a release into a directory and return what is known of it."""
-    with tarfile.open(pack) as archive:
-        extract(archive, directory)
-    (directory / PROGRAM / "sitecustomize.py").write_text(_ALLOW_DEPRECATED)
+def unpacked(release: str, directory: Path, part: str = "cluster") -> Pack:
+    """Unpack one part of a pack into a directory, and return what is known of it."""
+    with tarfile.open(PACKS / f"{release}.tar.xz") as archive:
+        members = [each for each in archive if each.name.startswith(f"{part}/")]
+        archive.extractall(
+            directory, [each.replace(name=each.name.removeprefix(f"{part}/"), deep=False) for each in members]
+        )
     return msgspec.json.decode((directory / QUESTIONS).read_bytes(), type=Pack)
 
 
-def program_of(directory: Path) -> Mapping[str, str]:
-    """Return the variables by which a node runs the release's program instead of this one, and compiles it only once."""
-    return {"PYTHONPATH": str(directory / PROGRAM), "PYTHONSAFEPATH": "1", "PYTHONDONTWRITEBYTECODE": ""}
+def clock_after(pack: Pack, directory: Path, seconds: int = HOUR_SECONDS) -> Mapping[str, str]:
+    """Return the variables by which a node runs some time after a pack was made, whatever today's date is."""
+    clock = WallClock(directory / "clock")
+    clock.jump(pack.time_seconds + seconds - int(time.time()))
+    return {name: value for name, value in clock.environment.items() if name != "FAKETIME_NO_CACHE"}
 
 
-def cluster_in(directory: Path) -> Cluster:
-    """Return three nodes over the directory's data, on free ports, that will find each other; none is started."""
-    config = f'max_lease_ttl = "{LIFE}"\ndefault_lease_ttl = "{LIFE}"\n'
-    if (directory / PROGRAM / "conclave" / "system" / "webhooks").exists():
-        config += f'webhooks {{ allowed_addresses = ["{NOWHERE}"] }}'
-    cluster = Cluster(directory, NAMES, more_config=config, more_environment=program_of(directory))
-    cluster.configure(retry_join=cluster.nodes)
+def last_program(directory: Path) -> Mapping[str, str]:
+    """Unpack the program of the last release, and return the variables by which a node runs it."""
+    with tarfile.open(PROGRAM) as archive:
+        archive.extractall(directory / "program")
+    return variables_of(directory / "program")
+
+
+def variables_of(program: Path) -> Mapping[str, str]:
+    """Return the variables by which a node runs another program than this one, and compiles it only once."""
+    (program / "sitecustomize.py").write_text(_ALLOW_DEPRECATED)
+    return {"PYTHONPATH": str(program), "PYTHONSAFEPATH": "1", "PYTHONDONTWRITEBYTECODE": ""}
+
+
+def last_release(directory: Path, names: str = "abc") -> Cluster:
+    """Return new nodes that run the last release, and that can be `filled`."""
+    return Cluster(directory, names, more_config=LIFETIMES + WEBHOOKS, more_environment=last_program(directory))
+
+
+def cluster_of(pack: Pack, directory: Path, names: str = "abc", **settings: Any) -> Cluster:
+    """Return nodes over the directory's data that will find each other, an hour after the pack was made."""
+    settings = {"more_config": LIFETIMES + WEBHOOKS, "more_environment": clock_after(pack, directory)} | settings
+    cluster = Cluster(directory, names, working_directory=directory, **settings)
+    cluster.key, cluster.token = pack.key, pack.tokens["root"]
+    if len(names) > 1:
+        cluster.configure(retry_join=cluster.nodes)
     return cluster
+
+
+def filled(cluster: Cluster, release: str) -> Pack:
+    """Store one of everything that a release has in a new cluster, and record the responses to the questions."""
+    first, tokens = cluster.nodes[0], {"": "", "root": cluster.token}
+
+    def do(method: str, path: str, fields: Any = None, token: str = "root", expected: int = 200, **headers: str) -> Any:
+        status, response = ask(first, method, path, fields, tokens[token], **headers)
+        assert status in (expected, 204), (method, path, status, response)
+        return response
+
+    questions: list[Question] = []
+    for each in RELEASES[: RELEASES.index(release) + 1]:
+        questions += import_module(f"tests.e2e.upgrade.contents.since_{each.replace('.', '_')}").fill(do, tokens)
+    for question in questions:
+        if not question.is_asked_once:
+            token = tokens[question.token]
+            question.status, question.response = ask(first, question.method, question.path, question.fields, token)
+    return Pack("", cluster.key, tokens, questions)
 
 
 def ask(node: Node, method: str, path: str, fields: Any = None, token: str = "", **headers: str) -> tuple[int, Any]:
@@ -110,6 +167,21 @@ def finish_upgrade(cluster: Cluster) -> None:
 
 def wait_finished(cluster: Cluster, *nodes: Node) -> None:
     wait_until(lambda: all(cluster.get(it, "sys/upgrade")["state"] == "finished" for it in nodes), "it is final")
+
+
+def restore(node: Node, snapshot: bytes, token: str, route: str = "snapshot-force") -> tuple[int, Any]:
+    """Let a snapshot replace everything; by default also one of another vault."""
+    return ask(node, "POST", f"sys/storage/raft/{route}", snapshot, token)
+
+
+def differing(pack: Pack, node: Node, *, last: bool = False) -> list[str]:
+    """Send a release's requests to a node, and return where the responses differ; `last` sends the single-use ones."""
+    found = []
+    for question in pack.questions:
+        if question.is_asked_once is last:
+            token = pack.tokens[question.token]
+            found += differences(question, *ask(node, question.method, question.path, question.fields, token))
+    return found
 
 
 def differences(question: Question, status: int, response: Any) -> list[str]:

@@ -9,16 +9,14 @@ import pytest
 from conclave.system.backup.schedule import LOOK_SECONDS
 from tests.e2e.backup.archives import CONFIG, run, wait_archived, wait_status, write
 from tests.e2e.replication import regions
-from tests.e2e.upgrade.released import ask, packs, program_of, unpacked
-from tests.e2e.upgrade.test_replication import upgrade
+from tests.e2e.upgrade.released import ask, last_program
 from tests.e2e.upgrade.trials import NEW, roll
 from tests.support.harness import wait_until
 
 
 @pytest.mark.slow
 def test_an_upgraded_node_writes_nothing_to_an_empty_mount_point_until_backups_are_enabled_again(tmp_path):
-    unpacked(packs()[-1], tmp_path / "release")
-    old, place = program_of(tmp_path / "release"), tmp_path / "archives" / regions.ARCHIVE
+    old, place = last_program(tmp_path), tmp_path / "archives" / regions.ARCHIVE
     with regions.region(tmp_path, "east", is_forked=False, more_environment=old) as cluster:
 
         def command(*arguments):
@@ -31,7 +29,9 @@ def test_an_upgraded_node_writes_nothing_to_an_empty_mount_point_until_backups_a
         place.rename(tmp_path / "share")
         place.mkdir()
 
-        upgrade(cluster)
+        cluster.configure(more_environment=NEW)
+        cluster.start_nodes()
+        cluster.unseal(*cluster.nodes)
 
         wait_status(cluster, lambda it: it["state"] == "failing", "it fails")
         for done in (command("backup", "status"), command("status", "-cluster")):
@@ -50,8 +50,7 @@ def test_an_upgraded_node_writes_nothing_to_an_empty_mount_point_until_backups_a
 
 @pytest.mark.slow
 def test_the_first_upgraded_leader_writes_nothing_to_an_older_copy(tmp_path):
-    unpacked(packs()[-1], tmp_path / "release")
-    old, place = program_of(tmp_path / "release"), tmp_path / "archives" / regions.ARCHIVE
+    old, place = last_program(tmp_path), tmp_path / "archives" / regions.ARCHIVE
     with regions.region(tmp_path, "east", 3, is_forked=False, more_environment=old) as cluster:
         cluster.start()
         write(cluster, CONFIG, **regions.local_archive(tmp_path))

@@ -9,8 +9,9 @@ import pytest
 
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME
 from conclave.core.request.outcomes import LOST_IN_THE_MIDST
-from tests.e2e.upgrade.released import ask, cluster_in, older_packs, packs, unpacked
-from tests.e2e.upgrade.test_upgrade import let_lead, restore
+from tests.e2e.upgrade.released import ask, last_release, restore
+from tests.e2e.upgrade.test_upgrade import let_lead
+from tests.e2e.upgrade.trials import mount_pki
 from tests.support.harness import Cluster, Node, wait_until
 from tests.support.servers import PostgresServer, postgres_server
 
@@ -39,7 +40,7 @@ class Applications(threading.Thread):
         while not self._stopped.wait(0.02):
             with self._round:
                 node = self._nodes[len(self.serials) % len(self._nodes)]
-                if data := self._ask(node, "POST", "ca/issue/web", {"common_name": "www.shop.example", "ttl": "1h"}):
+                if data := self._ask(node, "POST", "pki/issue/any", {"common_name": "www.shop.example", "ttl": "1h"}):
                     self.serials.append(data["serial_number"])
                 if data := self._ask(node, "GET", "database/creds/live", None):
                     self.logins.append((data["username"], data["password"]))
@@ -71,6 +72,7 @@ class Applications(threading.Thread):
 def connect_database(cluster: Cluster, postgres: PostgresServer) -> None:
     login = dict(zip(("username", "password"), postgres.ADMIN, strict=True))
     config = {"plugin_name": "postgresql-database-plugin", "connection_url": postgres.url(), "allowed_roles": "live"}
+    cluster.insist(cluster.leader(), "POST", "sys/mounts/database", {"type": "database"})
     assert ask(cluster.leader(), "POST", "database/config/live", config | login, cluster.token)[0] in (200, 204)
     assert ask(cluster.leader(), "POST", "database/roles/live", ROLE, cluster.token)[0] in (200, 204)
 
@@ -92,14 +94,12 @@ def upgrade(cluster: Cluster, node: Node, applications: Applications) -> None:
 
 @pytest.mark.slow
 def test_certificates_and_accounts_are_issued_throughout_an_upgrade(tmp_path: Path) -> None:
-    pack, cluster = unpacked(packs()[-1], tmp_path), cluster_in(tmp_path)
-    cluster.key, cluster.token = pack.key, pack.tokens["root"]
+    cluster = last_release(tmp_path)
     applications = Applications(cluster)
     with postgres_server() as postgres:
         try:
-            cluster.start_nodes()
-            for node in cluster.nodes:
-                cluster.unseal(node)
+            cluster.form()
+            mount_pki(cluster)
             connect_database(cluster, postgres)
             applications.start()
             try:
@@ -109,7 +109,7 @@ def test_certificates_and_accounts_are_issued_throughout_an_upgrade(tmp_path: Pa
             finally:
                 applications.stop()
             leader = cluster.leader()
-            stored = ask(leader, "LIST", "ca/certs", None, cluster.token)[1]["data"]["keys"]
+            stored = ask(leader, "LIST", "pki/certs", None, cluster.token)[1]["data"]["keys"]
             working = [postgres.ask("SELECT 1", login) for login in (applications.logins[0], applications.logins[-1])]
             assert ask(leader, "PUT", "sys/leases/revoke-prefix/database/creds", {}, cluster.token)[0] in (202, 204)
             wait_until(lambda: postgres.ask(ACCOUNTS) == "", "every account is dropped")
@@ -123,10 +123,8 @@ def test_certificates_and_accounts_are_issued_throughout_an_upgrade(tmp_path: Pa
 
 @pytest.mark.slow
 def test_a_release_with_an_older_protocol_rejects_a_snapshot_of_this_version(tmp_path: Path) -> None:
-    unpacked(older_packs()[-1], tmp_path)
     (tmp_path / "new").mkdir()
-    old, new = cluster_in(tmp_path), Cluster(tmp_path / "new")
-    old.nodes[0].configure(data=tmp_path / "data-new")
+    old, new = last_release(tmp_path), Cluster(tmp_path / "new")
     try:
         for cluster in (old, new):
             cluster.nodes[0].start()
@@ -138,4 +136,4 @@ def test_a_release_with_an_older_protocol_rejects_a_snapshot_of_this_version(tmp
         old.stop()
         new.stop()
 
-    assert (status, b"version" in response) == (400, True)
+    assert (status, "version" in str(response)) == (400, True)

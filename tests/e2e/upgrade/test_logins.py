@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.upgrade.released import ask, cluster_in, packs, program_of, unpacked
+from tests.e2e.upgrade.released import ask, last_program, last_release
 from tests.e2e.upgrade.test_upgrade import let_lead
 from tests.e2e.upgrade.trials import NEW, roll
 from tests.support import kubernetes_cluster
@@ -20,9 +20,7 @@ from tests.support.outside import outside_server
 
 @pytest.mark.slow
 def test_every_node_serves_jwt_logins_whichever_version_leads(tmp_path: Path) -> None:
-    """Their copies of keys have different forms."""
-    pack, cluster, idp = unpacked(packs()[-1], tmp_path), cluster_in(tmp_path), IdentityProvider()
-    cluster.key, cluster.token = pack.key, pack.tokens["root"]
+    cluster, idp = last_release(tmp_path), IdentityProvider()
     token = idp.token(iat=1, nbf=1, exp=int(time.time()) + 3600)
     with outside_server(idp.respond) as server:
         settings = {
@@ -31,9 +29,7 @@ def test_every_node_serves_jwt_logins_whichever_version_leads(tmp_path: Path) ->
             "auth/mixed/role/r": {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "app"},
         }
         try:
-            cluster.start_nodes()
-            for node in cluster.nodes:
-                cluster.unseal(node)
+            cluster.form()
             old, new = cluster.leader(), cluster.standbys()[0]
             for path, fields in settings.items():
                 assert ask(old, "POST", path, fields, cluster.token)[0] in (200, 204)
@@ -53,8 +49,7 @@ def test_every_node_serves_jwt_logins_whichever_version_leads(tmp_path: Path) ->
 
 @pytest.mark.slow
 def test_no_login_is_denied_or_lost_during_an_upgrade_and_the_way_back(tmp_path: Path) -> None:
-    unpacked(packs()[-1], tmp_path / "release")
-    old, pods, is_over, tokens = program_of(tmp_path / "release"), kubernetes_cluster.Cluster(), threading.Event(), []
+    old, pods, is_over, tokens = last_program(tmp_path), kubernetes_cluster.Cluster(), threading.Event(), []
     pod = {"role": "r", "jwt": pods.token(iat=1, nbf=1, exp=int(time.time()) + 3600)}
     logins = {"approle": {"role_id": "r", "secret_id": "s"}, "kubernetes": pod}
 

@@ -6,20 +6,18 @@ import signal
 import pytest
 
 from conclave.cluster.features import PROTOCOL
-from conclave.core.policy.language import REPEATED
 from tests.e2e.backup.archives import SNAPSHOT, run, write
 from tests.e2e.replication import regions
-from tests.e2e.upgrade.released import ask, finish_upgrade, wait_finished
-from tests.e2e.upgrade.trials import NEW, check_the_way_back, load, lost, mount_pki, old_program, roll, status
+from tests.e2e.upgrade.released import ask, finish_upgrade, last_program, wait_finished
+from tests.e2e.upgrade.trials import NEW, check_the_way_back, load, lost, mount_pki, roll, status
 from tests.support.harness import started, wait_until
 
 pytestmark = pytest.mark.slow
-REPEAT = {"policy": f'{REPEATED}"b".\npath "a" {{ policy = "read" }}'}
 
 
 @pytest.fixture
 def old(tmp_path):
-    return old_program(tmp_path)
+    return last_program(tmp_path)
 
 
 def operator(cluster, *arguments, node=None):
@@ -27,33 +25,27 @@ def operator(cluster, *arguments, node=None):
     return run(cluster.directory, "operator", "upgrade", *arguments, VAULT_ADDR=address, VAULT_TOKEN=cluster.token)
 
 
-@pytest.mark.parametrize(("names", "releases_ago"), [("abc", 1), ("a", 1), ("abc", 2)])
-def test_an_upgraded_cluster_goes_back_under_load_and_its_archive_restores(tmp_path, names, releases_ago):
-    check_the_way_back(tmp_path, names, releases_ago)
+@pytest.mark.parametrize("names", ["abc", "a"])
+def test_an_upgraded_cluster_goes_back_under_load_and_its_archive_restores(tmp_path, names):
+    check_the_way_back(tmp_path, names)
 
 
-@pytest.mark.parametrize(
-    ("releases_ago", "said", "shown"), [(1, "holds the next", "held"), (2, "step-down", "Finishes")]
-)
-def test_a_hold_outlasts_a_restore_and_the_old_release_until_the_operator_finishes(tmp_path, releases_ago, said, shown):
-    old = old_program(tmp_path, releases_ago)  # Release 0.4.0 has no hold.
+def test_a_hold_outlasts_a_restore_and_the_old_release_until_the_operator_finishes(tmp_path, old):
     with started(tmp_path, "a", more_environment=old) as cluster:
-        assert said in operator(cluster, "hold").stderr
+        assert "holds the next" in operator(cluster, "hold").stderr
         roll(cluster, NEW)
-        assert shown in operator(cluster, "status").stdout
+        assert "held" in operator(cluster, "status").stdout
         snapshot = ask(cluster.leader(), "GET", SNAPSHOT, token=cluster.token)[1]
         assert operator(cluster, "hold").returncode == 0
         cluster.insist(cluster.leader(), "POST", SNAPSHOT, snapshot)
         roll(cluster, old)
         roll(cluster, NEW)
-        rejected = ask(cluster.leader(), "POST", "sys/policies/acl/a", REPEAT, cluster.token)
-        assert "conclave operator upgrade finish" in str(rejected)
         assert "-yes" in operator(cluster, "finish").stderr
         assert status(cluster)["state"] == "held"
 
         assert operator(cluster, "finish", "-yes").returncode == 0
 
-        write(cluster, "sys/policies/acl/a", **REPEAT)
+        assert status(cluster)["cluster_version"] == PROTOCOL
 
 
 def test_a_member_that_returns_to_the_old_release_too_late_is_refused_and_named(tmp_path, old):
@@ -79,7 +71,7 @@ def test_a_member_that_returns_to_the_old_release_too_late_is_refused_and_named(
         wait_until(lambda: status(cluster)["refused"] == [node.name], "it is named")
         wait_until(lambda: "upgrade this node" in str(node.conditions()), "it halts")
         assert status(cluster)["cluster_version"] == PROTOCOL
-        write(cluster, "sys/policies/acl/a", **REPEAT)
+        write(cluster, "cubbyhole/a", b="c")
         roll(cluster, NEW, [node])
         assert status(cluster)["refused"] == []
 

@@ -6,18 +6,13 @@ import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.e2e.backup.archives import CONFIG, SNAPSHOT, run, seconds_of, wait_archived, write
+from tests.e2e.backup.archives import CONFIG, SNAPSHOT, run, wait_archived, write
 from tests.e2e.replication import regions
-from tests.e2e.upgrade.released import ask, older_packs, program_of, unpacked
+from tests.e2e.upgrade.released import ask, last_program
 from tests.support.harness import Cluster, wait_until
 
 NEW: dict[str, str] = {}
 PAUSE_SECONDS = 0.05
-
-
-def old_program(tmp_path, releases_ago=1):
-    unpacked(older_packs()[-releases_ago], tmp_path / "release")
-    return program_of(tmp_path / "release")
 
 
 def roll(cluster, program, nodes=None):
@@ -81,9 +76,9 @@ def mount_pki(cluster):
     write(cluster, "pki/roles/any", allow_any_name=True, key_type="ec")
 
 
-def check_the_way_back(tmp_path, names, releases_ago=1, **storage):
+def check_the_way_back(tmp_path, names, **storage):
     """No write is lost, and the release restores the archive and a snapshot of the trial."""
-    old = old_program(tmp_path, releases_ago)
+    old = last_program(tmp_path)
     archive = regions.local_archive(tmp_path)
     with regions.region(tmp_path, "east", len(names), is_forked=False, more_environment=old, **storage) as cluster:
         cluster.start()
@@ -98,10 +93,7 @@ def check_the_way_back(tmp_path, names, releases_ago=1, **storage):
             saved, snapshot = list(written), ask(cluster.leader(), "GET", SNAPSHOT, token=cluster.token)[1]
             roll(cluster, old)
         assert [lost(node, written) for node in cluster.nodes] == [[]] * len(names)
-        # After a restart, the dates of 0.4.0 are ahead of the clock. The second new segment surely follows the last write.
-        found = wait_archived(cluster)
-        for _ in range(2):
-            found = wait_archived(cluster, seconds_of(found["newest_time"]))
+        wait_archived(cluster)
 
     file, place = tmp_path / "fetched.snap", tmp_path / "archives" / regions.ARCHIVE
     done = run(tmp_path, "operator", "raft", "snapshot", "fetch", place, file, **old)

@@ -1,4 +1,4 @@
-"""What the packed data holds from format 9 on.
+"""What the packed data holds from 0.4.0 on.
 
 Its external key is only a link, because the holder would be missing when the data is opened.
 """
@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from tests.e2e.upgrade.contents import LIFE, Question
-from tests.e2e.upgrade.contents_6 import NOWHERE, YEARS_SECONDS, Do, written
-from tests.e2e.upgrade.contents_8 import GUARDED, PASSWORD
+from tests.e2e.upgrade.contents.since_0_1_0 import LIFE, Question
+from tests.e2e.upgrade.contents.since_0_1_1 import NOWHERE, YEARS_SECONDS, Do, written
+from tests.e2e.upgrade.contents.since_0_3_0 import GUARDED, PASSWORD
 from tests.support.identity_provider import pem, sign
 
 REVIEWED: Final = GUARDED.replace("guarded", "reviewed")

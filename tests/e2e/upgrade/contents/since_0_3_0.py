@@ -1,16 +1,13 @@
-"""What the packed data holds from format 8 on: what this release added, and names in several spellings.
-
-It has no archive and no replication, because their directory or bucket would be missing when the data is opened.
-"""
+"""What the packed data holds from 0.3.0 on: what this release added, and names in several spellings."""
 
 import time
 from typing import Any, Final
 
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from tests.e2e.upgrade.contents import LIFE, Question
-from tests.e2e.upgrade.contents_6 import NOWHERE, YEARS_SECONDS, Do, written
-from tests.e2e.upgrade.contents_7 import URL
+from tests.e2e.upgrade.contents.since_0_1_0 import LIFE, Question
+from tests.e2e.upgrade.contents.since_0_1_1 import NOWHERE, YEARS_SECONDS, Do, written
+from tests.e2e.upgrade.contents.since_0_2_0 import URL
 from tests.support.identity_provider import pem, sign
 
 PASSWORD: Final = {"password": "correct horse"}

@@ -1,4 +1,4 @@
-"""What the packed data holds from format 6 on, beside `contents.py`: one of everything that this release added."""
+"""What the packed data holds from 0.1.1 on: one of everything that this release added."""
 
 import time
 from collections.abc import Callable
@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from tests.e2e.upgrade.contents import LIFE, TEXT, Question
+from tests.e2e.upgrade.contents.since_0_1_0 import LIFE, TEXT, Question
 from tests.support.identity_provider import pem, sign
 
 Do = Callable[..., Any]

@@ -1,13 +1,13 @@
-"""What the packed data holds from format 10 on.
+"""What the packed data holds from 0.5.0 on.
 
 It has no displaced password, which needs a running database, and no invitation, which lasts an hour at most.
 """
 
 from typing import Final
 
-from tests.e2e.upgrade.contents import Question
-from tests.e2e.upgrade.contents_6 import Do, written
-from tests.e2e.upgrade.contents_8 import PASSWORD
+from tests.e2e.upgrade.contents.since_0_1_0 import Question
+from tests.e2e.upgrade.contents.since_0_1_1 import Do, written
+from tests.e2e.upgrade.contents.since_0_3_0 import PASSWORD
 
 LONG_PASSWORDS: Final = 'length = 500\nrule "charset" { charset = "abc" }'
 

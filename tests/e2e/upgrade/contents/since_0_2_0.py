@@ -1,11 +1,11 @@
-"""What the packed data holds from format 7 on. The tokens of the other two files are bucketed in this format."""
+"""What the packed data holds from 0.2.0 on, which buckets the tokens of the earlier files."""
 
 from typing import Final
 
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from tests.e2e.upgrade.contents import LIFE, Question
-from tests.e2e.upgrade.contents_6 import NOWHERE, Do, written
+from tests.e2e.upgrade.contents.since_0_1_0 import LIFE, Question
+from tests.e2e.upgrade.contents.since_0_1_1 import NOWHERE, Do, written
 from tests.support.identity_provider import pem
 
 LARGE_GROUP_MEMBERS: Final = 1001

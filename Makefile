@@ -89,14 +89,3 @@ pyz: install ## build only the client in one file, dist/conclave.pyz
 
 dist: tools ## build the files of a release in dist/
 	scripts/dist
-
-# The target names of releases.
-test-%: tools
-	$(RUN) suite $* $(if $(filter long,$*),workers)
-replay pki-roles: tools
-	$(RUN) suite $@
-simulate disasters chaos kills failover soak orphans seals steady revocations restores replication fuzz-import fuzz-archive: tools
-	$(RUN) fault $@
-bench-%: tools
-	scripts/bench $* $(ARGS)
-stress: bench-stress

@@ -10,11 +10,6 @@ from tests.runner import __main__ as runner
 from tests.runner.steps import FAULTS, INCLUDED, SUITES, Step
 
 ROOT = Path(__file__).parents[2]
-RELEASED = """
-test-long test-ui test-vault test-import test-terraform test-acme test-kubernetes test-providers test-stores test-events
-test-chart test-compose test-systemd test-setup replay pki-roles
-simulate chaos kills failover soak orphans seals steady revocations fuzz-import
-"""
 
 
 def make(*arguments):
@@ -26,13 +21,6 @@ def test_help_fits_on_one_screen():
 
     assert 10 < len(lines) <= 24
     assert max(map(len, lines)) <= 80
-
-
-def test_the_released_targets_start_their_steps():
-    commands = [line.split()[3:5] for line in make("-n", *RELEASED.split()) if "tests.runner" in line]
-
-    assert [name for _, name in commands] == RELEASED.replace("test-", "").split()
-    assert all(name in {"suite": SUITES, "fault": FAULTS}[kind] for kind, name in commands)
 
 
 @pytest.mark.parametrize(

@@ -1,1 +1,1 @@
-"""Tests with a real control plane, for `make test-kubernetes`. The archives are the charts of the releases."""
+"""Tests with a real control plane, for `make suite NAME=kubernetes`. The archive is the last release's chart."""

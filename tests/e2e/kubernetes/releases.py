@@ -7,8 +7,7 @@ from typing import Any
 from tests.e2e.chart.rendering import CHART
 from tests.e2e.kubernetes.control_plane import ControlPlane
 
-RELEASED_CHARTS = sorted(Path(__file__).parent.glob("conclave-*.tgz"))
-RELEASED_CHART = RELEASED_CHARTS[0]
+(RELEASED_CHART,) = Path(__file__).parent.glob("conclave-*.tgz")
 CHARTS = {"released": RELEASED_CHART, "present": CHART}
 
 

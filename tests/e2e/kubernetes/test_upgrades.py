@@ -9,7 +9,7 @@ import pytest
 
 from tests.e2e.chart.rendering import CHART, HA, POSTGRESQL, TLS
 from tests.e2e.kubernetes.control_plane import ControlPlane, Rejected
-from tests.e2e.kubernetes.releases import CHARTS, RELEASED_CHART, RELEASED_CHARTS, Release
+from tests.e2e.kubernetes.releases import CHARTS, RELEASED_CHART, Release
 
 pytestmark = pytest.mark.suite("kubernetes")
 AUDIT = "server.auditStorage.enabled=true"
@@ -134,7 +134,7 @@ def test_members_keep_their_node_ids(release: Release) -> None:
 
 
 def test_raft_in_place_of_a_store_is_not_dropped_by_an_upgrade(release: Release) -> None:
-    release.install(f"--values={POSTGRESQL}", chart=RELEASED_CHART)
+    release.install(f"--values={POSTGRESQL}", "server.externalStore.enabled=false", chart=RELEASED_CHART)
 
     with pytest.raises(Rejected, match="its data is not in the external store"):
         release.upgrade("--reuse-values", "server.externalStore.enabled=true")
@@ -144,13 +144,14 @@ def test_raft_in_place_of_a_store_is_not_dropped_by_an_upgrade(release: Release)
     assert release.get("statefulset/vault")["spec"]["volumeClaimTemplates"]
 
 
-def apply_template(release: Release, chart: Path, *flags: str) -> None:
+def apply_template(release: Release, chart: Path, *flags: str, uses_store: bool = True) -> None:
     text = release.helm(
         "template",
         "vault",
         str(chart),
         f"--values={POSTGRESQL}",
         "--set=injector.enabled=false,server.authDelegator.enabled=false",
+        f"--set=server.externalStore.enabled={str(uses_store).lower()}",
         "--skip-tests",
     )
     release.cluster.run("kubectl", "apply", "-f-", *flags, text=text)
@@ -167,7 +168,7 @@ def config_at(release: Release, key: str) -> str:
 
 @pytest.mark.parametrize("flag", ["--server-side=false", "--server-side=true"])
 def test_pods_on_raft_keep_their_configuration_if_a_template_selects_a_store(release: Release, flag: str) -> None:
-    apply_template(release, RELEASED_CHART, flag)
+    apply_template(release, RELEASED_CHART, flag, uses_store=False)
 
     with pytest.raises(Rejected, match="StatefulSet"):
         apply_template(release, CHART, flag)
@@ -176,7 +177,7 @@ def test_pods_on_raft_keep_their_configuration_if_a_template_selects_a_store(rel
 
 
 def test_old_and_new_pods_on_a_store_have_a_configuration_during_an_upgrade(release: Release) -> None:
-    release.install(f"--values={POSTGRESQL}", chart=RELEASED_CHARTS[1])
+    release.install(f"--values={POSTGRESQL}", chart=RELEASED_CHART)
     old_key = config_key(release)
 
     release.upgrade("--reuse-values")

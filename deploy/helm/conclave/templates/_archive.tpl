@@ -1,8 +1,8 @@
 {{/* The archive in a bucket. Its settings are stored in the cluster, so a job writes them through the API, with a token. */}}
 
-{{/* `--reuse-values` gives a release of an older chart no server.archive. A drill must not touch production's archive. */}}
+{{/* A drill must not touch production's archive. */}}
 {{- define "conclave.wantsArchive" -}}
-{{- if and (.Values.server.archive).bucket (not .Values.server.pauseJobs) (ne (include "conclave.replicas" .) "0") }}
+{{- if and .Values.server.archive.bucket (not .Values.server.pauseJobs) (ne (include "conclave.replicas" .) "0") }}
   {{- include "conclave.hasStorage" . }}
 {{- end }}
 {{- end }}
@@ -17,7 +17,7 @@
 {{- end }}
 
 {{- define "conclave.writesArchive" -}}
-{{- if and (include "conclave.wantsArchive" .) (or (.Values.server.archive).tokenSecret (include "conclave.rootTokenSecret" .)) }}true{{ end }}
+{{- if and (include "conclave.wantsArchive" .) (or .Values.server.archive.tokenSecret (include "conclave.rootTokenSecret" .)) }}true{{ end }}
 {{- end }}
 
 {{/* The fields of snapshot-auto/config/NAME, as JSON. Credentials are read from files, so that no manifest has them. */}}

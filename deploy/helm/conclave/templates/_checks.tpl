@@ -8,7 +8,7 @@
 {{ include "conclave.nameFaults" $new }}
 {{- $rules := dict "StatefulSet" "statefulSet" "Deployment" "workload" "DaemonSet" "workload" "Service" "service"
   "RoleBinding" "binding" "ClusterRoleBinding" "binding" }}
-{{- if and (include "conclave.checksUpgrades" $root) (hasKey $rules $new.kind) }}
+{{- if and $root.Values.global.checkUpgrades (hasKey $rules $new.kind) }}
   {{- $namespace := ternary "" ($new.metadata.namespace | default $root.Release.Namespace) (hasPrefix "Cluster" $new.kind) }}
   {{- $live := lookup $new.apiVersion $new.kind $namespace $new.metadata.name }}
   {{- if $live }}

@@ -50,11 +50,6 @@
 {{ if or .Values.serverTelemetry.serviceMonitor.enabled .Values.global.serverTelemetry.prometheusOperator }}true{{ end }}
 {{- end }}
 
-{{/* `--reuse-values` gives a release of an older chart no value for this. */}}
-{{- define "conclave.checksUpgrades" -}}
-{{ if ne (toString .Values.global.checkUpgrades) "false" }}true{{ end }}
-{{- end }}
-
 {{- define "conclave.replicas" -}}
 {{- if include "conclave.isHa" . }}{{ regexFind `^\d+$` (toString .Values.server.ha.replicas) | default 3 }}{{ else }}1{{ end }}
 {{- end }}

@@ -84,7 +84,7 @@
 {{- define "conclave.liveWebhook" -}}
 {{- $name := print (include "conclave.fullname" .) "-agent-injector" }}
 {{- $found := dict }}
-{{- if and .Release.IsUpgrade (include "conclave.checksUpgrades" .) }}
+{{- if and .Release.IsUpgrade .Values.global.checkUpgrades }}
   {{- range (lookup "admissionregistration.k8s.io/v1" "MutatingWebhookConfiguration" "" (print $name "-cfg")).webhooks }}
     {{- $found = dict "name" .name "caBundle" .clientConfig.caBundle "secret" "" }}
     {{- range dig "spec" "template" "spec" "volumes" list (lookup "apps/v1" "Deployment" (include "conclave.namespace" $) $name) }}

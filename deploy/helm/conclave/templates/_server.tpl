@@ -73,7 +73,7 @@ exec vault server -dev {{ .Values.server.extraArgs }}
   source: {configMap: {name: {{ include "conclave.fullname" . }}-config}}
   {{- end }}
 {{- if include "conclave.usesStore" . }}
-- {name: conclave-cache, path: /vault/cache, source: {emptyDir: {{ ($server.externalStore).cache | default dict | toJson }}}}
+- {name: conclave-cache, path: /vault/cache, source: {emptyDir: {{ $server.externalStore.cache | default dict | toJson }}}}
 {{- else if include "conclave.switch" (list $server.dataStorage.enabled true) }}
 - {name: data, path: {{ $server.dataStorage.mountPath }}, claim: {{ toJson $server.dataStorage }}}
 {{- else }}

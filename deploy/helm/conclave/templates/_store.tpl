@@ -10,10 +10,9 @@
 {{ if has (include "conclave.givenStorage" .) (list "postgresql" "etcd") }}true{{ end }}
 {{- end }}
 
-{{/* `--reuse-values` gives a release of an older chart no server.externalStore. */}}
 {{- define "conclave.usesStore" -}}
 {{- if include "conclave.hasStorage" . }}
-  {{- $wanted := dig "enabled" "-" (.Values.server.externalStore | default dict) }}
+  {{- $wanted := .Values.server.externalStore.enabled }}
   {{- $isNamed := and (not .Values.server.existingConfigSecret) (include "conclave.namesStore" .) }}
   {{- include "conclave.switch" (list $wanted (and $isNamed (not (include "conclave.runsOnRaft" .)))) }}
 {{- end }}
@@ -22,7 +21,7 @@
 {{/* Whether the release in the cluster has its data in Raft. Chart 0.1.0 replaced a store's block with Raft, and such values
      must keep their data. */}}
 {{- define "conclave.runsOnRaft" -}}
-{{- if and .Release.IsUpgrade (include "conclave.checksUpgrades" .) }}
+{{- if and .Release.IsUpgrade .Values.global.checkUpgrades }}
   {{- if not (hasKey .Release "LiveServer") }}{{/* Many templates ask, and each lookup is slow. */}}
     {{- $_ := set .Release "LiveServer" (lookup "apps/v1" "StatefulSet" (include "conclave.namespace" .) (include "conclave.fullname" .)) }}
   {{- end }}

@@ -15,7 +15,7 @@
 {{- if and $server.pauseJobs (or $server.existingConfigSecret (not (include "conclave.hasStorage" .))) }}
   {{- fail "server.pauseJobs needs the chart's configuration: put pause_jobs = true into your own instead" }}
 {{- end }}
-{{- if and ($server.archive).bucket (not (include "conclave.hasStorage" .)) }}
+{{- if and $server.archive.bucket (not (include "conclave.hasStorage" .)) }}
   {{- fail "server.archive needs a server with storage: turn off server.dev" }}
 {{- end }}
 apiVersion: apps/v1

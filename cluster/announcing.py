@@ -5,7 +5,7 @@ from typing import Final
 
 from msgspec import structs
 
-from conclave.cluster.health import Check, Condition, Health
+from conclave.cluster.health import Health
 from conclave.cluster.replica import SnapshotStatus
 from conclave.cluster.transport.frames import Announce
 
@@ -40,17 +40,8 @@ class Announcer:
         self.current = structs.replace(self.current, snapshots=snapshots)
 
     def _health_changed(self) -> None:
-        self._set(conditions=self._health.conditions, is_corrupt=bool(self._health.message(Check.STATE)))
+        self._set(conditions=self._health.conditions)
 
     def _set(self, **fields: object) -> None:
         self.current = structs.replace(self.current, **fields)
         self._changed()
-
-
-def conditions_of(announce: Announce) -> tuple[Condition, ...]:
-    """Return a member's conditions. Before protocol 6, it announces only two, as flags."""
-    if announce.conditions:
-        return announce.conditions
-    if announce.is_corrupt:
-        return (Condition.of(Check.STATE, "the state is corrupt"),)
-    return (Condition.of(Check.SNAPSHOTS, "scheduled snapshots fail"),) if announce.snapshots.is_failing else ()

@@ -7,8 +7,6 @@ affects only which node leads: safety never depends on it.
 import math
 from typing import Final, NamedTuple
 
-from conclave.cluster.announcing import conditions_of
-from conclave.cluster.features import Feature
 from conclave.cluster.health import Check, Severity
 from conclave.cluster.transport.frames import Announce
 
@@ -29,11 +27,9 @@ class Rank(NamedTuple):
 
 def rank_of(announce: Announce) -> Rank:
     """Return a member's rank. The lack of a leader does not count: an election ends it."""
-    found = (each.severity for each in conditions_of(announce) if each.name != Check.LEADER_CONNECTION.label)
+    found = (each.severity for each in announce.conditions if each.name != Check.LEADER_CONNECTION.label)
     severity = max(found, default=Severity.WARNING)
-    # An older program repairs nobody, and while it is sealed, it hands back to any unsealed member.
-    hands_back = announce.is_sealed is True and announce.protocol < Feature.STATE_REPAIR.version
-    return Rank(severity is Severity.FAILED or hands_back, announce.is_sealed is not False, severity)
+    return Rank(severity is Severity.FAILED, announce.is_sealed is not False, severity)
 
 
 class HandOver:

@@ -20,12 +20,6 @@ The packages, highest first; each imports only those below it (`docs/internals/a
 `api`, `cluster` and `storage` are links to directories at the top of the repository (ADR 0022).
 """
 
-import sys
-
-from conclave import _moved
-
-sys.meta_path.insert(0, _moved.Finder())
-
 __version__ = "0.7.0.dev0"
 
 BUILD_DATE = "2027-01-08T00:00:00Z"

@@ -15,7 +15,7 @@ from conclave.core.state.view import StateView
 from conclave.sdk.engine import Auth, Engine, Operation, Response
 from conclave.sdk.errors import RequestError
 from conclave.testing.driver import Driver
-from tests.support.fakes import FakeReplica, data_of, started_vault
+from tests.support.fakes import data_of, started_vault
 
 INVALID_TOKEN = "2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n"
 """Vault's message for a token that has ended or never existed."""
@@ -63,12 +63,6 @@ class Client(Driver):
         self.fake.vault.jobs._wake.set()
         self.fake.vault.background.wake()
         self.turn(200)
-
-    def add_member(self, protocol: int) -> None:
-        """Let the cluster have a member with this protocol version."""
-        other = FakeReplica("older")
-        other.protocol = protocol
-        self.fake.replica.network["older"] = other
 
     def new_token(self, **fields: Any) -> Auth:
         """Make a token and return its `auth` block."""

@@ -26,7 +26,6 @@ from conclave.cluster.external.log import StoredLog
 from conclave.cluster.external.records import Batch, Head
 from conclave.cluster.external.stores.store import CHANGE_BYTES_MAX
 from conclave.cluster.external.timing import StoreTiming
-from conclave.cluster.features import Feature
 from conclave.cluster.replica import LogPosition, OpenEntry
 from conclave.cluster.replication.proposals import UNCOMMITTED_BYTES_MAX, UNCOMMITTED_ENTRIES_MAX
 
@@ -184,8 +183,8 @@ class Leadership:
         return not is_last
 
     async def _replace(self, old: Head, amendment: Amendment, batch: Batch, *, is_last: bool) -> Head | None:
-        # Older nodes would claim without a challenge. A founder shows that it is alive by changing the head.
-        may_renew = self._log.has_history and old.is_founded and old.version >= Feature.RENEWABLE_HEADS.version
+        # A founder shows that it is alive by changing the head.
+        may_renew = self._log.has_history and old.is_founded
         is_renewable = may_renew and not (batch.entries or amendment.puts or amendment.deleted or is_last)
         new = structs.replace(amendment.change(old), committed=old.index, is_led=not is_last, is_renewable=is_renewable)
         if is_renewable and new == old:

@@ -11,7 +11,6 @@ from typing import Final
 
 from msgspec import structs
 
-from conclave.cluster.announcing import conditions_of
 from conclave.cluster.clocks import Clocks
 from conclave.cluster.external import records
 from conclave.cluster.external.log import StoredLog
@@ -105,7 +104,7 @@ class Roster:
             unsealing=said.unsealing if known.is_authentic else 0,
             snapshots=said.snapshots,
             authority_serial=said.authority_serial,
-            conditions=conditions_of(said),
+            conditions=said.conditions,
             clock_offset_seconds=self._clocks.offset_seconds(said.cluster_address),
         )
 

@@ -7,7 +7,6 @@ nothing and sends nothing; all times are arguments.
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from conclave.cluster.announcing import conditions_of
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.membership.autopilot import Observation, is_healthy
 from conclave.cluster.membership.records import Member, MembershipRecord
@@ -315,5 +314,5 @@ class Roster:
             lag=known.lag,
             authority_serial=said.authority_serial if said is not None else 0,
             snapshots=said.snapshots if said is not None else SnapshotStatus(),
-            conditions=conditions_of(said) if said is not None else (),
+            conditions=said.conditions if said is not None else (),
         )

@@ -20,7 +20,6 @@ from typing import Final
 from msgspec import msgpack
 
 from conclave.cluster.errors import ClusterError
-from conclave.cluster.features import Feature
 from conclave.cluster.health import Check, Condition, Health
 from conclave.cluster.membership.roster import Roster
 from conclave.cluster.raft import Snapshot, SnapshotTemporarilyUnavailable
@@ -100,7 +99,7 @@ class Repair:
             peer
             for peer in self._roster.peers(self._driver.leader, self._clock())
             if peer.raft_id != self._roster.raft_id
-            and (peer.protocol or 0) >= Feature.STATE_REPAIR.version
+            and (peer.protocol or 0) >= self._roster.cluster_version()
             and peer.last_contact_seconds is not None
             and peer.last_contact_seconds <= CONTACT_SECONDS_MAX
             and not is_in_doubt(peer.conditions)

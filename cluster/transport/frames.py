@@ -71,8 +71,8 @@ class Service(IntEnum):
     MEMBERSHIP = 1  # removes the sender
     DEMOTION = 2  # takes the sender's vote away
     CERTIFICATE = 3  # signs the sender's next certificate
-    MEMBER = 4  # the application on any member, leader or not; requires `Announce.protocol` 1 or more
-    STATE = 5  # offers a snapshot for a repair, on any member; requires `Feature.STATE_REPAIR` there
+    MEMBER = 4  # the application on any member, leader or not
+    STATE = 5  # offers a snapshot for a repair, on any member
 
 
 class Hello(Struct, array_like=True, frozen=True):
@@ -123,7 +123,7 @@ class ForwardReply(Struct, array_like=True, frozen=True):
     """The response to a FORWARD, on the same connection.
 
     Attributes:
-        applied_index, applied_term: of the sender's last applied entry, with Raft; 0 from older versions. So the requester
+        applied_index, applied_term: of the sender's last applied entry, with Raft. So the requester
             learns that its write is committed without another frame.
     """
 
@@ -140,8 +140,8 @@ class Announce(Struct, array_like=True, frozen=True):
     Attributes:
         session: random, generated when the process started to take part; 0: unknown.
         began_with_index: the last index of its log at that time.
-        is_corrupt: whether its state is known to be corrupt; for members that do not read `conditions`.
-        protocol: the sender's `features.PROTOCOL`; 0 for older versions.
+        is_corrupt: unused; it keeps its position.
+        protocol: the sender's `features.PROTOCOL`; release 0.1.0 sends none.
         unsealing: random, generated at each unsealing of the node; 0: sealed since its start, or unknown.
         authority_serial: as in `Peer`.
     """

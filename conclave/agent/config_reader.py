@@ -34,10 +34,6 @@ _ALIASES: Final[Mapping[type, Mapping[str, str]]] = {
 }
 _STRICT: Final = (blocks.FileTemplate, blocks.EnvTemplate, blocks.Exec)
 _TRUTHS: Final = {"1": "true", "t": "true", "0": "false", "f": "false"}
-_INDENTED: Final = (
-    "this heredoc keeps indentation, as in Vault; Conclave 0.1.1 removed it. "
-    "To remove it, use <<- and indent the closing mark and empty lines exactly like the text"
-)
 _AGENT_ONLY: Final = ("template", "env_template", "exec")
 _PARTS: Final = frozenset({"auto-auth", "caching", "proxying", "templating"})
 
@@ -70,7 +66,6 @@ def read(
     try:
         for file in _files(paths):
             document = parse(decode_text(read_file(file), str(file)), str(file), reads_octal=True)
-            warnings += [f"{file}:{line}: {_INDENTED}" for line in document.indented_heredocs]
             _Reader(str(file), warnings).collect(kind, document.body.items, values)
         for field in structs.fields(kind):
             if field.encode_name in overrides:

@@ -104,7 +104,6 @@ class Document:
 
     body: Object
     source: str
-    indented_heredocs: tuple[int, ...] = ()  # the lines of those that keep white space which release 0.1.1 removed
 
 
 def parse(
@@ -133,7 +132,7 @@ def parse(
         reads_octal=reads_octal,
         tokens_max=tokens_max,
     )
-    return Document(parser.document(), source, tuple(parser.indented_heredocs))
+    return Document(parser.document(), source)
 
 
 def _labelled(item: Item, wanted: int, source: str) -> Iterator[Item]:
@@ -232,7 +231,6 @@ class _Parser:
         self._allows_colons = allows_colons
         self._reads_octal = reads_octal
         self._counted, self._line = 0, 1  # the last position whose line was needed, and that line
-        self.indented_heredocs: list[int] = []
         self._depth = 0
         self._tokens_left = self._tokens_max = tokens_max
         self._start = self._end = 0
@@ -362,8 +360,6 @@ class _Parser:
             lines.append(margin)
         elif all(each.startswith(margin) for each in lines):
             lines = [each.removeprefix(margin) for each in lines]
-        if _keeps_indentation(lines) if is_indented else margin:
-            self.indented_heredocs.append(self._line_at(self._start))
         return "".join(lines), line.end()
 
     # -- the grammar --
@@ -499,12 +495,6 @@ class _Parser:
         position = self._start if position is None else position
         column = position - self._text.rfind("\n", 0, position)
         return HclError(problem, self._line_at(position), self._source, column)
-
-
-def _keeps_indentation(lines: list[str]) -> bool:
-    """Tell whether all lines with text are indented, or any line without text is."""
-    with_text = [each[0] in " \t" for each in lines if each.strip()]
-    return (bool(with_text) and all(with_text)) or any(each[0] in " \t" for each in lines if not each.strip())
 
 
 def _finite(digits: str) -> float:

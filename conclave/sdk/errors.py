@@ -71,10 +71,7 @@ class InvalidCredentials(InvalidRequest):
 
 
 class InvalidReference(InvalidRequest):
-    """The request names a missing or unusable object, on a route where clients rely on Vault's status 500 for that.
-
-    Older nodes do not know this name, and so pass it on as an `InternalError`, which has the same status.
-    """
+    """The request names a missing or unusable object, on a route where clients rely on Vault's status 500 for that."""
 
 
 class PermissionDenied(RequestError):

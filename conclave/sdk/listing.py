@@ -130,11 +130,6 @@ def sorted_pieces(storage: Storage, directory: str, after: str = "") -> Iterator
         after = names[-1]
 
 
-def list_selected(storage: Storage, directories: Iterable[str], page: Page, select: _Select) -> Response | Later:
-    """Respond like `list_names`, with the selected names of several directories."""
-    return list_merged(storage, directories, page, select=select)
-
-
 def list_renamed(
     storage: Storage, directories: Iterable[str], page: Page, rename: Callable[[str], str]
 ) -> Response | Later:

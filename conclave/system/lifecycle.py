@@ -22,7 +22,6 @@ from msgspec import Struct, structs
 
 import conclave
 from conclave.cluster.errors import ClusterError, JoinRejected, NoQuorum, NotAlone, NotLeader
-from conclave.cluster.features import Feature
 from conclave.cluster.health import Check
 from conclave.cluster.replica import AutopilotRules, JoinTicket, NewMember, NodeState
 from conclave.config.seals import Seal
@@ -38,7 +37,7 @@ from conclave.core.scope import Scope
 from conclave.core.seal import join_proofs
 from conclave.core.seal.batch_keys import revoke_batch_tokens, start_bounds
 from conclave.core.seal.keys import Keys
-from conclave.core.seal.member_secrets import read_secret, store_secret, wraps_secrets
+from conclave.core.seal.member_secrets import read_secret, store_secret
 from conclave.core.seal.rotation import rotate
 from conclave.core.seal.shares import encode_share
 from conclave.core.seal.unseal_public_key import current_public_key, store_public_key
@@ -97,7 +96,6 @@ INVITED: Final = (
     "this node was invited, and only joins the cluster in its retry_join blocks; "
     "to use it for another cluster or a restore, remove these blocks and restart it"
 )
-TOO_OLD: Final = "invalid answer given: this node has an older version than the cluster; upgrade it, then join again"
 NO_PUBLIC_KEY: Final = (
     "the root key cannot be replaced separately yet: "
     "seal the active node and unseal it with the current key shares, or create new ones"
@@ -687,8 +685,6 @@ class Lifecycle:
         now_seconds = now_ns // 1_000_000_000
         join_keys = self._join_keys()
         if not join_proofs.is_proof(join_keys, new.node_id, proof, claims, now_seconds=now_seconds):
-            if join_keys.public_key is not None and new.protocol < Feature.KEY_EPOCHS.version:
-                raise InvalidRequest(TOO_OLD)
             raise InvalidRequest("invalid answer given: this node does not hold the cluster's unseal key")
         if self._authorizing is not None:
             await asyncio.wait([self._authorizing], timeout=AUTHORITY_SECONDS_MAX)
@@ -706,7 +702,9 @@ class Lifecycle:
 
     def _join_keys(self) -> join_proofs.JoinKeys:
         view, keys = self._unsealed()
-        public_key = current_public_key(view, keys) if wraps_secrets(view) else None
+        public_key = current_public_key(view, keys)
+        if public_key is None:
+            raise InvalidRequest(NO_PUBLIC_KEY)
         return join_proofs.JoinKeys(self._secret(JOIN_KEY), keys.stored_in(view.transaction)[0], public_key)
 
     def _unsealed(self) -> tuple[StateView, Keys]:

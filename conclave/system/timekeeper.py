@@ -13,7 +13,6 @@ from typing import Final
 from conclave.cluster.clock_steps import Steps, uncorrected_ns
 from conclave.cluster.clocks import TOLERANCE_NS, Comparison
 from conclave.cluster.errors import ClusterError
-from conclave.cluster.features import Feature
 from conclave.cluster.health import Check
 from conclave.cluster.timing import boot_ns
 from conclave.core.levels import Level
@@ -127,7 +126,7 @@ class Timekeeper:
         """Adjust both times."""
         node, clocks = self._node, self._clocks
         if view := node.reading_if_unsealed():
-            self._clock.expects_guide = node.membership.cluster_version() >= Feature.TIME_RESET.version
+            self._clock.was_unsealed = True
             with contextlib.suppress(StorageError):  # The scrubber reports it; the last value stays.
                 self._accept(stored_offset_ns(view, ACCEPTED))
                 self._steps, self._unconfirmed_ns = stored_steps(view), unconfirmed_ns(view)
@@ -155,7 +154,7 @@ class Timekeeper:
     def _follow_step(self, found: Comparison, *, is_agreed: bool, was_set: bool) -> None:
         """Record a step of the majority's wall clock, and hold requests until the state agrees with that clock."""
         node = self._node
-        if node.is_sealed or not self._clock.expects_guide:
+        if node.is_sealed:
             self._is_in_doubt = False
             return
         change_ns = unrecorded_ns(node.store.ahead_ns, self._accepted_ns, self._unconfirmed_ns) if is_agreed else 0
@@ -194,10 +193,9 @@ class Timekeeper:
         if node.level < Level.ACTIVE or not 0 < store.overlay.now_ns <= store.now_ns() - GAP_NS_MIN:
             return
         with contextlib.suppress(ClusterError, StorageError, Unavailable):  # The next check or leader repeats it.
-            if node.membership.cluster_version() >= Feature.TIME_RESET.version:
-                scope = node.scope(Level.ACTIVE)
-                note_gap(view := node.writing(scope), store.overlay.now_ns)
-                node.propose(scope, view, lambda _: None)
+            scope = node.scope(Level.ACTIVE)
+            note_gap(view := node.writing(scope), store.overlay.now_ns)
+            node.propose(scope, view, lambda _: None)
 
     def note_offset(self) -> None:
         """Propose the record of a changed offset, which keeps past dates."""
@@ -257,7 +255,7 @@ async def mark_last_time(node: Vault) -> None:
         async with asyncio.timeout(LAST_MARK_SECONDS_MAX):
             if node.leads:
                 await commit_time(node)
-            elif leader is not None and (leader.protocol or 0) >= Feature.TIME_RESET.version:
+            elif leader is not None:
                 await node.forwarder.submit(RpcKind.MARK_TIME, b"")
 
 

@@ -14,8 +14,7 @@ from typing import Any, Final
 from msgspec import Struct, structs
 
 from conclave.cluster.errors import ClusterError
-from conclave.cluster.features import PROTOCOL, Feature
-from conclave.cluster.membership.records import RECORD_VERSION
+from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import Peer
 from conclave.core.local_node import LocalNode
 from conclave.core.scope import Scope
@@ -55,7 +54,7 @@ def upgrade_status(node: LocalNode) -> dict[str, Any]:
     if trial.cluster_version >= PROTOCOL:
         is_mixed = any((peer.protocol or 0) > PROTOCOL for peer in node.membership.peers())
         state = "mixed" if is_mixed else "finished"
-    elif _is_mixed(node, trial) or not has_trial(node):
+    elif _is_mixed(node, trial):
         state = "mixed"
     else:
         state = "held" if trial.is_held else "trial"
@@ -72,11 +71,6 @@ def upgrade_status(node: LocalNode) -> dict[str, Any]:
         "state": state,
         "waiting_for": obstacles(node) if trial.cluster_version < PROTOCOL else {},
     }
-
-
-def has_trial(node: LocalNode) -> bool:
-    """Tell whether the release of the cluster version can come back."""
-    return node.membership.cluster_version() >= Feature.UPGRADE_TRIALS.version
 
 
 def obstacles(node: LocalNode) -> dict[str, str]:
@@ -118,7 +112,7 @@ class _Timer:
         while node.membership.cluster_version() < PROTOCOL:
             try:
                 with contextlib.suppress(ClusterError, Unavailable):  # The next check repeats it.
-                    if not has_trial(node) or await self._count() >= TRIAL_SECONDS:
+                    if await self._count() >= TRIAL_SECONDS:
                         await finish_unless_held(node)
             except StorageError as error:
                 node.failure(error)
@@ -170,7 +164,7 @@ def _is_mixed(node: LocalNode, trial: Trial) -> bool:
 
 
 def _is_below(peer: Peer, version: int) -> bool:
-    return peer.protocol is not None and max(peer.protocol, RECORD_VERSION) < version
+    return peer.protocol is not None and peer.protocol < version
 
 
 def _obstacle(peer: Peer) -> str:

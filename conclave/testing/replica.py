@@ -12,7 +12,7 @@ from typing import Any, Final, Self
 from conclave.cluster.clocks import Clocks
 from conclave.cluster.entry_queue import EntryQueue
 from conclave.cluster.errors import NoQuorum, NotAlone, NotLeader, Overloaded, Unreachable
-from conclave.cluster.features import PROTOCOL
+from conclave.cluster.features import PROTOCOL, PROTOCOL_MIN
 from conclave.cluster.health import Health
 from conclave.cluster.membership.authority import Authority
 from conclave.cluster.replica import (
@@ -231,7 +231,7 @@ class FakeReplica:
     # -- Membership --
 
     def cluster_version(self) -> int:
-        running = (peer.protocol or 0 for peer in self.peers() if not peer.is_leader)
+        running = (peer.protocol or PROTOCOL_MIN for peer in self.peers() if not peer.is_leader)
         return self.recorded_version or min(running, default=PROTOCOL)
 
     async def finish_upgrade(self) -> None:

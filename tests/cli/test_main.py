@@ -26,7 +26,6 @@ def test_version_imports_nothing_heavy() -> None:
     imported = set(shown[1].split())
     assert not TOO_HEAVY & imported
     assert {name.split(".")[1] for name in imported if name.startswith("conclave.")} == {
-        "_moved",
         "cli",
         "client",
         "formats",
@@ -41,7 +40,7 @@ def test_no_command_of_the_client_imports_the_server() -> None:
     shown = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
 
     packages = {name.split(".")[1] for name in shown.split() if name.startswith("conclave.")}
-    assert packages == {"_moved", "cli", "client", "crypto", "extras", "formats", "revision"}
+    assert packages == {"cli", "client", "crypto", "extras", "formats", "revision"}
 
 
 @pytest.mark.parametrize("name", sorted(REGISTRY))

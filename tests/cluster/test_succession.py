@@ -2,15 +2,14 @@
 
 import pytest
 
-from conclave.cluster.features import PROTOCOL
 from conclave.cluster.health import Check, Condition, Health, LeaderWatch, Severity
 from conclave.cluster.succession import HEALTHY_SECONDS_MIN, PAUSE_SECONDS_MAX, HandOver, rank_of
 from conclave.cluster.transport.frames import Announce
 
 
-def rank(*checks, is_sealed=False, protocol=PROTOCOL):
+def rank(*checks, is_sealed=False):
     conditions = tuple(Condition.of(check, "why") for check in checks)
-    return rank_of(Announce("n", "", "", "", "", is_sealed, 0, 0, 0, protocol=protocol, conditions=conditions))
+    return rank_of(Announce("n", "", "", "", "", is_sealed, 0, 0, 0, conditions=conditions))
 
 
 def waited(hand_over, own, term):
@@ -25,10 +24,6 @@ def test_members_rank_by_their_worst_condition():
     assert (
         rank() < rank(Check.DATA_DISK) < rank(Check.DATA_DISK, Check.AUDIT) < rank(is_sealed=True) < rank(Check.CLOCK)
     )
-
-
-def test_a_failed_leader_does_not_hand_over_to_a_sealed_member_that_would_hand_back():
-    assert rank(protocol=5) < rank(Check.STATE) < rank(is_sealed=True, protocol=5)
 
 
 def test_a_fault_that_returns_with_each_term_moves_leadership_ever_more_rarely():

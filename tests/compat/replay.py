@@ -1,6 +1,6 @@
 """The same requests to Vault, to OpenBao and to Conclave: every difference is listed with its reason, or fails.
 
-    make replay
+    make suite NAME=replay
 
 Three clusters of three nodes are started beside each other and play `requests.txt` step by step. Status, headers that
 clients read, and bodies are compared after ids, times, tokens and addresses have been made neutral (masks.py). Where the two

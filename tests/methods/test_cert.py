@@ -388,12 +388,6 @@ def test_certificates_need_not_be_strict_der(vault: Client) -> None:
     assert "invalid certificate" in rejection(login_with(own.replace(b"Corp", b"Carp")))
 
 
-def test_a_role_that_older_nodes_cannot_read_waits_for_them(vault: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(vault.fake.replica, "cluster_version", lambda: 3)
-
-    assert "not strict DER" in rejection(role(vault, certificate=ssl.DER_cert_to_PEM_cert(loosened(ROOT, ROOT))))
-
-
 def test_a_crl_need_not_be_strict_der(vault: Client) -> None:
     der = ROOT.revocation_list(WEB, encoding=Encoding.DER).replace(b"\x0c\x04Root", b"\x13\x04R_ot")
 

@@ -179,17 +179,6 @@ def test_the_keys_of_a_selector_may_have_any_case(world: World) -> None:
     assert rejection(world.login()) == "PermissionDenied: namespace not authorized"
 
 
-def test_a_selector_that_older_members_would_misread_waits_for_them(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(world.vault.fake.replica, "cluster_version", lambda: 3)
-
-    assert is_done(world.role(**FRONT))
-    assert rejection(world.role(bound_service_account_namespace_selector="MatchLabels: {a: b}")).startswith(
-        "Unavailable"
-    )
-
-
 def test_a_login_does_not_parse_the_selector(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     world.role(**FRONT)
     world.vault.write("auth/kubernetes/role/app", {"token_ttl": 60})

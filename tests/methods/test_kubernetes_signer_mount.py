@@ -92,9 +92,3 @@ def test_a_signer_of_another_namespace_is_out_of_reach(cluster):
     assert "no kubernetes-signer" in rejection(vault.write("auth/kubernetes/config", config, namespace="team/"))
     vault.write(f"sys/mounts/{MOUNT}", {"type": "kubernetes-signer"}, namespace="team/")
     assert is_done(vault.write("auth/kubernetes/config", config, namespace="team/"))
-
-
-def test_the_field_waits_for_the_upgrade_of_all_nodes(world):  # noqa: F811
-    world.vault.add_member(3)
-
-    assert rejection(world.configure(signer_mount=MOUNT)).startswith("Unavailable: 'signer_mount' can be used once")

@@ -5,12 +5,12 @@ from typing import Any
 import pytest
 
 from conclave.core.leases.revocation import clear_step
-from conclave.core.node.execution import Execution
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import PermissionDenied
 from conclave.sdk.listing import PIECE_NAMES
 from tests.clients import DEAD_TOKEN, Client, auth_of, client, is_done, rejection
 from tests.support.fakes import data_of
+from tests.support.old_layouts import TOKEN_FORMS, tokens_in_form
 
 MAY_CREATE = 'path "auth/token/create*" { capabilities = ["create", "update"] }'
 MAY_CREATE_ALL = 'path "auth/token/create*" { capabilities = ["create", "update", "sudo"] }'
@@ -545,14 +545,12 @@ def test_tidying_is_accepted() -> None:
 
 
 @pytest.mark.parametrize("count", [2, PIECE_NAMES + 1])
-def test_tokens_from_before_and_after_an_upgrade_are_listed_and_counted(
-    monkeypatch: pytest.MonkeyPatch, count: int
-) -> None:
+def test_tokens_from_before_and_after_an_upgrade_are_listed_and_counted(count: int) -> None:
     with client() as vault:
         accessors = [vault.data("auth/token/lookup-self")["accessor"]]
-        for is_upgraded in (False, True):
-            monkeypatch.setattr(Execution, "cluster_version", 3 if is_upgraded else 0)
-            accessors += [vault.new_token(ttl="1h").accessor for _ in range(count)]
+        for form in TOKEN_FORMS:
+            with tokens_in_form(form):
+                accessors += [vault.new_token(ttl="1h").accessor for _ in range(count)]
 
         assert vault.keys("auth/token/accessors") == sorted(accessors)
         assert vault.data("sys/internal/counters/tokens")["counters"]["service_tokens"]["total"] == len(accessors)

@@ -200,19 +200,6 @@ def test_a_mount_shows_the_version_of_its_package(vault):
     assert vault.data("sys/mounts/a")["running_plugin_version"] == "v1.2.3"
 
 
-def test_plugins_wait_for_the_upgrade_of_all_nodes(vault):
-    vault.write("sys/mounts/db", {"type": "database"})
-    vault.add_member(protocol=3)
-
-    outcomes = [
-        vault.write("sys/mounts/a", {"type": "tickets"}),
-        vault.write("sys/auth/a", {"type": "door"}),
-        vault.write("db/config/a", {"plugin_name": "folder-database-plugin", "connection_url": "a"}),
-    ]
-
-    assert all("upgraded" in rejection(each) for each in outcomes)
-
-
 @pytest.mark.parametrize("table", [engines.REGISTRY, methods.REGISTRY])
 def test_the_web_interface_describes_types_without_importing_them(table):
     references = Registry({name: f"{kind.__module__}:{kind.__name__}" for name, kind in table.items()})

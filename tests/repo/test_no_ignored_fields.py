@@ -11,10 +11,11 @@ from msgspec import Struct, structs
 
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
-from conclave.sdk.engine import Engine, Feature
+from conclave.sdk.engine import Engine
 from conclave.sdk.fields.marks import IGNORED, check_marks, ignored, ignored_until, marked_fields
 from conclave.system.routes.whole import System
 from tests.clients import client
+from tests.support.features import Planned
 from tests.support.source import source_files
 
 WITHOUT_ITS_CASE = {
@@ -87,7 +88,7 @@ def test_a_mount_that_is_made_with_such_a_field_warns(fields: dict[str, Any], na
 
 def test_a_list_that_is_ignored_during_an_upgrade_becomes_empty() -> None:
     class Fields(Struct):
-        tags: Annotated[list[str], ignored_until(Feature.STRANGER_LIMITS)] = []
+        tags: Annotated[list[str], ignored_until(Planned.NEW)] = []
 
     fields = Fields(["a"])
     context: Any = SimpleNamespace(supports=lambda _: False, warn=lambda _: None)

@@ -64,21 +64,6 @@ def test_whole_listings_and_those_within_a_write_use_the_cache(vault, read, monk
     assert len(read) == LARGE
 
 
-@pytest.mark.parametrize("limit", [0, 1, listing.PIECE_NAMES + 1, LARGE])
-def test_a_selection_examines_names_until_its_page_is_full(vault, limit):
-    view, examined = vault.fake.view(), []
-    storage = view.mount_storage(view.router.locate("kv/").mount.uuid)
-
-    def is_even(name):
-        examined.append(name)
-        return int(name[1:]) % 2 == 0
-
-    response = vault.run(listing.list_selected(storage, ["data"], listing.Page("n0009", limit), is_even))
-
-    assert response.data["keys"] == NAMES[10::2][: limit or None]
-    assert examined == NAMES[10:][: 2 * limit - 1 if limit else None]
-
-
 def stored(vault):
     view = vault.fake.view()
     return view.mount_storage(view.router.locate("kv/").mount.uuid)

@@ -5,7 +5,6 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from conclave.cluster.features import PROTOCOL, Feature
 from conclave.sdk import InvalidRequest, Unavailable
 from conclave.sdk.root_credentials.credential import (
     DISPLACED,
@@ -222,17 +221,6 @@ def test_a_mistyped_password_is_not_tried_in_the_background_and_its_repeat_is_re
     with pytest.raises(InvalidRequest, match="denied"):
         vault.write(DB, {"password": "typo", "verify_connection": True})
     vault.write(ROOT)
-
-
-def test_no_password_is_displaced_until_every_member_supports_that(vault, system, monkeypatch):
-    vault.write(ROOT)
-    system.passwords["keeper"], second = "down", {"password": "second", "verify_connection": False}
-
-    with monkeypatch.context() as mixed:
-        mixed.setattr(Feature.DISPLACED_PASSWORDS, "version", PROTOCOL + 1)
-        with pytest.raises(InvalidRequest, match=UNTRIED):
-            vault.write(DB, second)
-    assert vault.write(DB, second).warnings == [DISPLACED]
 
 
 def test_a_plugin_need_not_tell_whether_its_address_changes():

@@ -1,4 +1,4 @@
-"""Three hundred seeds in CI, in portions that several processes can share; more by `make simulate SEEDS=10000`.
+"""Three hundred seeds in CI, in portions that several processes can share; more by `make fault NAME=simulate SEEDS=10000`.
 
 What a seed has found gets a history or a test of its own: every change of the simulator makes other histories of the seeds.
 """

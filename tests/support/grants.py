@@ -16,8 +16,6 @@ TRIES = {
 """Requests about a secret that leave it readable: the lowest level that includes each, its route, and how to send it."""
 READING = {"read", "describe"}
 WRITING = READING | {"put", "undelete"}
-BEFORE_THE_FINISH = ("conclave.testing.replica.FakeReplica.cluster_version", lambda _: 8)
-"""The arguments of `monkeypatch.setattr` for an upgrade from 0.5.0."""
 
 
 def fill(vault):

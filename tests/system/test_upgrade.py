@@ -7,7 +7,6 @@ from datetime import datetime
 import pytest
 
 from conclave.cluster.features import PROTOCOL
-from conclave.sdk.errors import InvalidRequest
 from conclave.system import upgrade
 from tests.support.fakes import data_of, started_standby, started_vault
 from tests.support.loops import on_loop
@@ -163,18 +162,6 @@ async def test_finish_names_the_member_that_prevents_it(protocol, reason):
     async with upgraded(protocol=protocol) as (leader, _):
         assert reason in str(await leader.write("sys/upgrade/finish"))
         assert leader.replica.cluster_version() == OLD
-
-
-@on_loop
-async def test_an_upgrade_from_before_the_trials_finishes_when_the_last_node_is_unsealed():
-    async with upgraded(6, 6) as (leader, standby):
-        assert isinstance(await leader.write("sys/upgrade/hold"), InvalidRequest)
-        standby.replica.protocol, standby.replica.announced["is_sealed"] = PROTOCOL, True
-        assert await state_after(leader, 1) == "mixed"
-
-        standby.replica.announced["is_sealed"] = False
-
-        assert await state_after(leader, 0) == "finished"
 
 
 @pytest.mark.parametrize(

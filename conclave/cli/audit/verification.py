@@ -55,26 +55,22 @@ def verify_files(call: Call) -> int:
 
 
 def _checkpoints(call: Call) -> tuple[list[Checkpoint], dict[str, int]]:
-    """Return the checkpoints, and the ends of the earlier epochs. Older servers have no epochs."""
+    """Return the checkpoints, and the ends of the earlier epochs."""
     response = call.client.fetch("GET", "sys/audit-chain")
-    listed = [
-        {"epoch": "", "is_final": False} | each for each in _member(response, "checkpoints", list[dict[str, Any]])
-    ]
+    listed = _member(response, "checkpoints", list[dict[str, Any]])
     rows = [[each.get(name) for name in Checkpoint.__struct_fields__] for each in listed]
-    return _converted(rows, list[Checkpoint]), _member(response, "epoch_ends_ns", dict[str, int], {})
+    return _converted(rows, list[Checkpoint]), _member(response, "epoch_ends_ns", dict[str, int])
 
 
 def _epochs(call: Call, claims: bytes) -> dict[int, str]:
     response = call.client.fetch("PUT", "sys/audit-chain/verify", {"claims": base64.b64encode(claims).decode()})
     invalid = _member(response, "invalid", set[int])
-    named = {
-        at: epoch for epoch, valid in _member(response, "epochs", dict[str, list[int]], {}).items() for at in valid
-    }
+    named = {at: epoch for epoch, valid in _member(response, "epochs", dict[str, list[int]]).items() for at in valid}
     return {at: named.get(at, "") for at in range(len(claims) // CLAIM_BYTES) if at not in invalid}
 
 
-def _member(response: dict[str, Any], name: str, kind: type[T], default: object = None) -> T:
-    return _converted(_converted(response.get("data"), dict[str, Any]).get(name, default), kind)
+def _member(response: dict[str, Any], name: str, kind: type[T]) -> T:
+    return _converted(_converted(response.get("data"), dict[str, Any]).get(name), kind)
 
 
 def _converted(value: Any, kind: type[T]) -> T:

@@ -59,7 +59,7 @@ def revoke(call: Call) -> int:
 
 
 def _ask(call: Call, **fields: object) -> dict[str, Any]:
-    if replaced := call.flags.strings("replaced"):  # An older server rejects the field.
+    if replaced := call.flags.strings("replaced"):
         fields["replaced"] = replaced
     with doing("Error revoking access"):
         return ask(call, "POST", "sys/access/revoke", {"name": call.argument(0), **fields})

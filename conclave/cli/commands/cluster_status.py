@@ -88,7 +88,7 @@ def _with_details(client: Client, status: Status) -> Status:
         login = "" if can_wait else shlex.join(login_arguments(client.settings))
         step = login and f"conclave login {{at}} {login}"
         status = replace(status, reported=(Problem(Check.TOKEN.label, _DENIED, cause, can_wait=can_wait, step=step),))
-    if code in (400, 403, 404):  # An older server or policy may allow this much.
+    if code in (400, 403, 404):  # A narrower policy may allow this much.
         with suppress(ServerError):
             return status.with_details(_data(client, "sys/storage/raft/members") | {"unchecked": f"{_WORK}: {reason}"})
     return replace(status, unchecked=f"{_CLUSTER}: {reason}")

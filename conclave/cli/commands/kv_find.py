@@ -14,9 +14,7 @@ from conclave.client.responses import Secret, secret_of
 PAGE_RESULTS: Final = 1000
 """The most that a server returns at once."""
 NO_SEARCH: Final = "this server has no search; it needs a newer Conclave. `conclave kv scan` lists all paths of a mount"
-MAYBE_NO_SEARCH: Final = (
-    "A policy denies sys/search, or this server has no search: Vault, OpenBao and older releases of Conclave deny it."
-)
+MAYBE_NO_SEARCH: Final = "A policy denies sys/search, or this server has no search: Vault and OpenBao deny it."
 
 
 @command(

@@ -17,8 +17,7 @@ def revocation(call: Call) -> dict[str, Any]:
 def show_expiry(call: Call, data: dict[str, Any]) -> None:
     """Print until when the old keys grant access, if the server reports it."""
     if data.get(EXPIRY) == "unknown":
-        call.out("\nOld keys still validate batch tokens. They get an end date when every node is upgraded.")
-        call.out("Until then, the keys of cookies and audit chains cannot change. After a leak, upgrade first.")
+        call.out("\nOld keys still validate batch tokens. The active node is estimating their end date.")
     elif data.get(EXPIRY):
         call.out(f"\nOld keys validate batch tokens until {data[EXPIRY]}.")
         call.out("If they have leaked, end all batch tokens now: conclave operator rotate -revoke-batch-tokens")

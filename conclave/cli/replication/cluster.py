@@ -86,12 +86,10 @@ class Cluster:
             show_warnings(self._call, response.get("warnings"))
         return response.get("data") or {}
 
-    def promote(
-        self, *, is_forced: bool = False, ignores_claim: bool = False, is_quiet: bool = False
-    ) -> dict[str, Any]:
+    def promote(self, *, is_forced: bool = False, ignores_claim: bool = False) -> dict[str, Any]:
         """Return the position of the promotion; empty if the claim of an earlier attempt has just completed it."""
         try:
-            return self.write("secondary/promote", is_quiet=is_quiet, force=is_forced, ignore_claim=ignores_claim)
+            return self.write("secondary/promote", force=is_forced, ignore_claim=ignores_claim)
         except Rejected as error:
             if error.status >= 500 or self.status().mode != "primary":
                 raise

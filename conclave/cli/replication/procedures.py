@@ -149,7 +149,7 @@ def switch_over(run: Run, old: Cluster, new: Cluster, name: str) -> None:
         last = old.write("primary/demote")["last_dr_wal"]
         run.say(f"Demoted {old.address}; its last segment is {last}.")
         run.catch_up(new, last)
-        if new.promote(is_quiet=True):  # It cannot recognize the demotion of an older release, and would warn.
+        if new.promote():
             run.say(f"Promoted {new.address}; no write was lost.")
     if not source.follows(target):
         run.advice = f"{new.address} is the primary. Run the command again to let {old.address} follow it."
@@ -277,7 +277,7 @@ def _connect(primary: Cluster, secondary: Cluster, name: str) -> None:
     """Create a pairing. The default name is the same in each attempt, so an unused pairing is replaced."""
     status = secondary.status()
     name = name or status.secondary_id or f"cluster-{secondary.readiness()['consensus_id'][:8]}"
-    # A new key revokes the pairing, even if the secondary then cannot load the archive. Release 0.3.0 ignores `reuse`.
+    # A new key revokes the pairing, even if the secondary then cannot load the archive.
     is_repair = name == status.secondary_id and status.follows(primary.status())
     key = secondary.write("secondary/generate-public-key", is_quiet=True, reuse=is_repair)["secondary_public_key"]
     token = primary.write("primary/secondary-token", id=name, secondary_public_key=key)["token"]

@@ -257,14 +257,6 @@ def check_content(name: str, prefix: bytes) -> None:
         raise InvalidRequest(f"{name!r} exists and is not an audit log; choose another file")
 
 
-def is_special_file(name: str) -> bool:
-    """Tell whether a device with this path needs `Feature.AUDIT_SPECIAL_FILES`."""
-    try:
-        return name in {"/dev/stdout", "/dev/stderr"} or Path(name).is_fifo()
-    except OSError:  # Opening it reports the reason.
-        return False
-
-
 def _file_system(descriptor: int) -> bytes:
     """Return the type of a file's file system; empty if it is unknown. Source: proc(5)."""
     with contextlib.suppress(OSError, IndexError):

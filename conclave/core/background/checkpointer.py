@@ -16,7 +16,6 @@ import msgspec
 from typing_extensions import override
 
 from conclave.cluster.errors import ClusterError
-from conclave.cluster.features import Feature
 from conclave.core.audit.broker import AuditBroker, AuditDevice
 from conclave.core.audit.chain.links import Checkpoint, log_id, run_id
 from conclave.core.audit.chain.table import CheckpointTable
@@ -183,8 +182,7 @@ class Checkpointer(Keeper):
         return is_committed
 
     async def _forward(self, due: Sequence[Checkpoint]) -> bool:
-        leader = self._node.replica.leader
-        if leader is None or (leader.protocol or 0) < Feature.AUDIT_CHAIN.version:
+        if self._node.replica.leader is None:
             return False
         return await self._send(msgspec.msgpack.encode(due))
 

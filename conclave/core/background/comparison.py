@@ -24,7 +24,6 @@ from typing import Final
 from msgspec import Struct, msgpack
 
 from conclave.cluster.errors import ClusterError, NotLeader
-from conclave.cluster.features import Feature
 from conclave.cluster.health import Check
 from conclave.cluster.replica import StateCheck
 from conclave.core.background.digests import DIGEST_BYTES, RangeDigest, Verdict, verdict_on
@@ -129,8 +128,7 @@ class Comparison:
         if not self._scope.is_open or self.completed_seconds:
             return
         node, clock = self._node, asyncio.get_running_loop().time
-        protocols = [peer.protocol for peer in node.membership.peers()]
-        if len(protocols) <= 1 or any(each is not None and each < Feature.STATE_DIGESTS.version for each in protocols):
+        if len(node.membership.peers()) <= 1:
             return
         self._deadline = self._deadline or clock() + UNSEAL_SECONDS_MAX
         while not (self.completed_seconds or node.store.gate.fault):
@@ -177,10 +175,7 @@ class Comparison:
         node, scope = self._node, self._scope
         while (match := await self.match_member()) is Match.INCOMPLETE:
             others = (peer for peer in node.membership.peers() if peer.node_id != node.node_id)
-            is_supported = node.membership.cluster_version() >= Feature.STATE_DIGESTS.version
-            if node.membership.store_fault or not (
-                is_supported and any(it.is_voter and not it.is_sealed for it in others)
-            ):
+            if node.membership.store_fault or not any(it.is_voter and not it.is_sealed for it in others):
                 break
             await asyncio.sleep(MATCH_RETRY_SECONDS)
             if scope is not self._scope:
@@ -311,7 +306,7 @@ class Comparison:
             that part; the differences to the members that have responded; whether they justify this node's repair.
         """
         node, overlay = self._node, self._node.store.overlay
-        while members and self._is_comparable and node.membership.cluster_version() >= Feature.STATE_DIGESTS.version:
+        while members and self._is_comparable:
             own = self._digest(keys, scale=1)
             query = Query(own.keys, overlay.applied_index, is_suspect, node.node_id)
             unsubscribe = overlay.subscribe(None, own.follow)

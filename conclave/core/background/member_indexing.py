@@ -1,6 +1,6 @@
-"""Background work: indexes the members of external groups that older programs have recorded.
+"""Background work: indexes the members of external groups that release 0.1.1 has recorded.
 
-A leader visits each namespace once, after every member of the cluster is upgraded. The progress within a namespace is stored,
+A leader visits each namespace once. The progress within a namespace is stored,
 so the next leader continues there. A sealed namespace is visited again until it is unsealed.
 """
 

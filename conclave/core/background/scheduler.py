@@ -25,7 +25,6 @@ from typing import Final, TypeAlias
 
 import conclave
 from conclave.cluster.errors import ClusterError
-from conclave.cluster.features import Feature
 from conclave.core.background.clock_tasks import CHANGE_NS_MIN, NOTIFIED_MAX, ClockTasks
 from conclave.core.background.member_indexing import INDEXED_MAX, MemberIndexing
 from conclave.core.background.namespace_cleanup import NamespaceCleanup
@@ -291,8 +290,7 @@ class Background:
     def _expire(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
         size = self._throttle.share(size, view.now_ns)
         if until_ns := self._spared_until_ns():
-            is_mixed = self._node.membership.cluster_version() < Feature.ARCHIVE_GENERATIONS.version
-            count = expire_or_spare(view, size, skip, until_ns, keeps_rows=is_mixed)
+            count = expire_or_spare(view, size, skip, until_ns)
         else:
             count = expire_due(view, size, skip)
         if count:
@@ -315,14 +313,10 @@ class Background:
         return self._namespace_cleanup.step(view, size)
 
     def _index_members(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
-        if self._node.membership.cluster_version() < Feature.LARGE_GROUPS.version:
-            self._indexing = MemberIndexing()  # until the upgrade ends, any namespace can get such groups
-            return 0
         return 0 if skip else self._indexing.step(view, size)
 
     def _schedule_clock_tasks(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
-        is_possible = not skip and self._node.membership.cluster_version() >= Feature.TIME_RESET.version
-        return self._clock_tasks.step(view, size) if is_possible else 0
+        return 0 if skip else self._clock_tasks.step(view, size)
 
     def _pause_seconds(self) -> float:
         """Return the time until something is due."""

@@ -2,29 +2,25 @@
 
 Names compare exactly, as OpenID Connect requires of `sub`. Case is ignored only if the auth method declares that
 (`Engine.names_ignore_case`), or the mount has the option of the same name. It is an option and not a field of the mount,
-because earlier releases and Vault store options, too: operators can set it before an upgrade or an import.
+because Vault stores options, too: operators can set it before an import.
 Without the option, the e-mail address of a login ignores ASCII case (`core/login/accounts.py`).
 
 The index does not depend on that choice, so the choice can change at any time:
 
     <directory>/<accessor>/<hash of the name in lower case>  → the ids of all spellings, oldest first, with commas
-    alias_key/<accessor>/<hash of the name>                  → id; release 0.1.0 wrote and reads only this one
-
-Earlier releases read a single id, so a second spelling needs `Feature.EXACT_NAMES`.
+    alias_key/<accessor>/<hash of the name>                  → id; releases up to 0.6.0 wrote this one, and 0.1.0 no other
 """
 
 import re
 from collections.abc import Callable, Iterator
-from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 from urllib.parse import quote
 
 from conclave.core.identity.attributes import Alias
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import StateView
 from conclave.crypto.primitives import hash_text
-from conclave.sdk.engine import Feature
-from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.listing import all_paths
 from conclave.sdk.records import Records
 
@@ -32,11 +28,6 @@ CASE_OPTION: Final = "names_ignore_case"
 SPELLINGS_MAX: Final = 64
 """Limit of the aliases at one mount that differ only in case, because a lookup reads all of them."""
 CASE_ADVICE: Final = f"if case does not matter, set the auth mount's option {CASE_OPTION} to true"
-NOT_UPGRADED: Final = (
-    "this name differs only in case from an alias at the auth mount; "
-    "it can have its own alias once every node of the cluster is upgraded; "
-    f"{CASE_ADVICE}"
-)
 UNDECIDED: Final = (
     "a user's e-mail address matches its alias in any ASCII case unless the claim is sub, "
     "but groups and other names must match exactly; "
@@ -48,23 +39,8 @@ _GENERATED_NAMES: Final = frozenset({"approle", "gcp", "kubernetes"})
 """Auth methods that report the ids of machines, which have one spelling."""
 
 
-class NameRules(NamedTuple):
-    """What the names of aliases depend on. The defaults grant the least.
-
-    Attributes:
-        ignores_case: gets the accessor of an auth mount; it is only called for a name without an exact match.
-    """
-
-    ignores_case: Callable[[str], bool] = lambda _: False
-    cluster_version: int = 0
-
-    @classmethod
-    def of(cls, view: StateView, cluster_version: int) -> "NameRules":
-        """Return the rules for the auth mounts of a namespace."""
-        return cls(partial(ignores_case, view), cluster_version)
-
-
-EXACT: Final = NameRules()
+IgnoresCase = Callable[[str], bool]
+"""Tells by the accessor of an auth mount whether its names ignore case."""
 
 
 class AliasIndex:
@@ -74,24 +50,25 @@ class AliasIndex:
         storage: the identities' directory.
         directory: the index's.
         find: returns an alias by its id.
-        has_exact_keys: whether a name also has the record that release 0.1.0 reads.
+        ignores_case: only called for a name without an exact match.
+        has_exact_keys: whether a name can also have the record of release 0.1.0.
     """
 
-    __slots__ = ("_directory", "_find", "_has_exact_keys", "_rules", "_storage")
+    __slots__ = ("_directory", "_find", "_has_exact_keys", "_ignores_case", "_storage")
 
     def __init__(
         self,
         storage: Records,
         directory: str,
         find: Callable[[str], Alias | None],
-        rules: NameRules,
+        ignores_case: IgnoresCase,
         *,
         has_exact_keys: bool = False,
     ) -> None:
         self._storage = storage
         self._directory = directory
         self._find = find
-        self._rules = rules
+        self._ignores_case = ignores_case
         self._has_exact_keys = has_exact_keys
 
     def named(self, mount_accessor: str, name: str) -> Alias | None:
@@ -100,7 +77,7 @@ class AliasIndex:
         for alias in found:
             if alias.name == name:
                 return alias
-        if found and self._rules.ignores_case(mount_accessor):
+        if found and self._ignores_case(mount_accessor):
             return next(iter(self.in_any_case(mount_accessor, name)), None)
         return None
 
@@ -129,19 +106,16 @@ class AliasIndex:
 
         Raises:
             InvalidRequest: the name has too many spellings.
-            Unavailable: it has another spelling, which some member would not tell from this one.
         """
         if before is not None:
             if (before.mount_accessor, before.name) == (alias.mount_accessor, alias.name):
                 return
             self.remove(before)
-        for key in self._keys(alias.mount_accessor, alias.name):
-            others = [each.id for each in self.at(key, alias.mount_accessor, alias.name) if each.id != alias.id]
-            if others and self._rules.cluster_version < Feature.EXACT_NAMES.version:
-                raise Unavailable(NOT_UPGRADED)
-            if len(others) >= SPELLINGS_MAX:
-                raise InvalidRequest(f"at most {SPELLINGS_MAX} aliases at an auth mount can differ only in case")
-            self._put(key, [*others, alias.id])
+        key = self._keys(alias.mount_accessor, alias.name)[-1]
+        others = [each.id for each in self.at(key, alias.mount_accessor, alias.name) if each.id != alias.id]
+        if len(others) >= SPELLINGS_MAX:
+            raise InvalidRequest(f"at most {SPELLINGS_MAX} aliases at an auth mount can differ only in case")
+        self._put(key, [*others, alias.id])
 
     def remove(self, alias: Alias) -> None:
         """Remove the name of an alias; its other spellings stay."""

@@ -15,12 +15,13 @@ Source: Vault's page "Identity" and its API pages; JSON measured on a real serve
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Final
 
 import msgspec
 from msgspec import Struct
 
-from conclave.core.identity.alias_names import CASE_ADVICE, EXACT, AliasIndex, NameRules
+from conclave.core.identity.alias_names import CASE_ADVICE, AliasIndex, IgnoresCase, ignores_case
 from conclave.core.identity.attributes import ENTRIES_MAX, Alias, check_attributes, check_name, name_key
 from conclave.core.identity.disabled_methods import DisabledMethods
 from conclave.core.identity.group_aliases import GroupAliases
@@ -91,31 +92,33 @@ class Identities:
 
     Args:
         random: returns random bytes.
-        rules: needed to find or save an alias by its name; see `of`.
+        ignores_case: see `AliasIndex`; needed to find or save an alias by its name.
     """
 
-    __slots__ = ("_now_ns", "_random", "_rules", "_storage", "groups")
+    __slots__ = ("_ignores_case", "_now_ns", "_random", "_storage", "groups")
 
-    def __init__(self, storage: Records, random: Random, now_ns: int, rules: NameRules = EXACT) -> None:
+    def __init__(
+        self, storage: Records, random: Random, now_ns: int, ignores_case: IgnoresCase = lambda _: False
+    ) -> None:
         self._storage = storage
         self._random = random
         self._now_ns = now_ns
-        self._rules = rules
+        self._ignores_case = ignores_case
         self.groups = Groups(storage, random, now_ns)
 
     @classmethod
-    def of(cls, view: StateView, cluster_version: int = 0) -> "Identities":
-        """Return those of a view, with the rules of its auth mounts. Only saving an alias needs the cluster version."""
-        return cls(view.area(AREA_IDENTITY), view.random, view.wall_ns, NameRules.of(view, cluster_version))
+    def of(cls, view: StateView) -> "Identities":
+        """Return those of a view, with the rules of its auth mounts."""
+        return cls(view.area(AREA_IDENTITY), view.random, view.wall_ns, partial(ignores_case, view))
 
     @property
     def names(self) -> AliasIndex:
         """The index of the entities' aliases."""
-        return AliasIndex(self._storage, "alias_key", self.alias, self._rules, has_exact_keys=True)
+        return AliasIndex(self._storage, "alias_key", self.alias, self._ignores_case, has_exact_keys=True)
 
     @property
     def group_aliases(self) -> GroupAliases:
-        return GroupAliases(self._storage, self._now_ns, self._rules)
+        return GroupAliases(self._storage, self._now_ns, self._ignores_case)
 
     @property
     def mfa(self) -> MfaRecords:

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from conclave.core.identity.alias_names import EXACT, AliasIndex, NameRules
+from conclave.core.identity.alias_names import AliasIndex, IgnoresCase
 from conclave.core.identity.attributes import Alias, check_name
 from conclave.core.identity.disabled_methods import DisabledMethods
 from conclave.core.identity.groups import EXTERNAL, GENERATION, Group, is_id
@@ -29,17 +29,17 @@ class GroupAliases:
         storage: the identities' directory.
     """
 
-    __slots__ = ("_now_ns", "_rules", "_storage")
+    __slots__ = ("_ignores_case", "_now_ns", "_storage")
 
-    def __init__(self, storage: Records, now_ns: int, rules: NameRules = EXACT) -> None:
+    def __init__(self, storage: Records, now_ns: int, ignores_case: IgnoresCase = lambda _: False) -> None:
         self._storage = storage
         self._now_ns = now_ns
-        self._rules = rules
+        self._ignores_case = ignores_case
 
     @property
     def names(self) -> AliasIndex:
         """Their index."""
-        return AliasIndex(self._storage, "group_alias_key", self.find, self._rules)
+        return AliasIndex(self._storage, "group_alias_key", self.find, self._ignores_case)
 
     def find(self, alias_id: str) -> Alias | None:
         return self._storage.get(f"group_alias/{alias_id}", Alias) if is_id(alias_id) else None

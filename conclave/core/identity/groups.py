@@ -231,25 +231,9 @@ class Groups:
 
     def join(self, group_id: str, entity_id: str) -> None:
         """Add an entity to an external group."""
-        if self.index.is_begun:
-            self.index.add(group_id, entity_id)
-        else:
-            self._join_unindexed(group_id, entity_id)
+        self.index.begin()
+        self.index.add(group_id, entity_id)
         self._changed()
-
-    def _join_unindexed(self, group_id: str, entity_id: str) -> None:
-        """Record a membership for older programs, which show the first thousand, as far as a step may write them."""
-        self._storage.put(f"member/{entity_id}/{group_id}", b"")
-        group = self.find(group_id) if self._left_bytes > 0 else None
-        if (
-            group is not None
-            and entity_id not in group.member_entity_ids
-            and len(group.member_entity_ids) < ENTRIES_MAX
-        ):
-            members = [*group.member_entity_ids, entity_id]
-            encoded = _encode(msgspec.structs.replace(group, member_entity_ids=members))
-            self._left_bytes -= len(encoded)
-            self._put(group_id, encoded)
 
     def leave(self, group_id: str, entity_id: str) -> None:
         """Remove an entity from an external group."""
@@ -257,10 +241,7 @@ class Groups:
         self._changed()
 
     def index_step(self, limit: int) -> bool:
-        """Index about `limit` memberships that older programs have recorded; return False if there was nothing to do.
-
-        Only for a cluster in which every member maintains the index.
-        """
+        """Index about `limit` memberships that release 0.1.1 has recorded; return False if there was nothing to do."""
         if self.index.is_complete or not self._storage.exists("group/"):
             return False
         while limit > 0 and not self.index.is_complete:

@@ -6,10 +6,9 @@
 
 It has all members of external groups, and those of internal groups that were written in several steps.
 
-Programs of cluster version 3 do not maintain it. They record at most a thousand members in an external group's record, and
-the others only in `member/<entity>/<group>`. So the index is begun once no such program can lead, and filled from those
-records in the background (`core/background/member_indexing.py`). Until it is complete, a listing examines every
-entity's memberships.
+Release 0.1.1 had no index. It recorded at most a thousand members in an external group's record, and the others only in
+`member/<entity>/<group>`. The index is filled from those records in the background (`core/background/member_indexing.py`).
+Until it is complete, a listing examines every entity's memberships.
 """
 
 from collections.abc import Iterator
@@ -103,8 +102,13 @@ class MemberIndex:
         progress = self._storage.recall(_PROGRESS, _Progress)
         return progress is not None and progress.is_complete
 
+    def begin(self) -> None:
+        """Let listings of external groups use the index instead of their records."""
+        if not self.is_begun:
+            self._storage.put(_PROGRESS, _Progress(is_complete=False))
+
     def begin_if_empty(self) -> None:
-        """Declare the index complete if there is no group yet; only if every member of the cluster maintains it."""
+        """Declare the index complete if there is no group yet."""
         if not self._storage.exists("group/") and not self.is_complete:
             self._storage.put(_PROGRESS, _Progress(is_complete=True))
 

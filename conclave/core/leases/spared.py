@@ -21,6 +21,7 @@ from conclave.core.tokens.store import TokenRecord, Tokens
 AREA_SPARED: Final = "spared-leases"
 AREA_WALK: Final = "spared-walk"
 _ROW: Final = "row"
+"""Release 0.3.0 left spared leases in the expiry table, and stored the key behind them here."""
 
 
 class _Visit(StrEnum):
@@ -29,13 +30,12 @@ class _Visit(StrEnum):
     CHILDREN = "children"  # Its children, likewise.
 
 
-def expire_or_spare(view: StateView, limit: int, skip: int, until_ns: float, *, keeps_rows: bool) -> int:
+def expire_or_spare(view: StateView, limit: int, skip: int, until_ns: float) -> int:
     """Revoke or spare expired leases. Those that were issued after `until_ns` are never spared.
 
-    Spared ones count for no quota, except with `keeps_rows`: a leader of release 0.3.0 finds them only in the expiry table.
+    Spared ones count for no quota.
     """
-    walk = view.area(AREA_WALK)
-    expired, looked_at = leases_of(view).due(view.now_ns, limit, skip, walk.get(_ROW) or b"")
+    expired, looked_at = leases_of(view).due(view.now_ns, limit, skip, view.area(AREA_WALK).get(_ROW) or b"")
     for lease in expired:
         owner = view.above(namespace_id_in(lease.id))
         if not (owner.is_sealed or (lease.issued_ns <= until_ns and _may_reach_outside(owner, lease))):
@@ -43,10 +43,7 @@ def expire_or_spare(view: StateView, limit: int, skip: int, until_ns: float, *, 
             continue
         view.area(AREA_SPARED).put(last_part(lease.id), lease.id.encode())
         _plan_lease(view, lease.id)
-        if keeps_rows:
-            walk.put(_ROW, view.expiry.key_of(lease.expires_ns, lease.id.encode()) + b"\0")
-        else:
-            leases_of(owner).unschedule(lease)
+        leases_of(owner).unschedule(lease)
     return looked_at
 
 

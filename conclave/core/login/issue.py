@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from msgspec import UNSET, msgpack
 
 from conclave.core.context.permissions import RESPONSE_WRAPPING, policies_of
-from conclave.core.identity.alias_names import CASE_ADVICE, NameRules, case_choice, ignores_case
+from conclave.core.identity.alias_names import CASE_ADVICE, case_choice, ignores_case
 from conclave.core.identity.entities import NOBODY, EntityRights, Identities
 from conclave.core.leases.revocation import register_token
 from conclave.core.login import accounts
@@ -69,8 +69,6 @@ def complete_login(
     login: Login,
     path: str,
     remote_address: str,
-    *,
-    cluster_version: int,
 ) -> tuple[Auth, list[str]]:
     """Create the token of a login; return its `auth` block and warnings.
 
@@ -81,7 +79,6 @@ def complete_login(
         login: the result of the auth method.
         path: of the request: "auth/userpass/login/bob".
         remote_address: where it came from.
-        cluster_version: decides the form of the token, and whether a name can have several spellings.
 
     Raises:
         InvalidRequest: such a token is not allowed.
@@ -99,7 +96,7 @@ def complete_login(
         raise InvalidRequest('batch tokens cannot have "num_uses" set; remove token_num_uses, or issue service tokens')
     lived = lifetime(parameters, mount, created_ns=view.now_ns, now_ns=view.now_ns)
     warnings = list(lived.warnings)
-    entity_id, rights, groups = entity_of(view, mount.accessor, login, cluster_version, warnings)
+    entity_id, rights, groups = entity_of(view, mount.accessor, login, warnings)
     text, record = Tokens(view).create(
         policies=policies,
         path=path,
@@ -116,7 +113,6 @@ def complete_login(
         groups=groups,
         entity_id=entity_id,
         bound_cidrs=_bound_cidrs(parameters, remote_address),
-        cluster_version=cluster_version,
     )
     register_token(view, record, login.role)
     return auth_of(record, text, lived.ttl_seconds, rights), warnings
@@ -135,26 +131,19 @@ def _display_name(mount_path: str, name: str) -> str:
 
 
 def _longest(parameters: TokenParameters, mount: MountInfo) -> int:
-    """Return the maximum age for renewals by nodes of earlier versions; 0 for a token with only a period.
-
-    This version calls the auth method at each renewal; during an upgrade, an earlier version may lead.
-    """
+    """Return the maximum age with renewals, as far as it is known at the login; 0 for a token with only a period."""
     if parameters.period_seconds:
         return parameters.explicit_max_ttl_seconds
     return least(mount.max_lease_ttl_seconds, parameters.max_ttl_seconds, parameters.explicit_max_ttl_seconds)
 
 
-def entity_of(
-    view: StateView, mount_accessor: str, login: Login, cluster_version: int = 0, warnings: list[str] | None = None
-) -> LoginEntity:
+def entity_of(view: StateView, mount_accessor: str, login: Login, warnings: list[str] | None = None) -> LoginEntity:
     """Return the entity of a login, a new one for an unknown name, and set its external groups at the mount.
 
     If that changes nothing, the result is cached. So a repeated login reads few records, whatever its groups.
     `warnings` gets an entry for each alias that the login misses only by case.
     """
-    found = (
-        _ENTITIES.get(view, _key_of(view, mount_accessor, login, cluster_version)) if login.alias_name else _NO_ENTITY
-    )
+    found = _ENTITIES.get(view, _key_of(view, mount_accessor, login)) if login.alias_name else _NO_ENTITY
     for others, message in (
         (login.possible_policies, accounts.RESTRICTED_NAME),
         (found.of_entities, accounts.RESTRICTED_ENTITY),
@@ -168,20 +157,19 @@ def entity_of(
     return found.entity
 
 
-def _key_of(view: StateView, mount_accessor: str, login: Login, cluster_version: int) -> bytes:
+def _key_of(view: StateView, mount_accessor: str, login: Login) -> bytes:
     told = login.metadata if login.alias_metadata is None else dict(login.alias_metadata)
     custom, is_resumed = login.parameters.alias_metadata, isinstance(login, ResumedLogin)
     choice = case_choice(view.router.auth_mounts.get(mount_accessor))  # The cache follows only the identities' records.
-    rules = ignores_case(view, mount_accessor), choice, cluster_version
+    rules = ignores_case(view, mount_accessor), choice
     others = login.account_names, login.possible_names, login.possible_groups
     return _encode((mount_accessor, login.alias_name, told, custom, login.groups, is_resumed, rules, others))
 
 
 def _resolve_entity(view: StateView, key: bytes) -> _Resolved:
     mount_accessor, name, told, custom, groups, is_resumed, rules, others = msgpack.decode(key)
-    (is_case_ignored, choice, cluster_version), (account_names, possible_names, possible_groups) = rules, others
-    name_rules = NameRules(lambda _: is_case_ignored, cluster_version)
-    identities = Identities(view.area(AREA_IDENTITY), view.random, view.wall_ns, name_rules)
+    (is_case_ignored, choice), (account_names, possible_names, possible_groups) = rules, others
+    identities = Identities(view.area(AREA_IDENTITY), view.random, view.wall_ns, lambda _: is_case_ignored)
     if choice == "true" and not is_resumed:  # A resumed login would keep the merged entities' outdated groups.
         identities.merge_spellings(mount_accessor, name)
     # An earlier login may have created the name's own alias, so that does not prove it to be another user than these.

@@ -86,9 +86,7 @@ class SecondFactors:
         # By namespace and entity: the tickets of its unfinished logins.
         self._unfinished = SharedTable[str, list[str]](COUNTERS_MAX // UNFINISHED_MAX)
 
-    def challenge(
-        self, view: StateView, mount: Mount, login: Login, request: Request, cluster_version: int
-    ) -> tuple[Auth, list[str]] | None:
+    def challenge(self, view: StateView, mount: Mount, login: Login, request: Request) -> tuple[Auth, list[str]] | None:
         """Confirm a login and apply the enforcements.
 
         Returns:
@@ -103,7 +101,7 @@ class SecondFactors:
         if not any(each.is_personal or each.covers(mount) for each in _records(view).enforcements().values()):
             return None
         warnings = [_UNFINISHED]
-        entity_id, _, groups = issue.entity_of(view, mount.accessor, login, cluster_version, warnings)
+        entity_id, _, groups = issue.entity_of(view, mount.accessor, login, warnings)
         demands = _demands(view, mount, login, entity_id)
         if not demands:
             return None

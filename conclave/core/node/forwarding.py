@@ -27,8 +27,7 @@ from conclave.cluster.errors import NotLeader, Unreachable
 from conclave.cluster.replica import Peers
 from conclave.core.request import outcomes
 from conclave.core.request.observer import Observer
-from conclave.core.request.outcomes import LOST_IN_THE_MIDST, Outcome
-from conclave.core.request.wrapping import is_wrappable
+from conclave.core.request.outcomes import Outcome
 from conclave.core.state.state_machine import STORE_HOLD_SECONDS_MAX
 from conclave.sdk.engine import Request, Response
 from conclave.sdk.errors import TooLarge, Unavailable
@@ -58,13 +57,13 @@ class RpcKind(IntEnum):
     EXECUTE = 0
     OUTCOME = 1
     UPLOAD = 2  # see uploads.py
-    WRAP = 3  # requires a leader with `Peer.protocol` 1 or more
-    DEMAND = 4  # see event_demand.py; requires `Feature.EVENTS`
-    USES = 5  # see system/reports/recording.py; requires `Feature.READ_TIMES`
-    AUDIT_CHECKPOINTS = 6  # requires `Feature.AUDIT_CHAIN`
+    WRAP = 3
+    DEMAND = 4  # see event_demand.py
+    USES = 5  # see system/reports/recording.py
+    AUDIT_CHECKPOINTS = 6
     PREPARED = 7  # see submissions.py; requires the same protocol, as does the next
     BORROW = 8
-    MARK_TIME = 9  # see system/timekeeper.py; requires `Feature.TIME_RESET`
+    MARK_TIME = 9  # see system/timekeeper.py
 
 
 class Reply(IntEnum):
@@ -80,7 +79,7 @@ class RpcRequest(Struct, array_like=True, frozen=True):
         after_index: the forwarding node's applied index before the first attempt; the request's entry can only be after it.
         piece: of an upload, where an empty one is the end; the encoded response to wrap; a batch of prepared writes;
             or the message of `submit` or `ask`.
-        is_aborted: the upload's client has failed. An older leader ignores this, and gives up after a silence.
+        is_aborted: the upload's client has failed.
     """
 
     version: int
@@ -203,8 +202,7 @@ class Forwarder:
         kind = RpcKind.EXECUTE if response is None else RpcKind.WRAP
         piece = b"" if response is None else outcomes.encode(response)
         exchange = self._exchange(kind, request, piece, retry_here, extra_seconds)
-        outcome = await (exchange if self.observer is None else self.observer.forward(request, exchange))
-        return None if outcome is None else _for_client(outcome, request)
+        return await (exchange if self.observer is None else self.observer.forward(request, exchange))
 
     async def forward_batch(self, batch: bytes, *, retry_here: Callable[[], bool]) -> Outcome | None:
         """Let the leader commit a batch of prepared writes; otherwise like `forward`."""
@@ -360,17 +358,6 @@ class Forwarder:
 def unavailable(reason: str, store_fault: str) -> Unavailable:
     """Return the error for a request that the cluster could not serve. Clients recognize the reason, so it comes first."""
     return Unavailable(f"{reason}; {store_fault}" if store_fault else reason)
-
-
-def _for_client(outcome: Outcome, request: Request) -> Outcome:
-    """Return an outcome for the client: never unwrapped if wrapping was requested.
-
-    A leader of release 0.1.0 records a response before wrapping it; if it fails in between, its successor finds that
-    response.
-    """
-    if request.wrap_ttl_seconds and isinstance(outcome, Response) and is_wrappable(outcome):
-        return Unavailable(LOST_IN_THE_MIDST)
-    return outcome
 
 
 def _remember(ids: OrderedDict[bytes, None], request_id: bytes) -> None:

@@ -44,8 +44,6 @@ TOO_MANY: Final = "too many uploads are in progress; try again"
 
 Handle = Callable[[Request, Callable[[Outcome], None]], None]
 
-_NOT_THE_END: Final = b"\0"
-"""The piece of an abort. An older leader ignores `is_aborted`, and would take an empty piece for the end."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_response = msgspec.msgpack.Decoder(LeaderReply).decode
@@ -84,7 +82,7 @@ class Uploads:
                     return outcome
                 first = None
         except InvalidRequest:
-            abort = RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, piece=_NOT_THE_END, is_aborted=True)
+            abort = RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, is_aborted=True)
             with contextlib.suppress(Unavailable):
                 await self._call(abort, PIECE_SECONDS_MAX)
             raise

@@ -11,7 +11,6 @@ from typing import Final
 import msgspec
 from typing_extensions import override
 
-from conclave.cluster.features import Feature
 from conclave.core.audit.broker import AuditBroker
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.attempts import Attempt
@@ -75,7 +74,6 @@ class Validation(Validator):
         is_able = (
             node.level is Level.JOBS
             and node.store.gate.is_open
-            and node.membership.cluster_version() >= Feature.PREPARED_WRITES.version
             and not (node.store.is_frozen or node.store.gate.holds_writes or is_clock_in_doubt)
         )
         rules = self.rules_id() if is_able else b""

@@ -25,7 +25,7 @@ from msgspec import Struct, structs
 from conclave.formats import hcl
 from conclave.formats.durations import parse_seconds
 from conclave.formats.text import shortened
-from conclave.sdk.engine import Feature, Operation
+from conclave.sdk.engine import Operation
 
 TTL_SECONDS_DEFAULT: Final = 24 * 3600
 """As in Vault. OpenBao has no default, and drops the request."""
@@ -78,15 +78,6 @@ class ControlGroup(Struct, frozen=True, omit_defaults=True):
     def guards_events(self) -> bool:
         """Whether a factor names `subscribe`. A subscription cannot wait, so the rule grants no events."""
         return any(SUBSCRIBE in each.capabilities for each in self.factors)
-
-    @property
-    def feature(self) -> Feature:
-        """What every member needs to enforce it."""
-        if self.requires_reason:
-            return Feature.APPROVAL_REVIEWS
-        if any(each.guards_all or each.group_ids for each in self.factors):
-            return Feature.CONTROL_GROUP_DEFAULTS
-        return Feature.CONTROL_GROUPS
 
     def warnings(self) -> Iterator[str]:
         """Yield the ways in which it does not do what its text says."""

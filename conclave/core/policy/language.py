@@ -15,8 +15,6 @@ Source: Vault's page "Policies"; features measured on a real server.
 
 import base64
 import binascii
-import json
-import re
 import zlib
 from bisect import bisect
 from collections.abc import Sequence
@@ -30,7 +28,7 @@ from msgspec import Struct, structs
 from conclave.core.identity.templates import check_template
 from conclave.core.policy.control_groups import NO_FACTORS, SUBSCRIBE, ControlGroup, parse_control_group
 from conclave.core.policy.permissions import permissions_of
-from conclave.core.policy.rules import ZERO_DENIAL_NS, ZERO_TIME_NS, Policy, Rule, Scalar
+from conclave.core.policy.rules import ZERO_TIME_NS, Policy, Rule, Scalar
 from conclave.formats import hcl
 from conclave.formats.durations import NANOSECONDS, parse_seconds
 from conclave.formats.text import shortened
@@ -54,17 +52,11 @@ QUOTED_CHARACTERS_MAX: Final = 2000
 """Limit of the quoted text in an error message."""
 SECONDS_DIGITS_MAX: Final = 11
 """Limit of digits for a time in seconds: until the year 5138."""
-_STRING: Final = re.compile(r'"[^"\n]*"')
-_UNUSUAL_SPACE: Final = re.compile(r"\r(?!\n)|[^\S \t\r\n]|[\u200b\ufeff]")
-_JSON_STRING: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"', re.DOTALL)
-_NEW_JSON_SPACE: Final = re.compile(r"[\x1c-\x1f\u1680\u2028\u2029\u205f]")
-_NEW_HEREDOC: Final = re.compile(r"<<-?[ \t]*\d")
 
 CAPABILITIES: Final = frozenset(
     {"create", "read", "update", "patch", "delete", "list", "scan", "recover", "subscribe", "sudo", "deny"}
 )
-_NEWER_CAPABILITIES: Final = frozenset({"recover", "subscribe"})
-_PLAIN_CAPABILITIES: Final = tuple(CAPABILITIES - _NEWER_CAPABILITIES - {"deny"})  # A set would reject nested lists.
+_PLAIN_CAPABILITIES: Final = tuple(CAPABILITIES - {"deny", "recover", "subscribe"})  # A set would reject nested lists.
 _RESTRICTIONS: Final = {
     "list_scan_response_keys_filter_path": "listings are not filtered",
     "mfa_methods": "second factors are checked at login only; see identity/mfa/login-enforcement",
@@ -230,7 +222,6 @@ def parse_rule(block: hcl.Item) -> Rule:
     expires_ns = 0
     event_types: frozenset[str] = _one_of_each(())
     items = [item for item in block.value.items if not _is_unused(path, item)]
-    has_newer_words = len(items) < len(block.value.items)
     for item in items:
         match item.key:
             case "comment" | "control_group":
@@ -248,17 +239,15 @@ def parse_rule(block: hcl.Item) -> Rule:
             case "min_wrapping_ttl" | "max_wrapping_ttl":
                 wrapping[item.key] = _seconds(path, item)
             case "subscribe_event_types":
-                event_types, has_newer_words = _one_of_each((*event_types, *_strings(path, item))), True
+                event_types = _one_of_each((*event_types, *_strings(path, item)))
             case "expiration":
                 expires_ns = _point_in_time(path, item)
             case _:
                 raise InvalidPolicy(f'path "{path}": {_invalid_keys([item])}', f'invalid key "{item.key}"', item.line)
     if wrapping["max_wrapping_ttl"] and wrapping["max_wrapping_ttl"] < wrapping["min_wrapping_ttl"]:
         _reject(path, block, "max_wrapping_ttl cannot be less than min_wrapping_ttl")
-    has_newer_words |= not capabilities.isdisjoint(_NEWER_CAPABILITIES)
     if "deny" in capabilities:
         capabilities = frozenset({"deny"})
-        expires_ns = ZERO_DENIAL_NS if expires_ns == ZERO_TIME_NS else expires_ns
     control_group = _control_group(path, items, is_denied="deny" in capabilities)
     if control_group is not None and control_group.guards_events:
         capabilities, event_types = capabilities - {SUBSCRIBE}, frozenset()
@@ -272,9 +261,8 @@ def parse_rule(block: hcl.Item) -> Rule:
         wrapping["max_wrapping_ttl"],
         expires_ns,
         block.line,
-        has_newer_words,
-        event_types,
-        control_group,
+        event_types=event_types,
+        control_group=control_group,
     )
 
 
@@ -408,32 +396,3 @@ def parse_time_ns(text: str) -> int:
     if moment is None or moment.tzinfo is None:
         raise ValueError("could not parse string as date and time")
     return round(moment.timestamp()) * NANOSECONDS
-
-
-def is_read_by_earlier_versions(policy: Policy, text: str) -> bool:
-    """Whether nodes of every version interpret a valid document like this one.
-
-    Earlier versions do not support the expiry of rules, trailing commas in JSON, and unusual spaces and line ends.
-    """
-    if any(rule.expires_ns for rule in policy.rules):
-        return False
-    if not text.lstrip("\ufeff").lstrip().startswith("{"):
-        return _UNUSUAL_SPACE.search(_STRING.sub("", text.lstrip("\ufeff"))) is None
-    try:
-        json.loads(text.lstrip("\ufeff"), strict=False)
-    except ValueError:
-        return False
-    return True
-
-
-def needs_vault_policies(policy: Policy, text: str) -> bool:
-    """Whether programs before `Feature.VAULT_POLICIES` cannot parse a valid document.
-
-    They lack Vault's words for events and its unused ones, heredoc marks that start with a digit,
-    and some of Unicode's separators in JSON.
-    """
-    if any(rule.has_newer_words for rule in policy.rules):
-        return True
-    if text.lstrip("\ufeff").lstrip().startswith("{"):
-        return bool(_NEW_JSON_SPACE.search(text) and _NEW_JSON_SPACE.search(_JSON_STRING.sub("", text)))
-    return bool(_NEW_HEREDOC.search(text) and _NEW_HEREDOC.search(_STRING.sub("", text)))

@@ -7,11 +7,9 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final, NamedTuple, Protocol
 
-from conclave.core.policy.rules import WARNINGS_MAX, ZERO_EXPIRATION, Policy, Rule
-from conclave.core.policy.store import StoredPolicy
+from conclave.core.policy.rules import WARNINGS_MAX, Policy, Rule
 from conclave.core.routing.router import Router
 from conclave.sdk.engine import Operation
-from conclave.sdk.errors import InvalidRequest
 
 KV_V2_DIRECTORIES: Final = (
     "config",
@@ -135,13 +133,3 @@ def may_be_kv_path(start: str, *, is_open: bool) -> bool:
     if is_open and not slash:
         return any(directory.startswith(first) for directory in KV_V2_DIRECTORIES)
     return first in KV_V2_DIRECTORIES
-
-
-def check_unchanged(stored: StoredPolicy) -> None:
-    """Raise `InvalidRequest` if a stored policy is invalid, or has another effect than up to release 0.2.0."""
-    for rule in stored.parsed.rules:
-        if rule.has_zero_expiration:
-            raise InvalidRequest(f"line {rule.line}: {ZERO_EXPIRATION}")
-        is_for_roles = "auth/token/roles" in rule.path or rule.path.endswith("auth/token/*")
-        if is_for_roles and rule.capabilities & {"create", "update"} == {"update"}:
-            raise InvalidRequest(f"line {rule.line}: a new token role needs the capability create")

@@ -2,12 +2,10 @@
 
 from collections.abc import Iterator
 from functools import cached_property
-from operator import attrgetter
 from typing import Final, TypeAlias
 
 from msgspec import Struct
 
-from conclave.cluster.features import Feature
 from conclave.core.policy.control_groups import ControlGroup
 from conclave.sdk.names import ROOT
 
@@ -17,13 +15,11 @@ ZERO_TIME_NS: Final = 1
 """The expiry of a rule whose `expiration` is 0 or before 1970. Its author may mean "never" or "long ago", and releases have
 read it both ways. So such a rule restricts, but does not grant (`acl.py`)."""
 ZERO_DENIAL_NS: Final = EXPIRES_NS_MAX
-"""Takes its place in a denial, so that nodes of release 0.3.0 enforce the stored rule, too."""
+"""Releases 0.4.0 to 0.6.0 stored this instead in a denial."""
 ZERO_EXPIRATION: Final = "a rule whose expiration is 0 or before 1970 grants nothing, but keeps restricting"
 WARNINGS_MAX: Final = 20
 Scalar: TypeAlias = str | int | float | bool
 """A value that a rule compares with a parameter."""
-OLD_EXPIRY: Final = property(attrgetter("expires_ns"))
-"""The name of that field in release 0.1.1."""
 
 
 class Rule(Struct, frozen=True, omit_defaults=True, gc=False):
@@ -38,10 +34,8 @@ class Rule(Struct, frozen=True, omit_defaults=True, gc=False):
     max_wrapping_ttl_seconds: int = 0
     expires_ns: int = 0  # its expiry; 0: none
     line: int = 0  # the first line of its block in the document
-    has_newer_words: bool = False  # which programs before `Feature.VAULT_POLICIES` reject
     event_types: frozenset[str] = frozenset()  # patterns of the events that `subscribe` grants
     control_group: ControlGroup | None = None
-    ends_ns = OLD_EXPIRY
 
     @property
     def is_plain(self) -> bool:
@@ -74,7 +68,6 @@ class Policy(Struct, frozen=True, eq=False, dict=True, weakref=True):
     rules: tuple[Rule, ...]
     expires_ns: int = 0  # its expiry; 0: none
     repeats: frozenset[int] = frozenset()  # the lines of a grant's repeats; see `RuleSetWithRepeats`
-    ends_ns = OLD_EXPIRY
 
     @cached_property
     def without_repeats(self) -> "Policy":
@@ -90,11 +83,6 @@ class Policy(Struct, frozen=True, eq=False, dict=True, weakref=True):
     def control_groups(self) -> list[ControlGroup]:
         """Those of its rules."""
         return [rule.control_group for rule in self.rules if rule.control_group is not None]
-
-    @property
-    def features(self) -> list[Feature]:
-        """Those that it waits for. An older node would skip an approval, or let a repeat override a wider `deny`."""
-        return [*(each.feature for each in self.control_groups), *[Feature.NESTED_GRANTS] * bool(self.repeats)]
 
     def warnings(self) -> list[str]:
         """Return the first warnings about its rules, each once."""

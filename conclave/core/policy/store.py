@@ -14,11 +14,10 @@ from urllib.parse import quote, unquote
 from msgspec import Struct, structs
 
 from conclave.core.policy.language import Document, parse_policy, policy_of, read_document, unpack_rules
-from conclave.core.policy.rules import EXPIRES_NS_MAX, OLD_EXPIRY, ROOT_POLICY, Policy
+from conclave.core.policy.rules import EXPIRES_NS_MAX, ROOT_POLICY, Policy
 from conclave.core.state.clock import after_steps
 from conclave.core.state.namespace_view import namespace_id_of
 from conclave.core.state.view import AREA_POLICIES, StateView
-from conclave.sdk.engine import Storage
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.listing import all_paths
 from conclave.sdk.names import DEFAULT, ROOT
@@ -87,7 +86,6 @@ class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
     expires_ns: int = 0  # its expiry; 0: none
     packed_rules: bytes = b""  # see `Document`
     granted_ns: int = 0  # the cluster's time when its expiry was set
-    ends_ns = OLD_EXPIRY
 
     @cached_property
     def parsed(self) -> Policy:
@@ -105,19 +103,19 @@ class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
 
 
 class PolicyStore:
-    """Policies by name, in one directory. The server uses `of`; the constructor is as earlier releases documented it."""
+    """The policies of one namespace, by name. Create it with `of`."""
 
     __slots__ = ("_now_ns", "_storage", "_view")
 
-    def __init__(self, storage: Storage, now_ns: int = 0, view: StateView | None = None) -> None:
-        self._storage = storage
+    def __init__(self, view: StateView, now_ns: int) -> None:
+        self._storage = view.area(AREA_POLICIES)
         self._now_ns = now_ns
         self._view = view
 
     @classmethod
     def of(cls, view: StateView, *, with_expired: bool = False) -> "PolicyStore":
         """Return the valid policies of a view's namespace. Their expiries include the steps of the clock."""
-        return cls(view.area(AREA_POLICIES), 0 if with_expired else view.now_ns, view)
+        return cls(view, 0 if with_expired else view.now_ns)
 
     def create_defaults(self, now_ns: int) -> None:
         """Write the built-in policies of a new cluster or namespace."""
@@ -134,7 +132,7 @@ class PolicyStore:
         stored = self._storage.recall(_record_name(name), StoredPolicy) if name else None
         if stored is None or not stored.expires_ns:
             return stored
-        end_ns = after_steps(self._view, stored.expires_ns, stored.granted_ns) if self._view else stored.expires_ns
+        end_ns = after_steps(self._view, stored.expires_ns, stored.granted_ns)
         current: StoredPolicy = stored.__dict__.get("current", stored)  # Each new copy would be parsed again.
         if current.expires_ns != end_ns:
             current = stored.__dict__["current"] = structs.replace(stored, expires_ns=end_ns)

@@ -10,8 +10,8 @@ Until the end, counts are too low, never too high.
 A prepared write does not read a count, because it would conflict with every other one. It notes its changes, and the leader
 applies them to the newest counts.
 
-Area `lease-quotas`: `rules` while there are quotas, `cursor` during a count, the table in `quotas/`, and `counts/NAME`. Until
-`Feature.RAISED_LIMITS`, the quotas are in `rules`, and their counts in `count/POSITION`.
+Area `lease-quotas`: `rules` while there are quotas, `cursor` during a count, the table in `quotas/`, and `counts/NAME`. Up to
+release 0.3.0, the quotas were in `rules`, and their counts in `count/POSITION`. The next `put` moves them to the table.
 Source: Vault's API page "sys/quotas/lease-count".
 """
 
@@ -23,7 +23,7 @@ from urllib.parse import quote
 from msgspec import Struct
 
 from conclave.core.quotas.scopes import Scopes
-from conclave.core.quotas.table import QuotaTable, check_fits, moved
+from conclave.core.quotas.table import QuotaTable, moved
 from conclave.sdk.errors import TooManyRequests
 from conclave.sdk.records import Records
 
@@ -173,21 +173,16 @@ class LeaseQuotas:
             return table.at(name)
         return next((quota for quota in self._rules.quotas if quota.name == name), None)
 
-    def put(self, quota: LeaseQuota, *, may_index: bool = False) -> None:
-        """Add or replace a quota; `may_index` tells whether the cluster has `Feature.RAISED_LIMITS`.
+    def put(self, quota: LeaseQuota) -> None:
+        """Add or replace a quota.
 
         Raises:
-            InvalidRequest: another quota has the same scope, or there are too many without an index.
+            InvalidRequest: another quota has the same scope.
         """
         before = self.at(quota.name)
-        if may_index and not self._rules.generation:
+        if not self._rules.generation:
             self._create_index()
-        if table := self.table:
-            table.put(quota)
-        else:
-            check_fits(quota, self._rules.quotas)
-            others = [each for each in self._rules.quotas if each != before]
-            self._store(_Rules(sorted([*others, quota], key=lambda each: each.name)))
+        self._table().put(quota)
         if before is None or (before.path, before.role, before.inheritable) != (
             quota.path,
             quota.role,
@@ -200,7 +195,6 @@ class LeaseQuotas:
         counts = {quota: self.count(quota) for quota in self._rules.quotas}
         self._delete_shared_counts()
         table = self._table()
-        table.create_index()
         self._store(_Rules([], generation=1))
         for quota, count in counts.items():
             table.put(quota)

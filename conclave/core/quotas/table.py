@@ -4,7 +4,7 @@
     index/lengths                 the number of quotas for each `open_length`
     index/scopes/SEGMENTS/HASH    a copy, below the directories of its path; HASH is that of its scope
 
-Programs before `Feature.RAISED_LIMITS` have no index, and few quotas. So a table is searched until `create_index` is called.
+A table of release 0.3.0 or earlier has no index, and few quotas. It is searched until the next `put` indexes it.
 """
 
 from collections.abc import Iterator
@@ -15,13 +15,11 @@ from urllib.parse import quote
 
 from msgspec import Struct, structs
 
-from conclave.core.quotas.scopes import Q, Scope, Scopes, check_free, narrowest, open_length, scope_of
-from conclave.sdk.errors import InvalidRequest
+from conclave.core.quotas.scopes import Q, Scope, check_free, narrowest, open_length, scope_of
 from conclave.sdk.listing import all_paths
 from conclave.sdk.records import Records
 
-UNINDEXED_MAX: Final = 256
-"""Limit of the quotas of each kind, until every node is upgraded."""
+_PIECE_NAMES: Final = 256
 _LENGTHS: Final = "index/lengths"
 _SCOPES: Final = "index/scopes/"
 _DIRECTED_CHARACTERS_MAX: Final = 100
@@ -53,9 +51,9 @@ class QuotaTable(Generic[Q]):
 
     def all(self) -> list[Q]:
         """Return every quota, sorted by name."""
-        names, cursor = self.storage.directory.list_piece(limit=UNINDEXED_MAX)
+        names, cursor = self.storage.directory.list_piece(limit=_PIECE_NAMES)
         while cursor:
-            more, cursor = self.storage.directory.list_piece(cursor=cursor, limit=UNINDEXED_MAX)
+            more, cursor = self.storage.directory.list_piece(cursor=cursor, limit=_PIECE_NAMES)
             names += more
         found = (self.storage.get(name, self._kind) for name in names if not name.endswith("/"))
         return sorted(filter(None, found), key=lambda quota: quota.name)
@@ -97,24 +95,21 @@ class QuotaTable(Generic[Q]):
 
     # -- writing --
 
-    def create_index(self) -> None:
-        """Index the table, unless that is done. This needs `Feature.RAISED_LIMITS`."""
-        if not self.is_indexed:
-            self.storage.put(_LENGTHS, _Lengths())
-            for quota in self.all():
-                self._index(quota, 1)
-
     def put(self, quota: Q) -> None:
         """Add or replace a quota.
 
         Raises:
-            InvalidRequest: another quota has the same scope, or there are too many for a table without an index.
+            InvalidRequest: another quota has the same scope.
         """
-        if self.is_indexed:
-            check_free(quota, self._indexed(scope_of(quota)))
-        else:
-            check_fits(quota, self.all())
+        if not self.is_indexed:
+            self._create_index()
+        check_free(quota, self._indexed(scope_of(quota)))
         self._put(quota)
+
+    def _create_index(self) -> None:
+        self.storage.put(_LENGTHS, _Lengths())
+        for quota in self.all():
+            self._index(quota, 1)
 
     def _put(self, quota: Q) -> None:
         if before := self.at(quota.name):
@@ -151,14 +146,6 @@ class QuotaTable(Generic[Q]):
             self.storage.delete(_path_of(scope))
         counts = lengths.counts | {length: lengths.counts.get(length, 0) + change}
         self.storage.put(_LENGTHS, _Lengths({each: count for each, count in counts.items() if count}))
-
-
-def check_fits(quota: Q, quotas: list[Q]) -> None:
-    """Raise `InvalidRequest` unless a quota can be added to some without an index."""
-    others = [each for each in quotas if each.name != quota.name]
-    check_free(quota, Scopes(others).at(scope_of(quota)))
-    if len(others) >= UNINDEXED_MAX:
-        raise InvalidRequest(f"there can be at most {UNINDEXED_MAX} quotas of a kind until every node is upgraded")
 
 
 def moved(quota: Q, old_path: str, new_path: str) -> Q:

@@ -58,7 +58,7 @@ class Completion:
         assert mount is not None, "as above"
         if is_enforced(view):
             # This confirms it, too.
-            demand = self.second_factors.challenge(view, mount, login, request, self._runtime.cluster_version)
+            demand = self.second_factors.challenge(view, mount, login, request)
         elif login.confirm is not None:
             login.confirm(view.mount_storage(mount.uuid))
         response.auth, warnings = demand or self.issue_token(
@@ -71,15 +71,7 @@ class Completion:
         self, view: StateView, mount: Mount, info: MountInfo, login: Login, path: str, remote_address: str
     ) -> tuple[Auth, list[str]]:
         """Create the token of a login that has passed all checks."""
-        auth, warnings = issue.complete_login(
-            view,
-            info,
-            mount.token_type,
-            login,
-            path,
-            remote_address,
-            cluster_version=self._runtime.cluster_version,
-        )
+        auth, warnings = issue.complete_login(view, info, mount.token_type, login, path, remote_address)
         self._count_token(auth, mount, view)
         activity.note_client(view, mount, auth)
         if self._runtime.uses is not None and login.role and (engine := view.engine_of(mount)) is not None:

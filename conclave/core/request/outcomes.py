@@ -4,7 +4,6 @@ An outcome is a `Response` or a `RequestError`. Its data is encoded as JSON text
 """
 
 from collections.abc import Callable, Mapping
-from http import HTTPStatus
 from typing import Any, Final
 
 import msgspec
@@ -37,9 +36,9 @@ class _Wire(Struct, array_like=True, omit_defaults=True):
     auth: Auth | None = None
     lease: Lease | None = None
     warnings: list[str] = []
-    flags: list[bool] = []  # is_bare, is_doubled, and whether the status is 404 or 202, for release 0.1.0
+    flags: list[bool] = []  # is_bare, is_doubled, and two by which release 0.6.0 sends the status 404 or 202
     condition: str = ""  # unused
-    status: int = 0  # any other status
+    status: int = 0
     wrap_info: WrapInfo | None = None
     raw: bytes | None = None
     content_type: str = ""
@@ -65,12 +64,6 @@ def encode(outcome: Outcome) -> bytes:
             )
         )
     as_text = msgspec.json.encode if outcome.is_bare else json_text  # a bare response keeps the order of its keys
-    flags = [
-        outcome.is_bare,
-        outcome.is_doubled,
-        outcome.status == HTTPStatus.NOT_FOUND,
-        outcome.status == HTTPStatus.ACCEPTED,
-    ]
     return msgspec.msgpack.encode(
         _Wire(
             VERSION,
@@ -78,8 +71,8 @@ def encode(outcome: Outcome) -> bytes:
             auth=outcome.auth,
             lease=outcome.lease,
             warnings=outcome.warnings,
-            flags=flags,
-            status=0 if any(flags[2:]) else outcome.status,
+            flags=[outcome.is_bare, outcome.is_doubled, False, False],
+            status=outcome.status,
             wrap_info=outcome.wrap_info,
             raw=outcome.raw,
             content_type=outcome.content_type,

@@ -151,6 +151,7 @@ def _put_away(
     token, record = Tokens(view).create(
         policies=[RESPONSE_WRAPPING],
         path=creation_path,
+        is_indexed=True,
         ttl_seconds=ttl_seconds,
         explicit_max_ttl_seconds=ttl_seconds,
         num_uses=0 if is_holder else 1,

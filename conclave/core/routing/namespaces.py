@@ -205,10 +205,6 @@ class NamespaceTable:
             return frozenset({ALL_HEADERS})
         return (self._storage.recall(_HEADERS, _Headers) or _Headers()).names
 
-    def needs_all_headers(self, mount_uuid: str) -> bool:
-        """Whether the headers of a mount did not fit into the shared record."""
-        return self._storage.exists(_ALL_HEADERS + mount_uuid)
-
     def pass_headers(self, mount_uuid: str, names: Iterable[str]) -> None:
         """Replace the headers of one mount.
 

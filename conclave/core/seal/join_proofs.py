@@ -6,8 +6,6 @@ repeat the same claims. It is encrypted twice:
 
 * for the unseal public key, so that no key of an earlier state opens it;
 * then by the join key, which is derived from the unseal key (HKDF, RFC 5869). So the node recognises its cluster.
-
-While older programs may join, the inner encryption is left out, and the join key also keys the hash.
 """
 
 import hmac
@@ -28,17 +26,16 @@ CHALLENGE_SLOT_SECONDS: Final = 300
 """A proof is valid in the time slot of its challenge and in the next one: 5 to 10 minutes."""
 
 _NONCE_BYTES: Final = 12
-_RESPONSE_BYTES: Final = 32
 _PURPOSE: Final = b"conclave join challenge v2"
 
 
 class JoinKeys:
-    """A leader's keys for challenges. Without the unseal public key, these have the form for older programs."""
+    """A leader's keys for challenges."""
 
-    def __init__(self, join_key: bytes, root_key: bytes, public_key: bytes | None) -> None:
+    def __init__(self, join_key: bytes, root_key: bytes, public_key: bytes) -> None:
         self.join_key = join_key
         self.public_key = public_key
-        self.response_key = join_key if public_key is None else hmac.digest(root_key, _PURPOSE, "sha256")
+        self.response_key = hmac.digest(root_key, _PURPOSE, "sha256")
 
 
 class JoinClaims(Struct, frozen=True, array_like=True):
@@ -66,8 +63,7 @@ def create_challenge(keys: JoinKeys, node_id: str, *, now_seconds: int, random: 
     """Return a challenge that only a holder of the unseal key can open."""
     nonce = random(_NONCE_BYTES)
     response = expected_response(keys.response_key, node_id, now_seconds // CHALLENGE_SLOT_SECONDS)
-    if keys.public_key is not None:
-        response = wrap_for(keys.public_key, _PURPOSE, response)
+    response = wrap_for(keys.public_key, _PURPOSE, response)
     return nonce + AESGCM(keys.join_key).encrypt(nonce, response, node_id.encode())
 
 
@@ -76,8 +72,6 @@ def open_challenge(unseal_key: bytes, node_id: str, challenge: bytes) -> bytes |
     cipher = AESGCM(join_key(unseal_key))
     try:
         inner = cipher.decrypt(challenge[:_NONCE_BYTES], challenge[_NONCE_BYTES:], node_id.encode())
-        if len(inner) == _RESPONSE_BYTES:
-            return inner
         return unwrap_with(unseal_private_key_of(unseal_key), _PURPOSE, inner)
     except (InvalidTag, ValueError, WrongKey):
         return None

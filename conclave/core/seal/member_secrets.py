@@ -1,8 +1,8 @@
 """The records of `AREA_CLUSTER` that lead to membership, a listener's certificate, key shares or the root key.
 
 A secondary has the keyring, and reads every record of its primary in the archive. It lacks the root key, so that key wraps
-these records. The entry with a new root key wraps them again. Those of an older release stay unwrapped until every member
-is upgraded (`system/keys/members.py`).
+these records. The entry with a new root key wraps them again. The active node wraps those of an older release
+(`system/keys/members.py`).
 
     marker (8 bytes) + whether the value was ever stored unwrapped (1) + the result of `wrap`
 """
@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from conclave.core.seal.keys import Keys
-from conclave.core.state.local_records import AUTHORITY_KEY, JOIN_KEY, MEMBER_SECRETS
+from conclave.core.state.local_records import MEMBER_SECRETS
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.storage.barrier.keyring import unwrap, wrap
 from conclave.storage.errors import WrongKey
@@ -33,10 +33,9 @@ def read_secret(view: StateView, keys: Keys, name: str) -> bytes | None:
 def store_secret(view: StateView, keys: Keys, name: str, value: bytes, *, is_exposed: bool = False) -> None:
     """Replace one of these records. `is_exposed`: see `was_exposed`."""
     assert name in MEMBER_SECRETS, "otherwise, the next root key would not wrap it again"
-    if wraps_secrets(view):
-        root_key, _ = keys.stored_in(view.transaction)
-        value = _wrapped(name, value, root_key, _ONCE_EXPOSED if is_exposed else _NEVER_EXPOSED)
-    view.area(AREA_CLUSTER).put(name, value)
+    root_key, _ = keys.stored_in(view.transaction)
+    header = _ONCE_EXPOSED if is_exposed else _NEVER_EXPOSED
+    view.area(AREA_CLUSTER).put(name, _wrapped(name, value, root_key, header))
 
 
 def wrap_secrets(view: StateView, keys: Keys, earlier: Iterable[bytes] = ()) -> None:
@@ -49,12 +48,6 @@ def wrap_secrets(view: StateView, keys: Keys, earlier: Iterable[bytes] = ()) -> 
         if (value := _opened(name, stored, known)) is not None:
             header = _ONCE_EXPOSED if was_exposed(view, name) else _NEVER_EXPOSED
             cluster.put(name, _wrapped(name, value, root_key, header))
-
-
-def wraps_secrets(view: StateView) -> bool:
-    """Whether this state is being founded, or has wrapped records. No older program is a member then."""
-    found = [stored for name in (JOIN_KEY, AUTHORITY_KEY) if (stored := view.area(AREA_CLUSTER).get(name))]
-    return not found or any(stored.startswith(_MARKER) for stored in found)
 
 
 def was_exposed(view: StateView, name: str) -> bool:

@@ -42,15 +42,11 @@ class RekeyResult(Struct, array_like=True, frozen=True):
     join_key: bytes = b""
 
 
-def store_result(
-    view: StateView, keys: Keys, nonce: str, share: bytes, response: dict[str, Any], *, is_wrapped: bool
-) -> None:
+def store_result(view: StateView, keys: Keys, nonce: str, share: bytes, response: dict[str, Any]) -> None:
     """Store the response to a share, in the same entry as the change that it reports."""
     until_ns = view.now_ns + RESULT_SECONDS * NANOSECONDS
     text = msgspec.json.encode(response)
-    kept = RekeyResult(
-        _proof(view, keys, nonce, share), wrap(_key(share), _PURPOSE, text) if is_wrapped else text, until_ns
-    )
+    kept = RekeyResult(_proof(view, keys, nonce, share), wrap(_key(share), _PURPOSE, text), until_ns)
     store_secret(view, keys, REKEY_RESULT, msgspec.msgpack.encode(kept))
 
 

@@ -15,7 +15,6 @@ from typing import Final
 
 from msgspec import Struct
 
-from conclave.cluster.features import Feature
 from conclave.core.events.emitting import emit
 from conclave.core.seal.batch_keys import close_earlier_terms, revoke_batch_tokens
 from conclave.core.seal.keys import Keys
@@ -45,11 +44,6 @@ class Depth(Enum):
     TERM = auto()
     EPOCH = auto()
     FULL_EPOCH = auto()
-
-    @staticmethod
-    def epoch_at(cluster_version: int) -> "Depth":
-        """Return `EPOCH`, unless a member would drop it from the keyring."""
-        return Depth.EPOCH if cluster_version >= Feature.KEY_EPOCHS.version else Depth.TERM
 
 
 class RotationConfig(Struct, array_like=True, frozen=True):

@@ -345,7 +345,7 @@ class ClusterClock:
 
     Attributes:
         served_ns: the time up to which this node may have served before its start; not authenticated.
-        expects_guide: whether the active node will announce its time. Earlier releases do not.
+        was_unsealed: whether the node has been unsealed since its start. Before that, it serves no token.
     """
 
     def __init__(
@@ -360,7 +360,7 @@ class ClusterClock:
         self._is_settled = self._is_active = self._has_served = False
         self._rewound_index = 0
         self.served_ns = 0
-        self.expects_guide = False
+        self.was_unsealed = False
 
     @property
     def has_served(self) -> bool:
@@ -382,7 +382,7 @@ class ClusterClock:
         self._base_ns = base_ns = max(base_ns, self._reached_ns() - steady_ns)
         if self._is_settled:
             return steady_ns + base_ns
-        if self.expects_guide:  # A standby can serve reads before the first announcement arrives.
+        if self.was_unsealed:  # A standby can serve reads before the first announcement arrives.
             base_ns += self._unmarked_ns()
         return steady_ns + max(base_ns, self._estimate_ns)
 

@@ -149,7 +149,7 @@ class StateView(Times):
         if not self.ahead_ns or time_ns >= self.now_ns or not (changes := self.offsets):
             return self.ahead_ns
         if time_ns >= changes[-1][0] and abs(self.ahead_ns - changes[-1][1]) >= STEP_NS_MIN:
-            return self.ahead_ns  # A leader of an older release records no changes.
+            return self.ahead_ns  # Release 0.4.0 recorded no changes.
         return next((ahead_ns for since_ns, ahead_ns in reversed(changes) if since_ns <= time_ns), changes[0][1])
 
     def engines_of(self, mount: Mount) -> Engines:

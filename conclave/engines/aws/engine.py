@@ -10,7 +10,7 @@ from conclave.engines.aws.config import ROOT_KEY, Config, ConfigOperations, leas
 from conclave.engines.aws.roles import IAM_USER, ROLES, RoleOperations, as_written, credential_type
 from conclave.engines.aws.sessions import Issue, Session, issue_session, warn_of_unused
 from conclave.providers.aws import ROOT_TASK
-from conclave.sdk import Feature, HeldLease, InvalidRequest, Lease, MountContext, Step, exists_in, hints, operation
+from conclave.sdk import HeldLease, InvalidRequest, Lease, MountContext, Step, exists_in, hints, operation
 from conclave.sdk.engine.levels import usable
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
@@ -41,7 +41,6 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
     same_routes = using_routes = (("creds/{name}", "sts/{name}"),)
     reported = (REPORTED_ROLES, static_roles.REPORTED_STATIC_ROLES)
     importer = "conclave.engines.aws.importing:AwsImporter"
-    feature = Feature.PROVIDERS
     calls_outside = True
     libraries = ("conclave.sdk.connectors.http_pool", "botocore.auth", "botocore.credentials", "encodings.utf_8_sig")
     compared = (

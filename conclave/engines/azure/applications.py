@@ -34,7 +34,7 @@ from conclave.providers.azure.session import (
     is_missing,
     literal,
 )
-from conclave.sdk import Feature, InvalidRequest, MountContext, RequestError
+from conclave.sdk import InvalidRequest, MountContext, RequestError
 from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.connectors.http_client import NotSent, Reply
 from conclave.sdk.connectors.locks import latest, latest_time_ns, locked
@@ -207,7 +207,7 @@ class Work:
                 await self.remove_leftovers()
         except RequestError as error:
             # As in Vault, the permanent deletion of the application itself is part of its revocation.
-            if self.application.object_id in self.application.recycled or not self._ctx.supports(Feature.AZURE_CLEANUP):
+            if self.application.object_id in self.application.recycled:
                 raise
             fields = {"application": self.application.name, "reason": str(error)}
             log.warning("an Azure application is deleted; the rest is removed later", extra=fields)

@@ -24,7 +24,6 @@ from conclave.providers.azure.session import Session
 from conclave.sdk import (
     Context,
     Engine,
-    Feature,
     HeldLease,
     InvalidRequest,
     Later,
@@ -90,7 +89,6 @@ class Azure(Engine):
     spellings = (Spelling("creds/{name}", str.lower),)
     reported = (REPORTED_ROLES, CHECKED_SCHEDULE)
     importer = "conclave.engines.azure.importing:AzureImporter"
-    feature = Feature.PROVIDERS
     calls_outside = True
     compared = (COMPARED_ACCOUNT,)
 

@@ -20,7 +20,6 @@ from conclave.sdk import (
     MULTILINE,
     Context,
     Engine,
-    Feature,
     HeldLease,
     InvalidRequest,
     Lease,
@@ -122,7 +121,6 @@ class Consul(Engine):
     reported = (REPORTED_ROLES,)
     compared = (Compared(Loss.ROOT_CREDENTIALS, "config/access", Config, lambda config: [config.access.token]),)
     importer = "conclave.engines.consul.importing:ConsulImporter"
-    feature = Feature.PROVIDERS
     calls_outside = True
 
     @operation("config/access", update=WriteAccess)

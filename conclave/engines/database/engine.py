@@ -41,7 +41,6 @@ from conclave.engines.database.upgrades import CHECKED
 from conclave.sdk import (
     Context,
     Engine,
-    Feature,
     HeldLease,
     InvalidRequest,
     Later,
@@ -59,13 +58,11 @@ from conclave.sdk import (
 )
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.databases import NotReached, Purpose
-from conclave.sdk.databases.pool import OPEN_MAX
 from conclave.sdk.databases.statements import has_statements
 from conclave.sdk.engine.levels import usable
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.reports import roles_in
-from conclave.sdk.fields.cron import is_new_form
 from conclave.sdk.fields.password_policies import advise_if_missing
 from conclave.sdk.listing import VISITED_AT_ONCE, names_in
 from conclave.sdk.registry import NotLoaded
@@ -127,9 +124,6 @@ class Database(Engine):
         before = CONNECTIONS.get(ctx, name)
         if (plugin := body.plugin_name or (before.plugin if before else "")) in DATABASES:
             await load_plugin(plugin)
-        if not (0 <= (body.max_open_connections or 0) <= OPEN_MAX or ctx.supports(Feature.VAULT_FIELDS)):
-            ctx.warn(f"max_open_connections is stored as {OPEN_MAX}, because older nodes accept no more.")
-            body.max_open_connections = OPEN_MAX
         root = RootPassword(name)
         body = await root.screened(ctx, await root.screened_address(ctx, body))
         connection = changed_connection(CONNECTIONS.get(ctx, name), body)  # Screening may have dropped a password.
@@ -140,10 +134,6 @@ class Database(Engine):
             opened = open_plugin(structs.replace(settings_of(ctx, connection), is_new=True))
         except InvalidRequest as error:
             raise InvalidRequest(f"error creating database object: {error}") from None
-        if opened.needs_upgrade:
-            ctx.require(Feature.VAULT_FIELDS, "this connection_url, tls or tls_ca")
-        if opened.settings_feature is not None:
-            ctx.require(opened.settings_feature)
         if body.root_rotation_statements is not None:
             await check_statements(type(opened), Purpose.ROTATION, connection.root_rotation_statements)
         advise_if_missing(ctx, connection.password_policy)
@@ -333,8 +323,6 @@ class Database(Engine):
                 raise InvalidRequest(UNIQUE)
             before = STATIC_ROLES.get(ctx, name)
             role = changed_static_role(before, body)
-            if is_new_form(body.rotation_schedule or ""):
-                ctx.require(Feature.VAULT_FIELDS, "this rotation_schedule")
             if body.rotation_statements is not None:
                 await check_statements(await plugin_of(ctx, role.db_name), Purpose.ROTATION, role.rotation_statements)
             used = CONNECTIONS.get(ctx, role.db_name)

@@ -12,13 +12,11 @@ from conclave.sdk import (
     MULTILINE,
     PASSWORD_POLICY_NAME,
     Context,
-    Feature,
     InvalidRequest,
     common,
     confidential,
     ignored,
     keeps_omitted,
-    needs,
     read_as,
     redacted_in_reads,
     refers_to,
@@ -79,7 +77,6 @@ class WriteConnection(ScheduleFields):
     skip_static_role_import_rotation: Annotated[
         bool | None,
         Meta(description="The default of `skip_import_rotation` for new static roles."),
-        needs(Feature.VAULT_FIELDS),
     ] = None
     auth_type: Annotated[
         str | None, Meta(description="Must be empty: logins by a cloud's IAM are not supported."), HIDDEN
@@ -141,19 +138,15 @@ class WriteConnection(ScheduleFields):
     tls_certificate: Annotated[
         str | None,
         Meta(description="PostgreSQL: a client certificate, as PEM."),
-        needs(Feature.VAULT_FIELDS),
         MULTILINE,
     ] = None
     private_key: Annotated[
         str | None,
         Meta(description="PostgreSQL: the key of `tls_certificate`, as PEM."),
-        needs(Feature.VAULT_FIELDS),
         confidential(),
         MULTILINE,
     ] = None
-    tls_server_name: Annotated[
-        str | None, Meta(description="MySQL: the name in the server's certificate."), needs(Feature.VAULT_FIELDS)
-    ] = None
+    tls_server_name: Annotated[str | None, Meta(description="MySQL: the name in the server's certificate.")] = None
     tls_certificate_key: Annotated[
         str | None,
         Meta(description="MySQL and MongoDB: a client certificate with its key, as PEM."),
@@ -260,7 +253,6 @@ class WriteStaticRole(Struct):
             description="Do not rotate the password when the role is created. By default, the connection's "
             "`skip_static_role_import_rotation` applies."
         ),
-        needs(Feature.VAULT_FIELDS),
     ] = None
     self_managed_password: Annotated[
         str | None, Meta(description="Must be empty: only Vault Enterprise has this."), HIDDEN

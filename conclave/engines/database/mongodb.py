@@ -31,7 +31,7 @@ from conclave.engines.database.mongodb_address import (
     address_of,
     folded_json,
 )
-from conclave.sdk import Feature, InternalError, Unavailable
+from conclave.sdk import InternalError, Unavailable
 from conclave.sdk.connectors.deadlines import confirm_leadership, seconds_left
 from conclave.sdk.connectors.http_client import ConnectionLost
 from conclave.sdk.connectors.resources import close_all
@@ -106,7 +106,6 @@ class MongoDb(Plugin):
         self._clients: dict[Login, _Client] = {}
         self._is_closed = False
         self._running = 0  # The last running command closes the clients.
-        self.settings_feature = Feature.MONGODB_SETTINGS if self._address.is_new_form else None
 
     @override
     @classmethod

@@ -82,7 +82,6 @@ class Address(Struct, frozen=True):
         pem_options: those that name files, with the content that the files need.
         logins: to try in order, each with the stored password that it comes from.
         certificate_files: the paths of a client certificate and of its key, if they are apart.
-        is_new_form: whether programs before `Feature.MONGODB_SETTINGS` would misread it.
     """
 
     url: str
@@ -92,7 +91,6 @@ class Address(Struct, frozen=True):
     logins: dict[Login, str]
     write_concern: dict[str, Any]
     certificate_files: list[str]
-    is_new_form: bool
 
     def __repr__(self) -> str:
         return "Address()"
@@ -125,7 +123,7 @@ def address_of(settings: Settings) -> Address:
     options["maxpoolsize"] = limits(details).max_open
     if pem_options:  # as in Vault, the fields override the address
         options = {name: value for name, value in options.items() if name not in _INSECURE} | {"tls": "true"}
-    foreign = _foreign_options(given, has_tls=str(options.get("tls", "+" in url["scheme"])).lower() == "true")
+    _check_foreign_options(given, has_tls=str(options.get("tls", "+" in url["scheme"])).lower() == "true")
     database = unquote(url["database"] or "") or DEFAULT_DATABASE
     logins = _logins("{{username}}:{{password}}" if settings.is_static else url["login"] or "", settings)
     has_certificate = "tlscertificatekeyfile" in pem_options
@@ -144,7 +142,6 @@ def address_of(settings: Settings) -> Address:
         logins,
         _write_concern(str(details.get("write_concern") or ""), given),
         [given[name] for name in _FILE_PAIR if name in given and not has_certificate],
-        is_new_form=bool(foreign or _KEY_PASSWORD in given) or (has_certificate and not is_x509),
     )
 
 
@@ -221,8 +218,8 @@ def _driver_options(given: dict[str, str], *, is_confined: bool) -> dict[str, An
     return options | ({"authmechanism": given["authmechanism"].upper()} if "authmechanism" in given else {})
 
 
-def _foreign_options(given: dict[str, str], *, has_tls: bool) -> list[str]:
-    """Return the options about TLS or the login that pymongo lacks. Reject those that may request a missing protection."""
+def _check_foreign_options(given: dict[str, str], *, has_tls: bool) -> None:
+    """Reject the options about TLS or the login that pymongo lacks, if they may request a missing protection."""
     others = given.keys() - _OPTIONS - {"tlsdisableocspendpointcheck"}
     names = sorted(name for name in others if name.startswith(("tls", "ssl", "auth")))
     for name in names:
@@ -230,7 +227,6 @@ def _foreign_options(given: dict[str, str], *, has_tls: bool) -> list[str]:
             raise InvalidRequest(f"connection_url cannot have the option {name}")
         if not (has_tls or name.startswith("auth") or given[name].lower() in {"0", "false", "disable", "disabled"}):
             raise InvalidRequest(f"connection_url cannot have the option {name[:64]} without tls=true")
-    return names
 
 
 def _timeouts(settings: Settings, given: dict[str, str]) -> dict[str, int]:

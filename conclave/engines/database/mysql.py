@@ -88,7 +88,6 @@ class MySql(Plugin):
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._address = settings, address_of(settings)
-        self.needs_upgrade = self._address.needs_upgrade
         self._secrets = [self._address.password, *settings.passwords]
         self._password = ""
         self._context: ssl.SSLContext | None = None

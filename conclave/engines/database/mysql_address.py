@@ -50,8 +50,6 @@ _VARIABLE: Final = re.compile(r"(?:@@?)?[\w.]+", re.ASCII)
 _HOST_OF_NAME: Final = re.compile(
     r"""\{\{\s*+(?:user)?name\s*+\}\}[\\'"`]{0,8}\s*+@\s*+[\\'"`]{0,8}([\w.%:/-]{1,255})"""
 )
-_RELEASED_SERVER: Final = re.compile(r"(?:unix\([^)]*\)|(?:tcp)?\((?:[^:)]*|[^)]*:[0-9]+)\))?")
-"""The forms of the server that programs before `Feature.VAULT_FIELDS` read."""
 _TRUE: Final = frozenset({"1", "true"})
 
 
@@ -67,7 +65,6 @@ class Address(Struct, frozen=True):
         allows_clear_password: whether the password itself may be sent without TLS.
         allows_native_password: whether the plugin mysql_native_password may be used.
         variables: of the session, with their values as SQL.
-        needs_upgrade: see `Plugin`.
         connect_seconds: the limit of a login; None: the request's deadline.
         statement_seconds: that of a statement.
     """
@@ -81,7 +78,6 @@ class Address(Struct, frozen=True):
     allows_clear_password: bool
     allows_native_password: bool
     variables: dict[str, str]
-    needs_upgrade: bool
     connect_seconds: float | None
     statement_seconds: float | None
 
@@ -116,7 +112,6 @@ def address_of(settings: Settings) -> Address:
     if settings.is_static:  # It may have no rights on the connection's database.
         user, password, database = "{{username}}", "{{password}}", ""
     tls, may_fall_back = _tls(given, settings.details)
-    is_padded = not (written.startswith(text) if query else written == text)
     return Address(
         _server(found["net"] or "tcp", found["host"] or ""),
         user,
@@ -127,7 +122,6 @@ def address_of(settings: Settings) -> Address:
         given.get("allowCleartextPasswords", "").lower() in _TRUE,
         given.get("allowNativePasswords", "true").lower() in _TRUE,
         _variables(given, is_new=settings.is_new),
-        is_padded or "%" in database or not _RELEASED_SERVER.fullmatch(server),
         _seconds(given.get("timeout", "")),
         _seconds(given.get("readTimeout", "")),
     )

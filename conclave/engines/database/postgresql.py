@@ -24,7 +24,7 @@ from typing import Any, ClassVar, Final
 
 from typing_extensions import override
 
-from conclave.engines.database.postgresql_address import Address, address_of
+from conclave.engines.database.postgresql_address import address_of
 from conclave.sdk import InvalidRequest
 from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.connectors.http_client import ConnectionLost
@@ -49,6 +49,7 @@ from conclave.sdk.databases.pool import Pool, limits
 from conclave.sdk.databases.scram import TOO_MANY_ITERATIONS, limit_iterations, reject_iterations
 from conclave.sdk.databases.statements import expanded, expiration, has_statements
 from conclave.sdk.databases.tls import tls_context
+from conclave.sdk.formats import libpq
 
 GRACE_NS: Final = 5 * 10**9
 """How much longer than its lease the database lets an account live."""
@@ -141,7 +142,6 @@ class PostgreSql(Plugin):
         self._addresses = {password: address_of(settings, password) for password in settings.passwords}
         self._password = settings.passwords[0]
         self._is_confined, self._is_static = settings.is_confined, settings.is_static
-        self.needs_upgrade = self._addresses[self._password].needs_upgrade
         self._secrets = [
             *settings.passwords,
             *(each.parameters.get("password", "") for each in self._addresses.values()),
@@ -176,7 +176,7 @@ class PostgreSql(Plugin):
         kind = NotReady if any(map(_is_transient, failures)) else denial
         raise kind(hidden("; ".join(dict.fromkeys(map(reason, failures))), self._secrets))
 
-    async def _first_host(self, address: Address, failures: list[Exception]) -> Any:
+    async def _first_host(self, address: libpq.Address, failures: list[Exception]) -> Any:
         """Return a connection to the first host that accepts the engine's login; None if there is none."""
         asyncpg = driver("asyncpg", "postgresql")
         wanted = address.parameters.get("target_session_attrs", "any")
@@ -208,7 +208,7 @@ class PostgreSql(Plugin):
         return None
 
     async def _log_in(
-        self, address: Address, host: tuple[str | None, int], kind: str, seconds: float, *, uses_tls: bool
+        self, address: libpq.Address, host: tuple[str | None, int], kind: str, seconds: float, *, uses_tls: bool
     ) -> Any:
         given = address.parameters
         return await driver("asyncpg", "postgresql").connect(

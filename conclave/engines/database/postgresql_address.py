@@ -23,13 +23,7 @@ from conclave.sdk.formats import Tls, clean_value, libpq
 _TEMPLATE: Final = re.compile(r"\{\{(username|password)\}\}")
 
 
-class Address(libpq.Address, frozen=True):
-    """How to connect; for `needs_upgrade`, see `Plugin`."""
-
-    needs_upgrade: bool
-
-
-def address_of(settings: Settings, password: str) -> Address:
+def address_of(settings: Settings, password: str) -> libpq.Address:
     """Return how to connect with one of the passwords.
 
     Raises:
@@ -44,7 +38,7 @@ def address_of(settings: Settings, password: str) -> Address:
         raise InvalidRequest(str(error)) from None
 
 
-def _address(text: str, settings: Settings, password: str) -> Address:
+def _address(text: str, settings: Settings, password: str) -> libpq.Address:
     details, is_url = settings.details, libpq.is_url(text)
     values = {"username": settings.username, "password": password}
     if is_url and details.get("disable_escaping"):  # the operator has escaped them
@@ -66,9 +60,7 @@ def _address(text: str, settings: Settings, password: str) -> Address:
         address = structs.replace(address, tls=_with_fields(address.tls, details))
     elif settings.is_new and libpq.required_mode(given, least_mode) != "disable":
         raise InvalidRequest("connection_url has sslmode=disable, but another parameter or field requires TLS")
-    is_new_form = bool(libpq.OF_OTHER_DRIVERS & written.keys()) or (not is_url and "," in written.get("host", ""))
-    needs_upgrade = is_new_form or written.get("sslrootcert") == "system" or bool(details.get("tls_ca"))
-    return Address(**structs.asdict(address), needs_upgrade=needs_upgrade)
+    return address
 
 
 def _check_confined(written: Mapping[str, str], *, has_certificate: bool) -> None:

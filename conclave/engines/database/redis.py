@@ -74,7 +74,6 @@ class Redis(Plugin):
             raise InvalidRequest("port must be between 1 and 65535")
         self._authorities = certificates_of(details, "ca_cert") if details.get("tls") else None
         self._settings, self._details = settings, details
-        self.needs_upgrade = bool(details.get("tls") and url.lower().startswith(("redis:", "valkey:")))
         self._password = settings.passwords[0]
         self._pool: Pool[Any] = Pool(self._connect, _close, limits(details), _is_lost, _ping)
 

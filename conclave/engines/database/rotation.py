@@ -27,7 +27,6 @@ from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, N
 from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.connectors.locks import locked
 from conclave.sdk.databases import NotAdmitted, NotReached, PartlyApplied, Purpose, Rejected, Settings
-from conclave.sdk.engine import Feature
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.listing import names_in
 from conclave.sdk.root_credentials.credential import OWN_ACCOUNT, PROBE_SECONDS_MAX, RootPasswordRotation, State
@@ -138,7 +137,7 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
             if is_proven:
                 self._store(step, password=change.next, next_password=pending)
                 self.emit(step)
-            elif held.next_password in {"", change.current} and step.supports(Feature.DISPLACED_PASSWORDS):
+            elif held.next_password in {"", change.current}:
                 self._displace(step, change.next)
             step.advise(FOLLOWS if is_proven else UNREACHED)
 

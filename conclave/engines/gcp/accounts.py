@@ -8,12 +8,11 @@ from msgspec import Meta, Struct, structs
 from conclave.engines.gcp import cleanups, records
 from conclave.engines.gcp.bindings import as_text, read_bindings
 from conclave.engines.gcp.records import KEYS, ROLESET, TOKENS, Account, TokenKey
-from conclave.engines.gcp.resources import needs_upgrade
 from conclave.providers.google.api import SETTLE_SECONDS, Google, Rejected, ServiceAccount, lagging, result
 from conclave.providers.google.credentials import ACCOUNT_ID, account_name
 from conclave.providers.google.keys import adopt, create_key, retire
 from conclave.providers.google.mounts import GoogleMount, google_of
-from conclave.sdk import MULTILINE, NOT_SECRET, Feature, InvalidRequest, MountContext, Response, one_of, read_as_map
+from conclave.sdk import MULTILINE, NOT_SECRET, InvalidRequest, MountContext, Response, one_of, read_as_map
 from conclave.sdk.connectors.locks import latest
 from conclave.sdk.formats import NANOSECONDS, clean_value
 from conclave.sdk.rotation import RESUME_SECONDS, Rotation
@@ -78,8 +77,6 @@ async def changed(ctx: MountContext, before: Account | None, sent: AccountFields
         ctx.warn("ignoring token_scopes, only valid for the secret type 'access_token'")
     if (text := sent.bindings) is not None:
         account = structs.replace(account, bindings=await ctx.in_thread(lambda: read_bindings(text)))
-        if any(map(needs_upgrade, account.bindings)):
-            ctx.require(Feature.GCP_RESOURCES)
     return account
 
 

@@ -8,7 +8,7 @@ Source: the paths of `getIamPolicy` in each service's API description.
 import re
 from typing import Final
 
-_RELEASED: Final = {
+_MAIN_TYPES: Final = {
     "crm": r"projects|folders|organizations|tagKeys|tagValues",
     "storage": r"b(/o|/managedFolders)?",
     "iam": r"projects/serviceAccounts",
@@ -102,13 +102,8 @@ def service_of(kind: str) -> str:
     return (
         _find(_IN_LOCATION, "projects/locations/({})(/.+)?", kind)
         or _find(_OTHERS, "({})(/.+)?", kind)
-        or released_service_of(kind)
+        or _find(_MAIN_TYPES, "{}", kind)
     )
-
-
-def released_service_of(kind: str) -> str:
-    """Return the result of `service_of` in release 0.2.0."""
-    return _find(_RELEASED, "{}", kind)
 
 
 def _find(table: dict[str, str], form: str, kind: str) -> str:

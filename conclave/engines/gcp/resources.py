@@ -13,7 +13,7 @@ import re
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from conclave.engines.gcp.resource_types import released_service_of, service_of
+from conclave.engines.gcp.resource_types import service_of
 from conclave.sdk import InvalidRequest
 
 NAME_CHARACTERS_MAX: Final = 1024
@@ -36,13 +36,10 @@ def _rows(style: Style, prefix: str, names: str) -> dict[str, tuple[Style, str]]
     return dict.fromkeys(names.split(), (style, prefix))
 
 
-_LATER_SERVICES: Final = {
+SERVICES: Final = {
     **_rows(Style.GET, "v1", "connectors contactcenterinsights discoveryengine"),
     "identitytoolkit": (Style.POST, "v2"),
     "runtimeconfig": (Style.GET, "v1beta1"),
-}
-SERVICES: Final = {
-    **_LATER_SERVICES,
     **_rows(Style.GET, "v1", "apigateway apigee apigeeregistry apphub artifactregistry backupdr beyondcorp biglake"),
     **_rows(
         Style.GET, "v1", "bigqueryreservation binaryauthorization cloudbilling clouddeploy cloudkms config dataform"
@@ -133,16 +130,6 @@ def read_resource(text: str) -> Resource:
         name = re.sub(r"\A(projects/[^/]+)(/[^/]+/[^/]+)\Z", r"\1/global\2", name)
         name = re.sub(r"\AfirewallPolicies/", r"locations/global/\g<0>", name)
     return Resource(service, name)
-
-
-def needs_upgrade(text: str) -> bool:
-    """Tell whether release 0.2.0 would reject or misread a valid name, and so could not remove its bindings."""
-    resource = read_resource(text)
-    if resource.service == "storage":
-        return False
-    if resource.service in _LATER_SERVICES or _other_version(resource) or not text.endswith(resource.name):
-        return True
-    return text == resource.name and released_service_of(_type_of(text)) != resource.service
 
 
 def _other_version(resource: Resource) -> str:

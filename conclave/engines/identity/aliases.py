@@ -18,7 +18,6 @@ from conclave.sdk import (
     ENTITY_IDS,
     HIDDEN,
     Engine,
-    Feature,
     InvalidRequest,
     Later,
     Page,
@@ -26,7 +25,6 @@ from conclave.sdk import (
     common,
     hints,
     list_described,
-    needs,
     normalized,
     older_name_of,
     operation,
@@ -53,13 +51,10 @@ class WriteAlias(TrimmedIds):
     ] = ""
     entity_id: Annotated[str, older_name_of("canonical_id")] = ""
     custom_metadata: Annotated[dict[str, str] | None, Meta(description="Your own keys, with string values.")] = None
-    external_id: Annotated[
-        Name, Meta(description="The user's id at an identity provider; cannot be changed."), needs(Feature.VAULT_FIELDS)
-    ] = ""
+    external_id: Annotated[Name, Meta(description="The user's id at an identity provider; cannot be changed.")] = ""
     issuer: Annotated[
         Name,
         Meta(description="The identity provider of `external_id`; cannot be changed."),
-        needs(Feature.VAULT_FIELDS),
     ] = ""
 
 

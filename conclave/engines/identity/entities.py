@@ -34,7 +34,6 @@ from conclave.sdk import (
     HIDDEN,
     POLICY_NAMES,
     Engine,
-    Feature,
     InvalidRequest,
     Later,
     Operation,
@@ -48,7 +47,6 @@ from conclave.sdk import (
     operation,
 )
 from conclave.sdk.errors import permission_denied
-from conclave.sdk.fields.marks import ignored_until
 from conclave.sdk.formats import rfc3339
 from conclave.sdk.names import ROOT_NAME
 
@@ -78,7 +76,6 @@ class WriteEntity(WriteRecord):
     external_id: Annotated[
         Name | None,
         Meta(description="The entity's unique id in an external system."),
-        ignored_until(Feature.VAULT_FIELDS),
     ] = None
 
 

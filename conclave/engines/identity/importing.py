@@ -6,6 +6,7 @@ time of its last change, so indexes and limits are the same.
 
 from collections import defaultdict
 from collections.abc import Iterator
+from functools import partial
 from typing import Any, Final
 
 import cramjam
@@ -13,7 +14,7 @@ import jwt
 from msgspec import structs
 from typing_extensions import override
 
-from conclave.core.identity.alias_names import UNDECIDED, NameRules, is_undecided
+from conclave.core.identity.alias_names import UNDECIDED, ignores_case, is_undecided
 from conclave.core.identity.attributes import ENTRIES_MAX, Alias
 from conclave.core.identity.entities import Entity, Identities
 from conclave.core.identity.groups import EXTERNAL, INTERNAL, Group
@@ -122,7 +123,7 @@ class IdentityImporter(Importer):
 def _identities(ctx: MountImport, changed: Any = None) -> Identities:
     """Return the store, as of the time of an object's last change."""
     changed_ns = ctx.wall_ns if changed is None else nanoseconds_of(changed)
-    return Identities(ctx.view.area(AREA_IDENTITY), ctx.random, changed_ns, NameRules.of(ctx.view, ctx.cluster_version))
+    return Identities(ctx.view.area(AREA_IDENTITY), ctx.random, changed_ns, partial(ignores_case, ctx.view))
 
 
 def _items(ctx: MountImport, directory: str) -> Iterator[tuple[str, bytes]]:

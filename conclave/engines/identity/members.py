@@ -14,7 +14,7 @@ from typing import Final
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.identity.groups import Group, Groups
 from conclave.engines.identity.records import identities
-from conclave.sdk import Feature, InvalidRequest, cooperatively
+from conclave.sdk import InvalidRequest, cooperatively
 from conclave.sdk.formats import clean_value
 
 MEMBERS_AT_ONCE: Final = 200
@@ -65,8 +65,6 @@ async def replace_members(
         cleaned = [clean_value(each) for each in piece]
         groups.check_entities(group.id, cleaned)
         joining.update(cleaned)
-    if joining:  # Older programs would not list members that are only in the index.
-        ctx.require(Feature.LARGE_GROUPS)
     change = _Change(ctx, group)
     await change.begin(changed)
     leaving = []

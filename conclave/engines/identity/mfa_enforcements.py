@@ -16,7 +16,6 @@ from conclave.sdk import (
     ENTITY_IDS,
     GROUP_IDS,
     Engine,
-    Feature,
     InvalidRequest,
     Page,
     Response,
@@ -67,8 +66,6 @@ class MfaEnforcementOperations(Engine):
         """Create or change an enforcement, which requires MFA at logins. It needs a mount, mount type, entity or group."""
         check_name(name)
         records = identities(ctx).mfa
-        if not (records.enforcements() or ctx.supports(Feature.LOGIN_MFA)):
-            raise InvalidRequest("nodes of an earlier version do not require a second factor; upgrade them first")
         before = records.enforcements().get(name) or Enforcement(new_uuid(ctx.random))
         after = updated(before, body)
         _check(ctx, before, after)

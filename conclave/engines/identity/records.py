@@ -19,7 +19,7 @@ from conclave.core.identity.templates import TemplateEntity
 from conclave.core.policy.store import RESERVED
 from conclave.core.routing.mounts import Mount
 from conclave.engines.identity.listings import IdPage, Listing, NamePage, Record
-from conclave.sdk import HIDDEN, Feature, InvalidRequest, Later, NotFound, Page, Response, cooperatively, list_keys
+from conclave.sdk import HIDDEN, InvalidRequest, Later, NotFound, Page, Response, cooperatively, list_keys
 from conclave.sdk.formats import clean_value
 
 PIECE: Final = 128
@@ -225,14 +225,13 @@ def namespace_fields(ctx: RequestContext) -> dict[str, str]:
 
 def identities(ctx: RequestContext) -> Identities:
     """Return the server's identities, within the request's transaction."""
-    return Identities.of(ctx.view, ctx.cluster_version)
+    return Identities.of(ctx.view)
 
 
 def new_group(ctx: RequestContext, name: str = "") -> Group:
     """Return a group that is not stored yet; by default with a generated name."""
     groups = identities(ctx).groups
-    if ctx.supports(Feature.LARGE_GROUPS):
-        groups.index.begin_if_empty()
+    groups.index.begin_if_empty()
     return groups.new(name)
 
 

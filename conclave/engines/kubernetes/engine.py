@@ -184,9 +184,9 @@ class Kubernetes(Engine):
         """Create or change a role."""
         selector = rules = None
         if selector_text := body.allowed_kubernetes_namespace_selector:
-            selector = (await ctx.in_thread(lambda: parsed_selector(selector_text))).for_storage(ctx)
+            selector = await ctx.in_thread(lambda: parsed_selector(selector_text))
         if rules_text := body.generated_role_rules:
-            rules = (await ctx.in_thread(lambda: parsed_rules(rules_text))).for_storage(ctx)
+            rules = await ctx.in_thread(lambda: parsed_rules(rules_text))
         if body.name_template:
             account_name(ctx, body.name_template, name)
 
@@ -299,7 +299,7 @@ async def _with_rules(ctx: Context, role: Role) -> Role:
     """Return a role with its parsed rules, even if an older version has stored it."""
     if role.rules is not None or not role.generated_role_rules:
         return role
-    return structs.replace(role, rules=(await ctx.in_thread(lambda: parsed_rules(role.generated_role_rules))).value)
+    return structs.replace(role, rules=await ctx.in_thread(lambda: parsed_rules(role.generated_role_rules)))
 
 
 async def _issued(

@@ -6,7 +6,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from conclave.sdk import MULTILINE, InvalidRequest, common, keeps_omitted, normalized, one_of
-from conclave.sdk.connectors.kubernetes_objects import Parsed, Rules, Selector, invalid_text, read_rules, read_selector
+from conclave.sdk.connectors.kubernetes_objects import Rules, Selector, invalid_text, read_rules, read_selector
 from conclave.sdk.formats import Seconds, format_duration
 
 
@@ -111,7 +111,7 @@ class WriteRole(Struct):
     )
 
 
-def parsed_selector(text: str) -> Parsed[Selector]:
+def parsed_selector(text: str) -> Selector:
     """Parse a role's namespace selector. Must not run on the event loop.
 
     Raises:
@@ -124,7 +124,7 @@ def parsed_selector(text: str) -> Parsed[Selector]:
         raise invalid_text(message, error) from None
 
 
-def parsed_rules(text: str) -> Parsed[Rules]:
+def parsed_rules(text: str) -> Rules:
     """Parse a role's rules; as `parsed_selector`."""
     try:
         return read_rules(text)

@@ -5,7 +5,6 @@ from conclave.engines.kubernetes_signer.keyring import KEYRING, Keyring
 from conclave.engines.kubernetes_signer.keys import KeyOperations
 from conclave.engines.kubernetes_signer.rules import RuleOperations
 from conclave.engines.kubernetes_signer.signing import SignOperations
-from conclave.sdk import Feature
 from conclave.sdk.engine.restores import Compared, Loss
 
 
@@ -21,5 +20,4 @@ class KubernetesSigner(SignOperations, ExternalKeyOperations, RuleOperations, Ke
             lambda ring: [key.public for key in (ring.signing, ring.pending, *ring.retired) if key],
         ),
     )
-    feature = Feature.KUBERNETES_SIGNER
     unlisted = ("sign",)

@@ -12,7 +12,7 @@ from msgspec import Meta
 
 from conclave.engines.kv import generating, search
 from conclave.engines.kv.records import NO_UPKEEP, Secret, Upkeep
-from conclave.sdk import Context, Feature, InvalidRequest, needs, normalized
+from conclave.sdk import Context, InvalidRequest, normalized
 from conclave.sdk.engine.reports import Facts, Stored
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, format_duration, parse_deadline, rfc3339
 
@@ -21,12 +21,10 @@ OWNER_CHARACTERS_MAX: Final = 256
 Owner: TypeAlias = Annotated[
     str | None,
     Meta(description="The person or team that looks after the secret, for reports."),
-    needs(Feature.SECRET_DEADLINES),
 ]
 ExpireTime: TypeAlias = Annotated[
     str | None,
     Meta(description="When the secret expires, for reports: `2027-03-01`, or RFC 3339. It stays readable."),
-    needs(Feature.SECRET_DEADLINES),
     normalized(str.upper),
 ]
 RotationPeriod: TypeAlias = Annotated[
@@ -35,7 +33,6 @@ RotationPeriod: TypeAlias = Annotated[
         description="How often the keys in `generate` get new values; 0: never. Without `generate`, reports list "
         "the secret as overdue at this age."
     ),
-    needs(Feature.SECRET_DEADLINES),
 ]
 
 _decode_secret = msgspec.msgpack.Decoder(Secret).decode

@@ -7,7 +7,7 @@ from msgspec import Meta, Struct
 
 from conclave.engines.kv import generating, reports
 from conclave.engines.kv.records import NO_UPKEEP, VERSIONS_MAX, Secret, Upkeep, load_config, save
-from conclave.sdk import Context, Feature, InvalidRequest, MountContext, needs
+from conclave.sdk import Context, InvalidRequest, MountContext
 from conclave.sdk.fields.marks import sent_as
 from conclave.sdk.formats import Seconds, SignedSeconds
 
@@ -70,7 +70,6 @@ class MetadataWrite(Settings):
             description='Maps keys of the secret to the password policies that generate their values. `{"password": '
             '""}` uses the default policy.'
         ),
-        needs(Feature.GENERATED_VALUES),
     ] = None
 
 
@@ -97,7 +96,6 @@ class MetadataPatch(Settings):
             description="Maps keys of the secret to the password policies that generate their values; null removes an "
             "entry."
         ),
-        needs(Feature.GENERATED_VALUES),
     ] = None
 
 

@@ -18,7 +18,6 @@ from conclave.sdk import (
     PASSWORD_POLICY_NAME,
     Context,
     Engine,
-    Feature,
     InternalError,
     InvalidRequest,
     Later,
@@ -37,7 +36,6 @@ from conclave.sdk.connectors.ldap_client import (
     ValueChange,
     check_tls,
     check_urls,
-    has_paths,
     password_changes,
 )
 from conclave.sdk.crypto import new_base62
@@ -222,8 +220,6 @@ class ConfigOperations(Engine):
                 "ttl and max_ttl of the configuration limit no password; set them in a role or library set, "
                 "or set a static role's rotation_period"
             )
-        if has_paths(body.url or ""):
-            ctx.require(Feature.VAULT_FIELDS, "a url with a path")
         config = changed_config(ctx.storage.get("config", Config) or Config(), body)
         check_config(ctx, config)
         new_password(ctx, config)

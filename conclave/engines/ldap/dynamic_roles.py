@@ -30,7 +30,6 @@ from conclave.sdk import (
     Collection,
     Context,
     Engine,
-    Feature,
     HeldLease,
     InvalidRequest,
     Later,
@@ -44,7 +43,6 @@ from conclave.sdk import (
     hints,
     keeps_omitted,
     list_names,
-    needs,
     operation,
     or_not_found,
 )
@@ -116,7 +114,6 @@ class WriteRole(Struct):
     password_policy: Annotated[
         str | None,
         Meta(description="The password policy; that of `config` by default."),
-        needs(Feature.VAULT_FIELDS),
         PASSWORD_POLICY_NAME,
     ] = None
 

@@ -24,7 +24,6 @@ from conclave.sdk import (
     Collection,
     Context,
     Engine,
-    Feature,
     InternalError,
     InvalidRequest,
     Later,
@@ -37,7 +36,6 @@ from conclave.sdk import (
     hints,
     keeps_omitted,
     list_names,
-    needs,
     normalized,
     operation,
     or_not_found,
@@ -91,7 +89,6 @@ class WriteStaticRole(Struct):
     password_policy: Annotated[
         str | None,
         Meta(description="The password policy; that of `config` by default."),
-        needs(Feature.VAULT_FIELDS),
         PASSWORD_POLICY_NAME,
     ] = None
 

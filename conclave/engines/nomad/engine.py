@@ -20,7 +20,6 @@ from conclave.sdk import (
     Collection,
     Context,
     Engine,
-    Feature,
     HeldLease,
     InternalError,
     InvalidRequest,
@@ -144,7 +143,6 @@ class Nomad(Engine):
     reported = (REPORTED_ROLES,)
     compared = (Compared(Loss.ROOT_CREDENTIALS, "config/access", Config, lambda config: [config.access.token]),)
     importer = "conclave.engines.nomad.importing:NomadImporter"
-    feature = Feature.PROVIDERS
     calls_outside = True
 
     exists = exists_in(ROLES, setting="config/access")

@@ -8,7 +8,7 @@ from typing_extensions import override
 from conclave.engines.pki import tidy, tidy_runs
 from conclave.engines.pki.acme import routes as acme
 from conclave.engines.pki.encoding.formats import serial_number, serial_text
-from conclave.engines.pki.issuance.roles import REPORTED_ROLES, Role, RoleOperations, as_written, role_of
+from conclave.engines.pki.issuance.roles import REPORTED_ROLES, RoleOperations, as_written, role_of
 from conclave.engines.pki.operations import expiring
 from conclave.engines.pki.operations.authorities import AuthorityOperations
 from conclave.engines.pki.operations.config import ConfigOperations
@@ -24,13 +24,11 @@ from conclave.engines.pki.operations.revocation import RevocationOperations
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import DEFAULT, Catalog, catalog_of
 from conclave.engines.pki.store.inventory import Revocation
-from conclave.sdk import Context, Feature, JobResult, MountContext, Spelling, Storage
+from conclave.sdk import Context, JobResult, MountContext, Spelling, Storage
 from conclave.sdk.engine.levels import usable
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import Recoverable
-from conclave.sdk.engine.reports import Checked
 from conclave.sdk.engine.restores import Compared, Loss
-from conclave.sdk.fields.role_templates import check_template_counts
 
 _BY_ROLE: Final = [(f"{verb}/{{role}}", f"issuer/{{issuer_ref}}/{verb}/{{role}}") for verb in ("issue", "sign")]
 
@@ -119,7 +117,6 @@ class Pki(
         REPORTED_ROLES,
         expiring.ISSUED,
         expiring.ISSUERS,
-        Checked(REPORTED_ROLES, Role, check_template_counts, until=Feature.VAULT_FIELDS),
     )
     unlisted = ("certs/",)
     importer = "conclave.engines.pki.importing:PkiImporter"

@@ -9,7 +9,6 @@ from conclave.engines.ssh.issuers import DEFAULT, ISSUERS_PATH, IssuerOperations
 from conclave.engines.ssh.passwords import Password, PasswordOperations
 from conclave.engines.ssh.roles import REPORTED_ROLES, RoleOperations
 from conclave.engines.ssh.signing import SigningOperations
-from conclave.engines.ssh.upgrades import CHECKED
 from conclave.sdk import Context, Operation
 from conclave.sdk.engine.levels import usable
 from conclave.sdk.engine.previews import Subject
@@ -50,7 +49,7 @@ class Ssh(PasswordOperations, RoleOperations, IssuerOperations, SigningOperation
     )
     snapshot_reads = ("config/*", "issuer*", "public_key", "roles*")
     leased = ("otp/",)
-    reported = (REPORTED_ROLES, CHECKED)
+    reported = (REPORTED_ROLES,)
     importer = "conclave.engines.ssh.importing:SshImporter"
     unlisted = ("tidy/",)
 

@@ -35,10 +35,9 @@ class AgreementOperations(Engine):
     @hints(title="Derive a key", belongs_to="")
     def derive_key(self, ctx: Context, name: str, body: DeriveKey) -> Response:
         """Create a symmetric key by ECDH with a peer's public key."""
-        keyset.reject_outdated(ctx, "an agreed key")
         if body.key_derivation_algorithm != "ecdh":
             raise InvalidRequest(f"key derivation algorithm {body.key_derivation_algorithm} not supported")
-        kind = keyset.kind_named(ctx, body.derived_key_type)
+        kind = keyset.kind_named(body.derived_key_type)
         if not kind.key_bytes:
             raise InvalidRequest(f"derived_key_type must be a symmetric cipher, not {kind.name}")
         if keyset.find(ctx, name) is not None:

@@ -18,7 +18,6 @@ from conclave.sdk import (
     MULTILINE,
     Context,
     Engine,
-    Feature,
     InvalidRequest,
     MountContext,
     Request,
@@ -130,21 +129,13 @@ async def _restore(ctx: Context, body: Backup, name: str) -> Step:
     is_foreign = _is_foreign(body.backup)
     key = await ctx.in_thread(lambda: _unpacked(ctx, body.backup, is_foreign=is_foreign))
     _reject_external(key)
-    if is_foreign or key.has_counter_kdf:
-        ctx.require(Feature.VAULT_BACKUPS)
     name = name or key.name
     if not name or "/" in name or not key.is_sound:
         raise InvalidRequest("the backup is corrupt, or the name is invalid")
-    if key.last_vault_nonce_version or (key.has_counter_kdf and key.type == "aes128-gcm96"):
-        ctx.require(Feature.IMPORT)
     keyset.check_capacity(list(key.versions.values()))
-    if key.is_imported or not key.allows_rotation:
-        keyset.reject_outdated(ctx, "an imported key")
-    if key.kind.is_recent or key.derives_like_vault or any(each.certificate_chain for each in key.versions.values()):
-        keyset.reject_outdated(ctx, "this key")
     if body.auto_rotate_period is not None:
         key = msgspec.structs.replace(key, auto_rotate_period_seconds=body.auto_rotate_period)
-    check_period(ctx, key.auto_rotate_period_seconds)
+    check_period(key.auto_rotate_period_seconds)
     for versions in _pieces(key):
         await ctx.in_thread(lambda versions=versions: _check_versions(key, versions))  # type: ignore[misc]  # bound now
 

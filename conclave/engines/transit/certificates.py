@@ -67,7 +67,6 @@ class CertificateOperations(Engine):
     @operation("keys/{name}/set-certificate", update=Chain)
     async def set_certificate(self, ctx: Context, name: str, body: Chain) -> Step:
         """Store the certificate chain of a key's version."""
-        keyset.reject_outdated(ctx, "a key with certificates")
         _certifiable(ctx, name)
         chain, certified = await ctx.in_thread(lambda: _checked_chain(body.certificate_chain))
 

@@ -23,7 +23,6 @@ from conclave.sdk import (
     Context,
     Engine,
     ExternalKey,
-    Feature,
     InvalidRequest,
     Later,
     MountContext,
@@ -258,7 +257,7 @@ class CryptOperations(Engine):
 
 def _new_key(ctx: Context, name: str, body: Encrypt, items: list[Item] | None) -> Key:
     """Return the new key for an encryption; it is not stored yet."""
-    kind = keyset.kind_named(ctx, body.type)
+    kind = keyset.kind_named(body.type)
     if not kind.encrypts or kind.is_slow:
         raise InvalidRequest(keyset.NOT_FOUND)
     contexts = [body.context] if items is None else [item.context for item in items]
@@ -273,7 +272,7 @@ def _new_key(ctx: Context, name: str, body: Encrypt, items: list[Item] | None) -
         {1: keyset.new_version(ctx, kind)},
         is_derived=is_derived,
         is_convergent=body.convergent_encryption,
-        derives_like_vault=is_derived and ctx.supports(Feature.TRANSIT_EXTENSIONS),
+        derives_like_vault=is_derived,
     )
 
 

@@ -18,7 +18,7 @@ from conclave.engines.transit.batches import Item
 from conclave.engines.transit.keyset import HMAC_KEY_BYTES, KEYS, Key, KeyVersion
 from conclave.engines.transit.primitives import EXTERNAL, HASHES, KeyType, PublicKey
 from conclave.engines.transit.signatures import MU, SignatureRules
-from conclave.sdk import ExternalKey, Feature, InvalidRequest, Later, MountContext, Response, Step, Storage
+from conclave.sdk import ExternalKey, InvalidRequest, Later, MountContext, Response, Step, Storage
 
 ITEMS_MAX: Final = 256
 """Items of a batch; each is a call to the holder."""
@@ -55,7 +55,6 @@ async def _public_text(ctx: MountContext, reference: str) -> str:
 
 async def link(ctx: MountContext, reference: str) -> Callable[[MountContext], KeyVersion]:
     """Ask the holder for the public key, and return what creates the version in the step that stores it."""
-    ctx.require(Feature.EXTERNAL_KEYS)
     public_text = await _public_text(ctx, reference)
 
     def version(step: MountContext) -> KeyVersion:

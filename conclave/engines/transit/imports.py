@@ -136,9 +136,8 @@ class ImportOperations(Engine):
     @hints(title="Import a key", belongs_to="")
     async def import_key(self, ctx: Context, name: str, body: Import) -> Step:
         """Import a key."""
-        keyset.reject_outdated(ctx, "an imported key")
         kind = _checked(body)
-        check_period(ctx, body.auto_rotate_period)
+        check_period(body.auto_rotate_period)
         _reject_existing(ctx, name)
         version = await _received(ctx, kind, body)
 
@@ -165,7 +164,6 @@ class ImportOperations(Engine):
     @operation("keys/{name}/import_version", update=ImportVersion)
     async def import_version(self, ctx: Context, name: str, body: ImportVersion) -> Step:
         """Import a new version of a key, or the private key for an imported public key."""
-        keyset.reject_outdated(ctx, "an imported key")
         kind = _imported(ctx, name).kind
         version = await _received(ctx, kind, body)
 

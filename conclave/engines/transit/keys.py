@@ -12,7 +12,6 @@ from conclave.engines.transit.rotation import check_period, described, forget, k
 from conclave.sdk import (
     Context,
     Engine,
-    Feature,
     InvalidRequest,
     MountContext,
     Response,
@@ -132,8 +131,8 @@ class KeyOperations(Engine):
     @hints(edits=False)
     async def create_key(self, ctx: MountContext, name: str, body: CreateKey) -> Step:
         """Create a key; an existing one stays as it is."""
-        kind = _checked(ctx, body)
-        check_period(ctx, body.auto_rotate_period)
+        kind = _checked(body)
+        check_period(body.auto_rotate_period)
         is_new = keyset.find(ctx, name) is None
         new_version = await prepare_version(ctx, kind, body.key_size, body.external_key_ref) if is_new else None
 
@@ -152,7 +151,7 @@ class KeyOperations(Engine):
                     allows_plaintext_backup=body.allow_plaintext_backup,
                     key_size=body.key_size if kind.name == "hmac" else 0,
                     auto_rotate_period_seconds=body.auto_rotate_period,
-                    derives_like_vault=body.derived and step.supports(Feature.TRANSIT_EXTENSIONS),
+                    derives_like_vault=body.derived,
                 )
                 keep(step, key)
             elif kind is EXTERNAL and all(each.external_ref != body.external_key_ref for each in key.versions.values()):
@@ -179,7 +178,7 @@ class KeyOperations(Engine):
         key = keyset.find(ctx, name)
         if key is None:
             raise InvalidRequest(f"no existing key named {name} could be found")
-        check_period(ctx, body.auto_rotate_period or 0)
+        check_period(body.auto_rotate_period or 0)
         key = _configured(ctx, key, body)
         keep(ctx, key)
         return described(ctx, key)
@@ -237,9 +236,9 @@ class KeyOperations(Engine):
         return self.read_cache_config(ctx)
 
 
-def _checked(ctx: Context, body: CreateKey) -> KeyType:
+def _checked(body: CreateKey) -> KeyType:
     reject_managed_key(body.managed_key_name, body.managed_key_id)
-    kind = EXTERNAL if body.type == EXTERNAL.name else keyset.kind_named(ctx, body.type)
+    kind = EXTERNAL if body.type == EXTERNAL.name else keyset.kind_named(body.type)
     external.check_reference(kind, body.external_key_ref, "create")
     _reject_if_external(kind, body)
     if body.convergent_encryption and not body.derived:

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from conclave.engines.transit import primitives
 from conclave.engines.transit.primitives import ALL_TYPES, EXTERNAL, KEY_TYPES, Cipher, KeyType, PrivateKey, PublicKey
-from conclave.sdk import Collection, Context, Feature, InvalidRequest
+from conclave.sdk import Collection, Context, InvalidRequest
 from conclave.sdk.crypto import ed25519_signer
 from conclave.sdk.formats import NANOSECONDS, rfc3339
 
@@ -333,29 +333,17 @@ def check_capacity(versions: Sequence[KeyVersion]) -> None:
         )
 
 
-def reject_outdated(ctx: Context, feature: str) -> None:
-    """Reject a key with a feature that a node of the cluster does not support.
-
-    Raises:
-        InvalidRequest: there is such a node.
-    """
-    if not ctx.supports(Feature.TRANSIT_EXTENSIONS):
-        raise InvalidRequest(f"nodes of an earlier version could not use {feature}; upgrade them first")
-
-
-def kind_named(ctx: Context, name: str) -> KeyType:
+def kind_named(name: str) -> KeyType:
     """Return the type for a new key.
 
     Raises:
-        InvalidRequest: it is unknown, to this node or another one.
+        InvalidRequest: it is unknown.
     """
     if name == EXTERNAL.name:
         raise InvalidRequest("a key of type external-key is created at keys/NAME, with external_key_ref")
     kind = KEY_TYPES.get(name)
     if kind is None:
         raise InvalidRequest(f"unknown key type {name}")
-    if kind.is_recent:
-        reject_outdated(ctx, f"a key of type {name}")
     return kind
 
 

@@ -64,7 +64,6 @@ class KeyType(Struct, frozen=True):
     private_microseconds: int = 15  # estimated time for signing or decrypting, or for a symmetric key
     public_microseconds: int = 15  # the same for verifying or encrypting
     nonce_bytes: int = NONCE_BYTES
-    is_recent: bool = False  # release 0.1.0 does not know this type
 
     @property
     def is_symmetric(self) -> bool:
@@ -99,7 +98,6 @@ def _signing(
     encrypts: bool = False,
     derives: bool = False,
     is_slow: bool = False,
-    is_recent: bool = False,
 ) -> KeyType:
     return KeyType(
         name,
@@ -109,7 +107,6 @@ def _signing(
         signs=True,
         generate=generate,
         is_slow=is_slow,
-        is_recent=is_recent,
         private_microseconds=private_microseconds,
         public_microseconds=public_microseconds,
     )
@@ -121,9 +118,7 @@ KEY_TYPES: Final = {
         KeyType("aes256-gcm96", "aes256-gcm96", 32, encrypts=True, derives=True),
         KeyType("aes128-gcm96", "aes128-gcm96", 16, encrypts=True, derives=True),
         KeyType("chacha20-poly1305", "chacha20-poly1305", 32, encrypts=True, derives=True),
-        KeyType(
-            "xchacha20-poly1305", "xchacha20-poly1305", 32, encrypts=True, derives=True, nonce_bytes=24, is_recent=True
-        ),
+        KeyType("xchacha20-poly1305", "xchacha20-poly1305", 32, encrypts=True, derives=True, nonce_bytes=24),
         _signing("ed25519", "ed25519", ed25519.Ed25519PrivateKey.generate, 100, 150, derives=True),
         _signing("ecdsa-p256", "P-256", _ec(ec.SECP256R1()), 50, 100),
         _signing("ecdsa-p384", "P-384", _ec(ec.SECP384R1()), 300, 600),
@@ -131,9 +126,9 @@ KEY_TYPES: Final = {
         _signing("rsa-2048", "rsa-2048", _rsa(2048), 1_000, 50, encrypts=True, is_slow=True),
         _signing("rsa-3072", "rsa-3072", _rsa(3072), 2_500, 80, encrypts=True, is_slow=True),
         _signing("rsa-4096", "rsa-4096", _rsa(4096), 5_000, 120, encrypts=True, is_slow=True),
-        _signing("mldsa-44", "mldsa-44", mldsa.MLDSA44PrivateKey.generate, 1_000, 200, is_slow=True, is_recent=True),
-        _signing("mldsa-65", "mldsa-65", mldsa.MLDSA65PrivateKey.generate, 1_500, 300, is_slow=True, is_recent=True),
-        _signing("mldsa-87", "mldsa-87", mldsa.MLDSA87PrivateKey.generate, 2_000, 400, is_slow=True, is_recent=True),
+        _signing("mldsa-44", "mldsa-44", mldsa.MLDSA44PrivateKey.generate, 1_000, 200, is_slow=True),
+        _signing("mldsa-65", "mldsa-65", mldsa.MLDSA65PrivateKey.generate, 1_500, 300, is_slow=True),
+        _signing("mldsa-87", "mldsa-87", mldsa.MLDSA87PrivateKey.generate, 2_000, 400, is_slow=True),
         KeyType("hmac", "hmac"),
     )
 }

@@ -14,7 +14,7 @@ from typing_extensions import override
 from conclave.engines.transit import external, keyset
 from conclave.engines.transit.keyset import KEYS, Key, KeyVersion
 from conclave.engines.transit.primitives import EXTERNAL, KeyType
-from conclave.sdk import Context, Engine, Feature, InvalidRequest, MountContext, Response, Step, hints, operation
+from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Response, Step, hints, operation
 from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
 from conclave.sdk.formats import NANOSECONDS
 
@@ -87,16 +87,14 @@ def _rotatable(ctx: Context, name: str) -> Key:
     return key
 
 
-def check_period(ctx: Context, seconds: int) -> None:
+def check_period(seconds: int) -> None:
     """Check that a key can have this rotation period.
 
     Raises:
-        InvalidRequest: it is too short, or a node of the cluster does not support it.
+        InvalidRequest: it is too short.
     """
     if 0 < seconds < PERIOD_SECONDS_MIN:
         raise InvalidRequest("auto rotate period must be 0 to disable or at least an hour")
-    if seconds and not ctx.supports(Feature.TRANSIT_EXTENSIONS):
-        raise InvalidRequest("nodes of an earlier version do not rotate keys automatically; upgrade them first")
 
 
 def keep(ctx: MountContext, key: Key) -> None:

@@ -13,7 +13,6 @@ from conclave.methods.aws.settings import ACCOUNT_ROLES, CLIENT, ROOT_KEY, Confi
 from conclave.methods.aws.signed_requests import LOGIN_BYTES_MAX, NO_EC2, IamLogin, checked_request
 from conclave.sdk import (
     Context,
-    Feature,
     InvalidRequest,
     IssuedToken,
     Login,
@@ -51,7 +50,6 @@ class Aws(SettingsOperations, AliasOperations, RoleMethod):
         Recoverable("role/{name}", pinned=("bound_iam_principal_id",), role_id=RoleId(role_path, Role, "id")),
     )
     importer = "conclave.methods.aws.importing:AwsImporter"
-    feature = Feature.PROVIDERS
     calls_outside = True
     libraries = ("conclave.sdk.connectors.http_pool", "botocore.auth", "botocore.credentials", "encodings.utf_8_sig")
     compared = (ROOT_KEY.compared(Config, lambda config: (config.iam_endpoint, config.sts_endpoint)),)

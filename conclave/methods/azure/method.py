@@ -22,7 +22,6 @@ from conclave.providers.azure.rotation import CHECKED_SCHEDULE, ROOT_SECRET, run
 from conclave.providers.azure.session import Retries, Session
 from conclave.sdk import (
     Context,
-    Feature,
     InvalidRequest,
     IssuedToken,
     Later,
@@ -102,7 +101,6 @@ class Azure(RoleMethod):
     names_ignore_case = True  # Principals and groups are named by their object ids, which are GUIDs.
     preparable = frozenset({"renewal"})
     importer = "conclave.methods.azure.importing:AzureImporter"
-    feature = Feature.PROVIDERS
     calls_outside = True
     libraries = ("conclave.sdk.connectors.http_pool", "jwt")
     compared = (COMPARED_ACCOUNT,)

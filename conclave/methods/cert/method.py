@@ -11,11 +11,10 @@ from msgspec import Meta, Struct, structs
 from conclave.methods.cert import chains
 from conclave.methods.cert.responders import CacheSettings, Responders, Unverifiable
 from conclave.methods.cert.revocation_lists import RevocationList, RevocationListOperations, is_revoked
-from conclave.methods.cert.roles import Role, WriteRole, changed, is_strict, ocsp_authorities
+from conclave.methods.cert.roles import Role, WriteRole, changed, ocsp_authorities
 from conclave.sdk import (
     Collection,
     Context,
-    Feature,
     InvalidRequest,
     IssuedToken,
     Later,
@@ -65,7 +64,7 @@ class Config(Struct, frozen=True, array_like=True):
     ocsp_cache_size: int = OCSP_CACHE_DEFAULT
     enable_metadata_on_failures: bool = False
     role_cache_size: int = 0
-    has_default_cache: bool = False  # A read shows `ocsp_cache_size` as 0, which older nodes must not find stored.
+    has_default_cache: bool = False  # whether a read shows `ocsp_cache_size` as 0
 
 
 @keeps_omitted
@@ -173,8 +172,6 @@ class Cert(RevocationListOperations):
         if before is None and ctx.storage.directory.count(ROLES.directory, limit=ROLES_MAX) >= ROLES_MAX:
             raise InvalidRequest(f"a mount has at most {ROLES_MAX} roles")
         role = changed(before or Role(), body, name.lower())
-        if not is_strict(role):
-            ctx.require(Feature.VAULT_FIELDS, "a certificate that is not strict DER")
         if role.ocsp_ca_certificates and not ocsp_authorities(role):
             ctx.advise("ocsp_ca_certificates has no effect: it contains no certificate in PEM form")
         ctx.storage.put(ROLES.path(name), role)

@@ -126,11 +126,6 @@ def check_usable(role: Role) -> None:
     _check_ocsp(role)
 
 
-def is_strict(role: Role) -> bool:
-    """Whether all certificates of a valid role are strict DER; older nodes can read no others."""
-    return all(each.is_strict for text in (role.certificate, ocsp_authorities(role)) for each in read_bundle(text))
-
-
 def ocsp_authorities(role: Role) -> str:
     """Return `ocsp_ca_certificates`. As in Vault, a text that is not PEM counts as empty."""
     return role.ocsp_ca_certificates if "-----BEGIN" in role.ocsp_ca_certificates else ""

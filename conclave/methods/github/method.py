@@ -10,7 +10,6 @@ from conclave.methods.github.api import DEFAULT_ADDRESS, GitHubApi, Member
 from conclave.methods.github.maps import MapOperations, mapped_policies
 from conclave.sdk import (
     Context,
-    Feature,
     InvalidRequest,
     IssuedToken,
     Login,
@@ -92,7 +91,6 @@ class GitHub(MapOperations):
     spellings = tuple(Spelling(f"map/{kind}/{{key}}", str.lower, keeps_typed=True) for kind in ("teams", "users"))
     names_ignore_case = True
     importer = "conclave.methods.github.importing:GitHubImporter"
-    feature = Feature.PROVIDERS
     calls_outside = True
 
     @operation("login", update=Credentials, authenticated=False, storage_bound="the organization's id, once")

@@ -17,7 +17,7 @@ from conclave.methods.jwt.browser import BegunLogin, Returned, exchanged
 from conclave.methods.jwt.key_sources import NO_RESPONSE, providers_of
 from conclave.methods.jwt.logins import proven_id_token
 from conclave.methods.jwt.settings import Config
-from conclave.sdk import Feature, InvalidRequest, MountContext, Response, Unavailable
+from conclave.sdk import InvalidRequest, MountContext, Response, Unavailable
 from conclave.sdk.auth.identity_provider import LOGIN_ENDPOINTS
 from conclave.sdk.crypto import equal
 from conclave.sdk.fields.bodies import escape_html
@@ -81,8 +81,6 @@ async def _signed(ctx: MountContext, config: Config, begun: BegunLogin, id_token
 async def _exchanged(ctx: MountContext, config: Config, begun: BegunLogin, code: str) -> Returned:
     if len(code) > CODE_CHARACTERS_MAX:
         return Returned(problem="It is too long.")
-    if not ctx.supports(Feature.STRANGER_LIMITS):  # An older leader would exchange the code again.
-        return Returned(code)
     (provider,) = providers_of(ctx, config)
     with provider.watching(LOGIN_ENDPOINTS):
         id_token, access_token = await exchanged(provider, config, begun, code)

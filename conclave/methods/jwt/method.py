@@ -23,7 +23,6 @@ from conclave.methods.jwt.roles import described as described_role
 from conclave.methods.jwt.settings import FORM_POST, Config, WriteConfig, checked, described
 from conclave.sdk import (
     Context,
-    Feature,
     InvalidRequest,
     IssuedToken,
     Later,
@@ -103,8 +102,6 @@ class Jwt(RoleMethod):
     @operation("config", update=WriteConfig)
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
         """Create or replace the configuration. It needs exactly one source of keys."""
-        if body.oidc_response_mode == FORM_POST:
-            ctx.require(Feature.VAULT_FIELDS, "oidc_response_mode=form_post")
         before = ctx.storage.get("config", Config) or Config(state_key=ctx.random(32))
         is_confined = bool(ctx.request.namespace)
         config = await ctx.call(lambda: checked(body, before, is_confined=is_confined))

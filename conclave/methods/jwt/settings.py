@@ -20,12 +20,10 @@ from conclave.methods.jwt.provider_config import (
 from conclave.sdk import (
     HIDDEN,
     MULTILINE,
-    Feature,
     InvalidRequest,
     common,
     confidential,
     kept_while,
-    needs,
     normalized,
     one_of,
     redacted_in_reads,
@@ -103,7 +101,6 @@ class WriteConfig(Struct):
     jwks_pairs: Annotated[
         list[dict[str, str]],
         Meta(description="A source of keys: several key sets, each with `jwks_url` and optionally `jwks_ca_pem`."),
-        needs(Feature.VAULT_FIELDS),
     ] = []
     oidc_discovery_url: Annotated[
         str,
@@ -145,7 +142,6 @@ class WriteConfig(Struct):
             description="`provider` (`azure`, `gsuite`, `ibmisam` or `secureauth`), and its settings; see "
             "docs/reference/auth.md."
         ),
-        needs(Feature.VAULT_FIELDS),
         redacted_in_reads(),
         kept_while("oidc_discovery_url"),
     ] = {}
@@ -159,7 +155,6 @@ class WriteConfig(Struct):
     unsupported_critical_cert_extensions: Annotated[
         list[str],
         Meta(description="OIDs of unknown critical extensions that the provider's TLS certificates may have."),
-        needs(Feature.VAULT_FIELDS),
     ] = []
     override_allowed_server_names: Annotated[
         list[str],

@@ -60,6 +60,6 @@ def _role(record: Record) -> Role:
         audience=record.text("audience"),
         alias_name_source=record.text("alias_name_source") or BY_UID,
         parameters=token_parameters(record, bound_cidrs="BoundCIDRs", **_OLDER_FIELDS),
-        selector=parsed_selector(selector).value if selector else None,
+        selector=parsed_selector(selector) if selector else None,
         shows_num_uses=bool(record.integer("num_uses")),
     )

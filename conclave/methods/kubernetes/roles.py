@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 from conclave.sdk import MULTILINE, InvalidRequest, TokenParameters, common, keeps_omitted, older_name_of, one_of
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.token_fields import TokenFields
-from conclave.sdk.connectors.kubernetes_objects import Parsed, Selector, invalid_text, read_selector
+from conclave.sdk.connectors.kubernetes_objects import Selector, invalid_text, read_selector
 from conclave.sdk.formats import matches_glob
 
 NAMES_MAX: Final = 256
@@ -72,7 +72,7 @@ class WriteRole(TokenFields):
     num_uses: Annotated[int | None, older_name_of("token_num_uses")] = None
 
 
-def parsed_selector(text: str) -> Parsed[Selector]:
+def parsed_selector(text: str) -> Selector:
     """Parse a role's namespace selector. Must not run on the event loop.
 
     Raises:

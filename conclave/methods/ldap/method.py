@@ -12,7 +12,6 @@ from conclave.methods.ldap.rotation import READER, RotationOperations
 from conclave.methods.ldap.settings import Config, WriteConfig, advice_about, changed, described, filter_warnings
 from conclave.sdk import (
     Context,
-    Feature,
     InvalidCredentials,
     InvalidRequest,
     IssuedToken,
@@ -29,7 +28,6 @@ from conclave.sdk import (
 )
 from conclave.sdk.auth.checks import check_current, check_origin, check_same_policies, with_policies
 from conclave.sdk.auth.provider_health import health_of
-from conclave.sdk.connectors.ldap_client import has_paths
 from conclave.sdk.connectors.locks import locked
 from conclave.sdk.engine.recoverable import Recoverable
 
@@ -114,8 +112,6 @@ class Ldap(MappingOperations, RotationOperations):
     @operation("config", update=WriteConfig)
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
         """Create or change the configuration. The directory is not contacted before the first login."""
-        if has_paths(body.url or ""):
-            ctx.require(Feature.VAULT_FIELDS, "an address with a path")
         before = ctx.storage.get("config", Config)
         body = await READER.screened(ctx, body)
         config = await ctx.in_thread(lambda: changed(before or Config(), body))

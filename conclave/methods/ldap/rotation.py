@@ -9,7 +9,7 @@ from conclave.methods.ldap.settings import Config
 from conclave.providers.ldap.rotation import BindRotation, compared_bind
 from conclave.providers.ldap.sessions import LoginRejected, Session
 from conclave.providers.ldap.settings import PASSWORD_CHARACTERS
-from conclave.sdk import Context, Engine, Feature, InvalidRequest, MountContext, Response, hints, operation
+from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Response, hints, operation
 from conclave.sdk.connectors.ldap_client import DirectorySettings, EntryChange, check_urls, password_changes
 from conclave.sdk.crypto import new_base62
 
@@ -28,7 +28,6 @@ class RotationOperations(Engine):
     )
     async def rotate_root(self, ctx: MountContext) -> Response:
         """Change the password of `binddn`; nobody else knows the new one."""
-        ctx.require(Feature.VAULT_FIELDS, "rotate-root")
         try:
             return await READER.rotate_root(ctx)
         except LoginRejected as error:

@@ -12,12 +12,10 @@ from conclave.providers.ldap import settings as shared
 from conclave.providers.ldap.settings import SECRET_FIELDS, DirectoryConfig
 from conclave.sdk import (
     PASSWORD_POLICY_NAME,
-    Feature,
     InvalidRequest,
     TokenParameters,
     common,
     keeps_omitted,
-    needs,
     normalized,
     one_of,
 )
@@ -168,7 +166,6 @@ class WriteConfig(TokenFields):
             description="Whether a group's name is taken from its DN only after `CN=` in capitals; with `cn=`, the "
             "whole DN is then the name."
         ),
-        needs(Feature.VAULT_FIELDS),
     ] = None
     password_policy: Annotated[
         str | None, Meta(description="The password policy for `config/rotate-root`."), PASSWORD_POLICY_NAME

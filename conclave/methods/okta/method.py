@@ -11,7 +11,6 @@ from conclave.methods.okta.mappings import MappingOperations, groups_and_policie
 from conclave.methods.okta.settings import Config, WriteConfig, changed, described
 from conclave.sdk import (
     Context,
-    Feature,
     InvalidCredentials,
     InvalidRequest,
     IssuedToken,
@@ -54,7 +53,6 @@ class Okta(MappingOperations):
     spellings = (Spelling("login/{username...}", str.lower, keeps_typed=True), Spelling("groups/{name...}", str.lower))
     names_ignore_case = True
     importer = "conclave.methods.okta.importing:OktaImporter"
-    feature = Feature.PROVIDERS
     calls_outside = True
 
     @operation("login/{username...}", update=Credentials, authenticated=False)

@@ -69,7 +69,7 @@ class User(Struct, array_like=True, frozen=True):
 
     password_hash: str
     parameters: TokenParameters = TokenParameters()
-    shows_policies: bool = False  # see `parameters.older_names`; read by nodes of earlier versions
+    shows_policies: bool = False  # as "policies" in `parameters.older_names`; release 0.1.0 stored only this
 
 
 USERS: Final = Collection("users/{username}", "user", User, str.lower)
@@ -290,7 +290,7 @@ def _parameters(user: User) -> TokenParameters:
 
 def _changed(user: User, sent: TokenFields) -> User:
     parameters = token_fields.merged(_parameters(user), sent)
-    return msgspec.structs.replace(user, parameters=parameters, shows_policies="policies" in parameters.older_names)
+    return msgspec.structs.replace(user, parameters=parameters, shows_policies=False)
 
 
 def _known(ctx: Context, username: str) -> User:

@@ -153,7 +153,7 @@ class RootKey(RootCredential):
     async def _create(
         self, ctx: MountContext, client: AwsClient, old_id: str, earlier: Rotation | None
     ) -> tuple[Intent, Key]:
-        """Create a key of the mount's user. Older nodes undo that by the returned intent."""
+        """Create a key of the mount's user. The returned intent undoes that."""
         username = (await client.iam("GetUser")).text("User/UserName")
         try:
             known_ids = [old_id, *await list_keys(client, username)]

@@ -17,7 +17,7 @@ from conclave.providers.google.keys import Key, adopt, create_key, removals_of, 
 from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.connectors.http_client import check_address
 from conclave.sdk.connectors.locks import locked
-from conclave.sdk.engine import Context, Engine, Feature, MountContext, Response, Step, operation
+from conclave.sdk.engine import Context, Engine, MountContext, Response, Step, operation
 from conclave.sdk.engine.restores import Compared, Loss, Rotated, taking
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.fields.marks import HIDDEN, MULTILINE, confidential
@@ -154,7 +154,6 @@ class GoogleMount(Engine):
             ),
         ),
     )
-    feature = Feature.PROVIDERS
 
     @operation("config/rotate-root", update=True)
     @hints(title="Rotate the mount's key", destroys="The configured key is deleted. Only this mount has the new one.")

@@ -11,7 +11,7 @@ from typing_extensions import override
 
 from conclave.providers.ldap.sessions import TARGET, LoginRejected, Session, open_session
 from conclave.providers.ldap.settings import OLD_PASSWORD_SECONDS, DirectoryConfig
-from conclave.sdk import Context, Feature, MountContext, Unavailable
+from conclave.sdk import Context, MountContext, Unavailable
 from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.connectors.http_client import NotSent
 from conclave.sdk.connectors.ldap_client import DirectoryRejection, DirectorySettings, EntryChange, hidden
@@ -126,7 +126,7 @@ class BindRotation(RootPasswordRotation, EntryRotation):
     def schedule(self, step: MountContext) -> None:
         super().schedule(step)
         config = self._stored(step)
-        if config.last_password and not config.next_password and step.supports(Feature.ROOT_SCHEDULES):
+        if config.last_password and not config.next_password:
             until_ns = config.rotated_ns + OLD_PASSWORD_SECONDS * NANOSECONDS
             if step.now_ns < until_ns:
                 step.schedule(ERASE_TASK, until_ns, target=self.target)

@@ -10,10 +10,10 @@ from typing import Annotated, Any, Final, TypeVar
 from msgspec import Meta, Struct
 
 from conclave.formats.duration_fields import Seconds
-from conclave.sdk.engine import Feature, TokenParameters
+from conclave.sdk.engine import TokenParameters
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.cidrs import check_cidrs
-from conclave.sdk.fields.marks import POLICY_NAMES, ignored_until, needs, null_means, older_name_of, one_of
+from conclave.sdk.fields.marks import POLICY_NAMES, null_means, older_name_of, one_of
 from conclave.sdk.fields.metadata import check_metadata
 from conclave.sdk.names import ROOT
 
@@ -61,13 +61,11 @@ class TokenFields(Struct):
     token_strictly_bind_ip: Annotated[
         bool | None,
         Meta(description="Whether a token only works from the address of its login."),
-        needs(Feature.ADDRESS_BOUND_TOKENS),
     ] = None
     alias_metadata: Annotated[
         dict[str, str] | None,
         Meta(description="The `custom_metadata` of the alias that a first login creates."),
         null_means({}),
-        ignored_until(Feature.VAULT_FIELDS),
     ] = None
     policies: Annotated[list[str] | None, older_name_of("token_policies")] = None
     ttl: Annotated[Seconds | None, older_name_of("token_ttl")] = None
@@ -76,8 +74,8 @@ class TokenFields(Struct):
     bound_cidrs: Annotated[list[str] | None, older_name_of("token_bound_cidrs")] = None
 
 
-def merged(before: TokenParameters, sent: TokenFields, *, is_upgraded: bool = True) -> TokenParameters:  # noqa: ARG001
-    """Return the parameters after a write. Methods for release 0.1.1 pass `is_upgraded`; the fields' marks check that.
+def merged(before: TokenParameters, sent: TokenFields) -> TokenParameters:
+    """Return the parameters after a write.
 
     Raises:
         InvalidRequest: a field is invalid, or contradicts another.

@@ -8,13 +8,13 @@ Source: the API reference of Kubernetes, LabelSelector and PolicyRule; its page 
 
 import functools
 import re
-from typing import Any, Final, Generic, Literal, TypeVar
+from typing import Any, Final, Literal, TypeVar
 
 import msgspec
 from msgspec import Struct
 from msgspec.inspect import DictType, ListType, StrType, StructType, Type, type_info
 
-from conclave.sdk.engine import Context, Feature
+from conclave.sdk.engine import Context
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.yaml_text import read_yaml
 
@@ -73,33 +73,16 @@ class Rules(Struct, frozen=True):
     rules: list[Rule]
 
 
-class Parsed(Struct, Generic[T], frozen=True):
-    """The object in a document, and whether the document spells it exactly as Kubernetes does."""
-
-    value: T
-    is_exact: bool
-
-    def for_storage(self, ctx: Context) -> T:
-        """Return the object, if every member reads the document alike.
-
-        Raises:
-            Unavailable: an older member would drop keys that have another case.
-        """
-        if not self.is_exact:
-            ctx.require(Feature.VAULT_FIELDS, "a namespace selector or role rule that is not spelled as in Kubernetes")
-        return self.value
-
-
-def read_selector(text: str) -> Parsed[Selector]:
+def read_selector(text: str) -> Selector:
     """Parse a label selector. An empty one selects everything; `matchLabels:` without a value is usually a mistake.
 
     Raises:
         ValueError: it is invalid; the message says why.
     """
     parsed = _parsed(text, Selector)
-    if parsed.value == Selector() and None in read_yaml(text).values():
+    if parsed == Selector() and None in read_yaml(text).values():
         raise ValueError("it has no label and no expression; write {} to select every namespace")
-    for each in parsed.value.match_expressions:
+    for each in parsed.match_expressions:
         if bool(each.values) != (each.operator in {"In", "NotIn"}):
             raise ValueError(f"the operator {each.operator} {'takes no' if each.values else 'needs'} values")
         if not (_LABEL_KEY.fullmatch(each.key) and all(map(_LABEL_VALUE.fullmatch, each.values))):
@@ -107,15 +90,15 @@ def read_selector(text: str) -> Parsed[Selector]:
     return parsed
 
 
-def read_rules(text: str) -> Parsed[Rules]:
+def read_rules(text: str) -> Rules:
     """Parse the key `rules` of a document, which may be a whole Role.
 
     Raises:
         ValueError: it is invalid; the message says why.
     """
     parsed = _parsed(text, Rules, ignores_other_keys=True)
-    if len(parsed.value.rules) > RULES_MAX:
-        raise ValueError(f"it has {len(parsed.value.rules)} rules; the most is {RULES_MAX}")
+    if len(parsed.rules) > RULES_MAX:
+        raise ValueError(f"it has {len(parsed.rules)} rules; the most is {RULES_MAX}")
     return parsed
 
 
@@ -144,19 +127,18 @@ def checked_selector(text: str) -> Selector:
 @functools.lru_cache(CACHED_TEXTS_MAX)
 def _selector_or_fault(text: str) -> Selector | str:
     try:
-        return read_selector(text).value
+        return read_selector(text)
     except ValueError as error:
         return str(error)
 
 
-def _parsed(text: str, as_type: type[T], *, ignores_other_keys: bool = False) -> Parsed[T]:
+def _parsed(text: str, as_type: type[T], *, ignores_other_keys: bool = False) -> T:
     given = read_yaml(text)
     if not isinstance(given, dict):
         raise _NoObject("it is not an object")
     if ignores_other_keys:
         given = {key: value for key, value in given.items() if str(key).lower() in as_type.__struct_fields__}
-    exact = _respelled(given, type_info(as_type))
-    return Parsed(msgspec.convert(exact, as_type), is_exact=exact == given)
+    return msgspec.convert(_respelled(given, type_info(as_type)), as_type)
 
 
 def _respelled(value: Any, kind: Type) -> Any:

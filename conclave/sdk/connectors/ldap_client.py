@@ -379,11 +379,6 @@ def check_urls(text: str) -> tuple[str, ...]:
     return tuple(urls)
 
 
-def has_paths(text: str) -> bool:
-    """Tell whether a list of addresses has one with a DN, which programs before `Feature.VAULT_FIELDS` reject."""
-    return any((found := _URL.match(clean_value(part))) and (found["rest"] or "/") != "/" for part in text.split(","))
-
-
 def password_changes(schema: str, password: str, *, is_phrase: bool = False) -> list[ValueChange]:
     """Return the changes that set an entry's password, for the schema "openldap", "ad" or "racf".
 

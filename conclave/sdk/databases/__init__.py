@@ -125,12 +125,8 @@ class Plugin(ABC):
     """The module of an optional driver, and the extra that brings it."""
     libraries: ClassVar[tuple[str, ...]] = ()
     """Further modules to import with the driver, which would import them at its first connection."""
-    feature: ClassVar[Feature | None] = Feature.PROVIDERS
+    feature: ClassVar[Feature | None] = None
     """What every member of the cluster needs before a connection can use it."""
-    needs_upgrade: bool = False
-    """Whether programs before `Feature.VAULT_FIELDS` would misread its settings."""
-    settings_feature: Feature | None = None
-    """What every member needs before these settings can be written."""
 
     @abstractmethod
     def __init__(self, settings: Settings) -> None:

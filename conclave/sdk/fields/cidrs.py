@@ -19,8 +19,6 @@ _Ranges: TypeAlias = tuple[list[int], list[int]]  # first and last addresses, in
 
 CIDRS_MAX: Final = 1024
 """Limit of ranges per list: more than the largest published address lists of cloud services."""
-LISTS_REMEMBERED_MAX: Final = 256
-"""A released name without effect: parsed lists are within the cache budget."""
 _MAPPED_PREFIX_LENGTH: Final = 96
 """The start of the IPv4 address in `::ffff:10.0.0.0/104`."""
 

@@ -116,13 +116,6 @@ def next_ns(text: str, after_ns: int) -> int:
     return int(parse_schedule(text).next_after(after).timestamp()) * 10**9
 
 
-def is_new_form(text: str) -> bool:
-    """Tell whether programs before `Feature.VAULT_FIELDS` cannot read a schedule."""
-    words = text.split()
-    has_empty_item = any("" in word.split(",") for word in words)
-    return "=" in text or has_empty_item or "-SUN" in text.upper() or not text.isascii()
-
-
 def _zone(name: str) -> dt.tzinfo:
     if name in {"", "UTC", "Local"}:  # the nodes of a cluster may have different zones of their own
         return dt.UTC

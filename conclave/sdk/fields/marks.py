@@ -1,6 +1,6 @@
 """Marks in the declaration of a request's field. Pure.
 
-    excluded_ranges: Annotated[list[str] | None, needs(Feature.VAULT_FIELDS)] = None
+    excluded_ranges: Annotated[list[str] | None, needs(Feature.EXCLUDED_RANGES)] = None
     local: Annotated[bool, ignored("there is no performance replication")] = False
 
 A mark goes into the field's `Annotated`, after its `Meta`. In a union, a constraint belongs to one type, and marks stay
@@ -34,7 +34,6 @@ from conclave.formats.text import clean_value
 from conclave.sdk.engine import Context, Feature
 
 NEEDS: Final = "needs"
-LEADER_NEEDS: Final = "leader_needs"
 DROPPED: Final = "dropped"
 IGNORED: Final = "ignored"
 NORMALIZED: Final = "normalized"
@@ -155,11 +154,6 @@ def nested(fields: type[Struct]) -> Meta:
 def needs(feature: Feature) -> Meta:
     """Mark a field that takes only an empty value or its default until every member has a feature."""
     return Meta(extra={NEEDS: feature})
-
-
-def leader_needs(feature: Feature) -> Meta:
-    """Mark a field that a standby does not forward to a leader without a feature, which would ignore the field."""
-    return Meta(extra={LEADER_NEEDS: feature})
 
 
 def ignored_until(feature: Feature) -> Meta:

@@ -5,8 +5,6 @@ A short role can name a long value many times. So templates are counted before t
 
 from typing import Final
 
-from msgspec import Struct, structs
-
 from conclave.sdk.engine import MountContext
 from conclave.sdk.errors import InvalidRequest
 
@@ -14,13 +12,6 @@ TEMPLATES_MAX: Final = 256
 """Each one takes a read, and its value has up to 64 KiB."""
 FILLED_CHARACTERS_MAX: Final = 128 << 10
 """Twice the metadata of an entity."""
-
-
-def check_template_counts(role: Struct) -> None:
-    """Raise `InvalidRequest` if a field of a stored role has too many templates."""
-    for field, value in structs.asdict(role).items():
-        if str(value).count("{{") > TEMPLATES_MAX:
-            raise InvalidRequest(f"the role's {field} has more than {TEMPLATES_MAX} templates")
 
 
 class RoleTemplates:

@@ -7,27 +7,23 @@ from typing import Annotated, Any, Final, TypeAlias
 
 from msgspec import Meta, Struct
 
-from conclave.cluster.features import Feature
 from conclave.formats.duration_fields import Seconds
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.marks import HIDDEN, needs
+from conclave.sdk.fields.marks import HIDDEN
 
 SCHEDULE_FIELDS: Final = ("rotation_period", "rotation_schedule", "rotation_window", "rotation_policy")
 _ONLY_EMPTY = Meta(description="Must be empty: the mount's own password is not changed on a schedule.")
-_GATE: Final = needs(Feature.ROOT_SCHEDULES)
 
 Period: TypeAlias = Annotated[
-    Seconds | None, Meta(description="Time between two rotations of the mount's own credential; 0: none."), _GATE
+    Seconds | None, Meta(description="Time between two rotations of the mount's own credential; 0: none.")
 ]
 Cron: TypeAlias = Annotated[
     str | None,
     Meta(description="A cron schedule instead of `rotation_period`; in UTC, or in the zone after `CRON_TZ=`."),
-    _GATE,
 ]
 Window: TypeAlias = Annotated[
     Seconds | None,
     Meta(description="How late a rotation of `rotation_schedule` may start; at least an hour. 0: any time."),
-    _GATE,
 ]
 Policy: TypeAlias = Annotated[str | None, Meta(description="Must be empty: there are no rotation policies."), HIDDEN]
 Disabled: TypeAlias = Annotated[bool | None, Meta(description="Whether automatic rotations are suspended.")]

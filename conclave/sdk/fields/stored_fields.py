@@ -5,9 +5,8 @@ from typing import Annotated, Any, Final, TypeAlias, TypeVar
 
 from msgspec import Meta, Struct, structs
 
-from conclave.sdk.engine import Feature
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.marks import HIDDEN, leader_needs
+from conclave.sdk.fields.marks import HIDDEN
 
 S = TypeVar("S", bound=Struct)
 
@@ -18,7 +17,6 @@ KeepStored: TypeAlias = Annotated[
         description="Names of secret fields to keep from the stored configuration, if the address and CA stay the same."
     ),
     HIDDEN,
-    leader_needs(Feature.KEEP_STORED),  # An older leader would drop the stored secret.
 ]
 
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from conclave.sdk.errors import RequestError
-from conclave.sdk.fields.root_rotation import SCHEDULE_FIELDS, ScheduleFields
+from conclave.sdk.fields.root_rotation import ScheduleFields
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.importing.importer import ImportContext
 from conclave.sdk.importing.record import Record
@@ -19,13 +19,6 @@ def noting_rejection(ctx: ImportContext, path: str) -> Iterator[None]:
     except RequestError as error:
         text = f"it is imported, but may not work: {'; '.join(error.messages)}"
         ctx.note(path, text, "correct that before its clients use Conclave")
-
-
-def note_root_schedule(ctx: ImportContext, path: str, config: Record) -> None:
-    """Report the source's schedule for a mount's own password, in a plugin without a `RootCredential`."""
-    config.ignore(*SCHEDULE_FIELDS)
-    if not config.flag("disable_automated_rotation") and any(map(config.get, SCHEDULE_FIELDS)):
-        ctx.note(path, "Conclave does not rotate its password on a schedule", "call rotate-root from a job of your own")
 
 
 def import_root_schedule(ctx: ImportContext, root: RootCredential, config: Record) -> None:

@@ -26,7 +26,7 @@ from typing_extensions import override
 
 from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.crypto import equal, hash_password, hmac_sha256, password_fits
-from conclave.sdk.engine import Context, Feature, Later, MountContext, Response
+from conclave.sdk.engine import Context, Later, MountContext, Response
 from conclave.sdk.engine.storage import Storage
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.sdk.fields.root_rotation import schedule_fields
@@ -280,7 +280,7 @@ class RootCredential(Rotation, ABC):
         return await self.replace_secret(ctx)
 
     async def _hash_outgoing(self, ctx: MountContext) -> None:
-        if ctx.supports(Feature.ROOT_SCHEDULES) and not self._load(ctx).is_generated:
+        if not self._load(ctx).is_generated:
             login = self.login(ctx)
             outgoing = await ctx.in_thread(lambda: hash_password(_digest(*login)))
 
@@ -306,15 +306,13 @@ class RootCredential(Rotation, ABC):
     def note_failure(self, step: MountContext, *, has_failed: bool = True) -> None:
         """Have the report list the credential, until a rotation succeeds."""
         record = self._load(step)
-        if record.has_failed != has_failed and step.supports(Feature.ROOT_SCHEDULES) and self.login(step)[1]:
+        if record.has_failed != has_failed and self.login(step)[1]:
             step.storage.put(self.schedule_task, replace(record, has_failed=has_failed))
 
     def _load(self, ctx: Context) -> RootSchedule:
         return schedule_in(ctx.storage, self.path)
 
     def _store_schedule(self, step: MountContext, record: RootSchedule) -> None:
-        if not step.supports(Feature.ROOT_SCHEDULES):  # An older leader would not keep the record up to date.
-            return
         step.storage.put(self.schedule_task, record)
         if record.is_active:
             step.schedule(self.schedule_task, record.timing.next_ns(step, record.since_ns), target=self.target)
@@ -350,8 +348,7 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
     @override
     def can_keep_both(self, ctx: Context, sent: Any) -> bool:
         has_room = not self.has_second(ctx) or self._state(ctx) is State.DISPLACED
-        # An older leader would take the displaced password for the next one, and give it to the account again.
-        return has_room and ctx.supports(Feature.DISPLACED_PASSWORDS) and not self.moves(ctx, sent)
+        return has_room and not self.moves(ctx, sent)
 
     @override
     async def screened(self, ctx: MountContext, sent: S) -> S:

@@ -86,7 +86,7 @@ def entity_id_of(person: Person, ctx: RequestContext) -> str:
 
 def create_entity(ctx: RequestContext, login: Login) -> Entity:
     """Store and return the entity that the first login of a user or an AppRole would create."""
-    identities = Identities.of(ctx.view, ctx.cluster_version)
+    identities = Identities.of(ctx.view)
     entity = identities.save_entity(identities.new_entity())
     alias = identities.new_alias(name=login.alias_name, mount_accessor=login.mount.accessor, entity_id=entity.id)
     metadata = {"role_name": login.name} if login.kind == "role" else None

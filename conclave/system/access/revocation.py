@@ -138,7 +138,7 @@ def _may_block(person: Person, ctx: RequestContext) -> bool:
 
 
 def _block(person: Person, ctx: RequestContext) -> None:
-    identities = Identities.of(ctx.view, ctx.cluster_version)
+    identities = Identities.of(ctx.view)
     entity = identities.entity(entity_id_of(person, ctx)) or create_entity(ctx, person.logins[0])
     identities.save_entity(structs.replace(entity, is_disabled=True))
 

@@ -45,7 +45,6 @@ SETUP_NS_MAX: Final = 3600 * NANOSECONDS
 NOT_PERMITTED: Final = "The audit log was not searched: that needs sudo on sys/audit-search, in the root namespace."
 _GRACE_SECONDS: Final = 3.0
 _SILENT_SECONDS_MAX: Final = 5.0
-_FIRST_PROTOCOL: Final = 8
 _LOCATION: Final = hashlib.sha256(SEARCH_PREFIX).digest()
 _turns: Final[WeakKeyDictionary[LocalNode, asyncio.Semaphore]] = WeakKeyDictionary()
 
@@ -105,8 +104,6 @@ async def serve_search(node: LocalNode, message: bytes) -> bytes:
 async def _ask(node: LocalNode, peer: Peer, query: Query, seconds: float) -> Found:
     if peer.last_contact_seconds is not None and peer.last_contact_seconds > _SILENT_SECONDS_MAX:
         return _skipped(peer.node_id, "did not respond")
-    if peer.protocol is not None and peer.protocol < _FIRST_PROTOCOL:
-        return _skipped(peer.node_id, "runs an older version")
     message = SEARCH_PREFIX + node.reading().barrier.encrypt_record(_LOCATION, msgpack.encode((query, seconds)))
     try:
         response = await node.peers.call_member(peer.node_id, message, timeout_seconds=seconds + 2 * _GRACE_SECONDS)
@@ -152,8 +149,6 @@ def _unlogged(node: LocalNode, parts: dict[str, Found], since_ns: int) -> Iterat
         if since_ns or not is_from_setup:
             yield f"There is no log before {to_second(oldest.first_ns)}."
     for name, part in sorted(parts.items()):
-        if part.first_ns and not part.last_ns:
-            yield f"Node {name} runs an older version, whose search misses refused look-ups and an object's other routes."
         if part.first_ns > expected_ns:
             yield f"There is no log before {to_second(part.first_ns)} of node {name}, or of a node that it replaced."
         elif not part.first_ns and not part.incomplete and node.store.wall_ns() > expected_ns:

@@ -38,7 +38,7 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
         aws: the fields of `S3Settings`.
         is_conditional: whether its store honours conditional writes.
         owner: the consensus cluster that may use these settings. A restored copy has another id.
-        replaced_claim: the number of a claim that the owner may replace, while generations are unknown.
+        replaced_claim: the number of a claim that the owner may replace, if that claim has no generation.
         ignores_pause: whether it was set up on a node with `pause_jobs`.
         revision: rises with each write, which restarts the writer.
         is_append_only: whether nothing is deleted or overwritten. The bucket's lifecycle does the retention.

@@ -19,7 +19,6 @@ from typing import IO, TYPE_CHECKING, Final, TypeVar
 
 from msgspec import structs
 
-from conclave.cluster.features import Feature
 from conclave.core.node.vault import Vault
 from conclave.core.routing.router import Router
 from conclave.core.seal.keys import Keys
@@ -40,7 +39,7 @@ from conclave.storage.barrier.seal import (
     check_clear_records,
 )
 from conclave.storage.errors import Corrupt, Full, SnapshotMismatch, WrongKey
-from conclave.storage.snapshot.archive import META_VERSION, new_spool
+from conclave.storage.snapshot.archive import new_spool
 from conclave.storage.state.ranges import Pairs
 from conclave.storage.state.writeset import KEY_BYTES_MIN
 from conclave.system.unseal.root_key_rotation import earlier_root_keys
@@ -219,7 +218,7 @@ async def verify(
         keyring = await _shared_keyring(vault.store, replay, keys.barrier.keyring.for_backups())
     else:
         raise WrongKey("the snapshot's keyring belongs to another root key than those of this cluster")
-    if replay.result().version > file_version(vault.membership.cluster_version()):
+    if replay.result().version > vault.membership.cluster_version():
         raise SnapshotMismatch(NEWER)
     if keys and keyring and replay.last_segment and not takes_other_keys:
         from conclave.storage.archive.epochs import check_date
@@ -316,8 +315,3 @@ async def unpaced(store: ReplicatedState, pieces: Iterator[T]) -> AsyncIterator[
     """Iterate in the thread for reading, without pauses, because writers wait."""
     while (piece := await store.in_thread(lambda: next(pieces, None))) is not None:
         yield piece
-
-
-def file_version(cluster_version: int) -> int:
-    """Return the version of a cluster's snapshots. Programs without this feature restore `META_VERSION` only."""
-    return cluster_version if cluster_version >= Feature.VERSIONED_SNAPSHOTS.version else META_VERSION

@@ -45,7 +45,6 @@ from typing import IO, TYPE_CHECKING, Final
 from msgspec import structs
 
 from conclave.cluster.errors import ClusterError, JoinRejected
-from conclave.cluster.features import Feature
 from conclave.cluster.replica import SnapshotStatus
 from conclave.core.background.comparison import Match
 from conclave.core.levels import Level
@@ -75,7 +74,6 @@ from conclave.system.backup.opening import (
     StateCopy,
     clear_records,
     copy_of,
-    file_version,
     paced,
     receive,
     records_with_tag,
@@ -122,7 +120,7 @@ NOT_ALONE: Final = (
     "on an external store, stop them instead. Or restore it on a new node that is not initialized "
     '(see "Restore a lost cluster" in the manual)'
 )
-UNABLE: Final = "{}. These members lack its automatic seal, are unreachable, or run an older version: {}"
+UNABLE: Final = "{}. These members lack its automatic seal, or are unreachable: {}"
 JOINING: Final = "a node is joining the cluster; nothing has changed, try again"
 COMPARISON_SECONDS_MAX: Final = 20.0
 """How long the end of a file waits for the comparison. So does the start of a download, to give its client the reason."""
@@ -214,7 +212,7 @@ class Snapshots:
             os.urandom(SNAPSHOT_ID_BYTES),
             servers=servers,
             encrypt_sums=lambda sums: barrier.encrypt_record(SEAL_LOCATION, sums),
-            version=file_version(vault.membership.cluster_version()),
+            version=vault.membership.cluster_version(),
             check=partial(authenticate, barrier),
         )
         file = SavedFile(
@@ -412,8 +410,6 @@ class Snapshots:
 
     async def _brings_its_time(self, replay: "Replay", keys: Keys) -> bool:
         """Tell whether a state has another name key. Then no token, key or archive refers to this cluster's time."""
-        if self._vault.membership.cluster_version() < Feature.REWINDS.version:
-            return False
         own_key, is_related = cluster_key(keys.barrier, CLUSTER_INFO), False
         async for pairs in unpaced(self._vault.store, replay.records()):
             is_related = is_related or any(key == own_key for key, _ in pairs)

@@ -18,7 +18,7 @@ from conclave.core.local_node import LocalNode
 from conclave.core.node.event_demand import EventDemand
 from conclave.core.state.http_settings import HttpRules
 from conclave.formats.duration_fields import Seconds
-from conclave.sdk.engine import Feature, Response, Works, operation
+from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.hints import hints
 from conclave.sdk.messages import Stream
@@ -117,7 +117,6 @@ class EventOperations:
             raise PermissionDenied("origin not allowed")
         if ctx.token_record is not None and ctx.token_record.num_uses < 0:
             raise PermissionDenied(LAST_USE)
-        ctx.require(Feature.EVENTS)
         return stream
 
     @operation("events/config", read=True)
@@ -136,7 +135,6 @@ class EventOperations:
     @operation("events/config", update=ConfigFields)
     def write_events_config(self, ctx: RequestContext, body: ConfigFields) -> Response:
         """Change the settings of the event log."""
-        ctx.require(Feature.EVENTS)
         before = log_settings(ctx.view)
         retention_seconds = before.retention_seconds if body.retention is UNSET else body.retention
         size_bytes_max = before.size_bytes_max if body.max_bytes is UNSET else body.max_bytes

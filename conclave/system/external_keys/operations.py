@@ -13,7 +13,7 @@ from conclave.core.routing.mounts import Mount, normalize
 from conclave.core.state.view import StateView
 from conclave.sdk.connectors.deadlines import within
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Context, Feature, Operation, Response, Step, Works, operation
+from conclave.sdk.engine import Context, Operation, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.fields.bodies import convert_fields, decode_as_sent
 from conclave.sdk.fields.marks import common
@@ -79,7 +79,6 @@ class ExternalKeyOperations:
     @operation(_CONFIG, update=WriteConfig, patch=WriteConfig, works=Works.IN_NAMESPACES)
     async def write_external_config(self, ctx: RequestContext, config: str, body: WriteConfig) -> Response:
         """Say how to reach an HSM or a transit engine. A write replaces all fields; a patch keeps the others."""
-        ctx.require(Feature.EXTERNAL_KEYS)
         settings = _new_settings(ctx, config, body)
         stored = _table(ctx).find_config(config)
         warnings = await _check_change(ctx, config, "", stored.settings, settings, verify=body.verify) if stored else []

@@ -2,9 +2,7 @@
 
 from typing import Final
 
-from conclave.cluster.features import Feature
 from conclave.core.importing.context import NamespaceImport
-from conclave.sdk.errors import Unavailable
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.system.external_keys.calls import KeySettings
 from conclave.system.external_keys.records import Config, KeyTable
@@ -19,8 +17,6 @@ KEYS: Final = "sys/external-keys/keys/"
 def import_external_keys(namespace: NamespaceImport, obstacles: Obstacles) -> None:
     """Import them after the mounts, which the grants name."""
     for config, record in namespace.source.records(CONFIGS):
-        if namespace.run.runtime.cluster_version < Feature.EXTERNAL_KEYS.version:
-            raise Unavailable("external keys can be imported once every node of the cluster is upgraded")
         table, path = KeyTable(namespace.view), CONFIGS + config
         if table.find_config(config):
             obstacles.add(f"the configuration {config} of external keys")

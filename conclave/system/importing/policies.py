@@ -11,7 +11,6 @@ from typing import Final
 
 import msgspec
 
-from conclave.cluster.features import ONCE_UPGRADED
 from conclave.core.importing.context import NamespaceImport
 from conclave.core.policy import passwords
 from conclave.core.policy.language import (
@@ -27,7 +26,7 @@ from conclave.core.policy.store import CEILING, RESERVED, PolicyStore, StoredPol
 from conclave.core.routing.mounts import SYSTEM_PATH, MountTable
 from conclave.core.state.view import AREA_MOUNTS
 from conclave.formats import hcl
-from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
 from conclave.sdk.importing import Record
 from conclave.sdk.names import DEFAULT, ROOT
@@ -74,9 +73,6 @@ def import_policies(namespace: NamespaceImport, obstacles: Obstacles) -> None:
 
 
 def _check_rules(namespace: NamespaceImport, path: str, policy: Policy) -> None:
-    for feature in policy.features:
-        if namespace.run.runtime.cluster_version < feature.version:
-            raise Unavailable(f"{path}: {feature.subject} can be imported {ONCE_UPGRADED}")
     for warning in policy.warnings():
         namespace.run.report.note(path, warning, "check that the policy does what you need")
 

@@ -14,7 +14,6 @@ from conclave.core.quotas.rate_limits import RateLimit, RateLimitTable
 from conclave.core.quotas.scopes import Scoped, Scopes, scope_of
 from conclave.core.state.cluster_settings import QuotaSettings, Settings
 from conclave.core.state.view import AREA_QUOTAS, AREA_SETTINGS
-from conclave.sdk.engine import Feature
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.importing import Record
 from conclave.sdk.names import ROOT_NAME
@@ -35,8 +34,6 @@ def import_quotas(run: Import, obstacles: Obstacles) -> None:
         with run.item(_RATE_LIMITS + name, "quotas", record):
             limit = _rate_limit_of(run, name, record)
             if own_limits.admit(structs.replace(limit, group_by=""), obstacles):
-                if _may_index(run):
-                    table.create_index()
                 table.put(limit)
     counts = leases_of(run.view).quotas
     own_counts = _OwnQuotas(counts.all())
@@ -45,11 +42,7 @@ def import_quotas(run: Import, obstacles: Obstacles) -> None:
             path, role, inheritable = _scope_of(record)
             quota = LeaseQuota(name, path, role, record.integer("max_leases"), inheritable)
             if own_counts.admit(quota, obstacles):
-                counts.put(quota, may_index=_may_index(run))
-
-
-def _may_index(run: Import) -> bool:
-    return run.runtime.cluster_version >= Feature.RAISED_LIMITS.version
+                counts.put(quota)
 
 
 @contextmanager
@@ -60,7 +53,7 @@ def unlimited_leases(run: Import) -> Iterator[None]:
         leases_of(run.view).quotas.remove(quota.name)
     yield
     for quota in suspended:
-        leases_of(run.view).quotas.put(quota, may_index=_may_index(run))
+        leases_of(run.view).quotas.put(quota)
     for quota in suspended:  # New leases have the normal path, and the engines that define it are known now.
         with suppress(InvalidRequest):  # Another quota has that path.
             leases_of(run.view).quotas.put(structs.replace(quota, path=normal_scope(run.view, quota.path)))

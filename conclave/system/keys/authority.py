@@ -16,7 +16,6 @@ from typing import Final
 from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError
-from conclave.cluster.features import Feature
 from conclave.cluster.membership.authority import Authority
 from conclave.cluster.membership.roster import ANNOUNCED_SECONDS_MAX
 from conclave.cluster.replica import Peer
@@ -126,10 +125,9 @@ class _Steps:
         vault = self._vault
         last, authority = read_replacement(vault.reading()), _authority(vault, vault.reading())
         if _is_due(vault, last) and authority.is_replaceable:
-            if vault.membership.cluster_version() >= Feature.KEY_EPOCHS.version:
-                new = vault.membership.next_authority(authority.encode())
-                fields = {"epoch": _full_epoch(vault), "install_time_ns": vault.store.now_ns(), "left_behind": ()}
-                await self._commit(authority, new, is_running=True, is_requested=False, **fields)
+            new = vault.membership.next_authority(authority.encode())
+            fields = {"epoch": _full_epoch(vault), "install_time_ns": vault.store.now_ns(), "left_behind": ()}
+            await self._commit(authority, new, is_running=True, is_requested=False, **fields)
         elif self._are_ready(authority):
             if authority.replaced:
                 await self._commit(authority, authority.without_replaced().encode(), is_running=True)

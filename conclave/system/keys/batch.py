@@ -1,6 +1,6 @@
 """Reports until when earlier keys validate batch tokens, and bounds the keys that older releases have used.
 
-Their tokens are unknown. So once every member stores bounds, these keys get the longest lifetime that any issuer allows.
+Their tokens are unknown. So these keys get the longest lifetime that any issuer allows.
 `core/seal/batch_keys.py` has the rules.
 """
 
@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Final
 
-from conclave.cluster.features import Feature
 from conclave.core.core_node import CoreNode
 from conclave.core.routing.mounts import IDENTITY_PATH
 from conclave.core.routing.namespaces import ROOT_NAMESPACE
@@ -39,8 +38,7 @@ def old_keys_expiry(node: CoreNode, view: StateView) -> str | None:
 async def bound_unknown_terms(node: CoreNode, scope: Scope) -> None:
     """Run until all key terms have their bounds."""
     while not has_all_bounds(node.reading()):
-        is_upgraded = node.membership.cluster_version() >= Feature.KEY_EPOCHS.version
-        if not (is_upgraded and await _estimate(node, scope)):
+        if not await _estimate(node, scope):
             await asyncio.sleep(RETRY_SECONDS)
 
 

@@ -5,7 +5,6 @@ import contextlib
 from typing import Final
 
 from conclave.cluster.errors import ClusterError
-from conclave.cluster.features import Feature
 from conclave.core.core_node import CoreNode
 from conclave.core.scope import Scope
 from conclave.core.seal.member_secrets import wrap_secrets
@@ -16,7 +15,7 @@ from conclave.storage.errors import StorageError
 from conclave.system.unseal.root_key_rotation import earlier_root_keys
 
 RETRY_SECONDS: Final = 1.0
-"""Pause while a member is not upgraded, or writes are held. No event tells of a new cluster version."""
+"""Pause while writes are held."""
 
 
 async def wrap_member_secrets(node: CoreNode, scope: Scope) -> None:
@@ -30,7 +29,7 @@ async def wrap_member_secrets(node: CoreNode, scope: Scope) -> None:
     while scope.is_open:
         try:
             with contextlib.suppress(ClusterError, Unavailable):
-                if node.membership.cluster_version() >= Feature.KEY_EPOCHS.version and await node.commit(scope, step):
+                if await node.commit(scope, step):
                     return
         except StorageError as error:
             node.failure(error)

@@ -22,7 +22,7 @@ from conclave.core.scope import Scope
 from conclave.core.seal.namespace_seals import SHARES_MAX, unwrapped_key, with_public_key
 from conclave.core.seal.rekey_results import RESULT_SECONDS
 from conclave.core.state.view import AREA_NAMESPACES, AREA_UNSEALED, StateView
-from conclave.sdk.engine import Context, Feature, Response
+from conclave.sdk.engine import Context, Response
 from conclave.sdk.errors import InvalidRequest, RequestError
 from conclave.storage.barrier.keyring import unwrap, wrap
 from conclave.storage.errors import WrongKey
@@ -98,7 +98,6 @@ class NamespaceShares:
 
 def require_changeable(ctx: RequestContext, share_count: int) -> None:
     """Check that the request's namespace can get this many new shares."""
-    ctx.require(Feature.KEY_EPOCHS)
     if share_count > SHARES_MAX:
         raise InvalidRequest(f"a namespace has at most {SHARES_MAX} key shares")
     if len(seal_of(ctx.view).predecessors) >= CHANGES_MAX:

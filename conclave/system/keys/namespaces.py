@@ -15,7 +15,6 @@ from typing import Final, NamedTuple
 
 from msgspec import structs
 
-from conclave.cluster.features import Feature
 from conclave.core.leases.disabled_mounts import disabled_mounts
 from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
@@ -135,8 +134,6 @@ class NamespaceRotation:
         return bool(seal.public_key) and seal.term < self._vault.reading().barrier.keyring.full_term
 
     async def _replace_key(self, scope: Scope, owner: StateView) -> None:
-        while self._vault.membership.cluster_version() < Feature.KEY_EPOCHS.version:  # noqa: ASYNC110  (it has no event)
-            await asyncio.sleep(LOOK_SECONDS)
         async with self.new_key(scope, owner.namespace.id) as new_key:
 
             def store(root: StateView) -> None:

@@ -38,7 +38,6 @@ from conclave.storage.errors import Corrupt, ObjectStoreError, StorageError, Uns
 from conclave.system.backup.archive_settings import ArchiveSettings, read_archives, store_archives
 from conclave.system.backup.archiving.history import lacks
 from conclave.system.backup.archiving.locations import open_archive
-from conclave.system.backup.archiving.ownership import has_generations
 from conclave.system.backup.schedule import failure_of
 from conclave.system.replication.loading import compare, fetched, reload, rewind
 from conclave.system.replication.primary_time import (
@@ -384,7 +383,7 @@ class Follower:
                 settings.without_findings(),
                 owner=self.vault.membership.cluster_id if owns_archive else "",
                 generation=generation,
-                replaced_claim=0 if claim or (followed and has_generations(self.vault)) else progress.claim,
+                replaced_claim=0 if claim or followed else progress.claim,
                 ignores_pause=False,
                 is_behind=False,
                 abandoned_ns=0,
@@ -400,7 +399,7 @@ class Follower:
                 note_restore(view)  # The old primary may have got further.
             retire_earlier_root_keys(view, self.vault.serving_keys())
             # Without a claim, the old primary may go on in this archive.
-            depth = Depth.epoch_at(self.vault.membership.cluster_version()) if claim else Depth.TERM
+            depth = Depth.EPOCH if claim else Depth.TERM
             rotate(view, self.vault.serving_keys(), depth=depth, may_have_rival=not progress.is_final)
             # The keyring can have arrived without the entry of its rotation.
             if self.keyring.full_term > term_min(view):

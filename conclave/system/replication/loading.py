@@ -16,7 +16,6 @@ from typing import Any, Final
 
 from msgspec import msgpack
 
-from conclave.cluster.features import Feature
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
 from conclave.core.seal.reencryption import REENCRYPTION_KEY, Reencryption
@@ -83,7 +82,7 @@ async def reload(
             finish(view := vault.view(vault.serving_keys(), store.writing()))
             receive_settings(view, barrier := Barrier(keyring.for_backups()), found)
             receive_time(view, barrier, found, replay.result().time_ns)
-            staging.rewinds = is_first and _adopt_time(vault, view, replay.result().time_ns)
+            staging.rewinds = is_first and _adopt_time(view, replay.result().time_ns)
             keyring = _keyring_for(keyring, found.get(REENCRYPTION_KEY))
             own = own_records(vault, view.transaction, keyring)
             staging.time_ns = lambda: replay.result().time_ns
@@ -98,12 +97,12 @@ async def reload(
 async def rewind(vault: Vault, time_ns: int) -> None:
     """Take the primary's time, if its offset confirms that it is behind. That needs a swap, so the state is staged again."""
     store = vault.store
-    if not _adopt_time(vault, vault.view(vault.serving_keys(), store.writing()), time_ns):  # a trial, never proposed
+    if not _adopt_time(vault.view(vault.serving_keys(), store.writing()), time_ns):  # a trial, never proposed
         return
     with replacing_state(vault, is_reload=True, reason=RELOADING, broken_off=BROKEN_OFF) as staging:
         await staging.settle()
         view = vault.view(vault.serving_keys(), store.writing())
-        staging.rewinds, staging.time_ns = _adopt_time(vault, view, time_ns), lambda: time_ns
+        staging.rewinds, staging.time_ns = _adopt_time(view, time_ns), lambda: time_ns
         own, reader = own_records(vault, view.transaction, view.barrier.keyring), await open_state(store)
         try:
             records = _replicated(iter(partial(next_chunk, reader.pairs()), []), LocalKeys(view.barrier))
@@ -114,9 +113,9 @@ async def rewind(vault: Vault, time_ns: int) -> None:
     log.info("took the primary's time")
 
 
-def _adopt_time(vault: Vault, view: StateView, time_ns: int) -> bool:
+def _adopt_time(view: StateView, time_ns: int) -> bool:
     """Prepare the local records for the primary's time, if that is behind as after a pause; return whether it is."""
-    if vault.membership.cluster_version() < Feature.REWINDS.version or not adopt_time(view, time_ns):
+    if not adopt_time(view, time_ns):
         return False
     abandon_history(view)
     return True

@@ -5,7 +5,6 @@
 * `recording.py`: from the notes of a node (`core/uses`) to the leader
 * `counting.py`: the metrics
 * `upgrades.py`: the log of incompatible objects, while versions are mixed
-* `wider_rules.py`: the rules of policies that restrict less than in an earlier release
 * `survey.py`: one walk through the mounts of a namespace, limited to what a token may see
 * `findings.py`: which objects are findings, and how they are described
 * `backups.py`: the warning about a cluster without a recent backup

@@ -16,9 +16,9 @@ from conclave.core.request import activity
 from conclave.core.request.activity import AREA_ACTIVITY, MONTHS, Activity, ActivityConfig, month_name, month_of
 from conclave.core.request.namespace_routing import ONLY_IN_ROOT
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Feature, Response, Works, operation
+from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.marks import keeps_omitted, needs, one_of
+from conclave.sdk.fields.marks import keeps_omitted, one_of
 from conclave.sdk.listing import all_paths
 
 AT_ONCE: Final = 128
@@ -33,7 +33,6 @@ class Counting(Struct):
     enabled: Annotated[
         str | None,
         Meta(description="`enable`, `disable` or `default`; counting is off by default."),
-        needs(Feature.VAULT_FIELDS),
         one_of("default", "enable", "disable"),
     ] = None
     retention_months: Annotated[int | None, Meta(description="Past months to keep; `48` by default.")] = None

@@ -19,7 +19,7 @@ from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS, parse_duration_ns
 from conclave.formats.retention import format_days, kept_seconds
 from conclave.formats.text import clean_value
-from conclave.sdk.engine import Feature, Response, Works, operation
+from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
 from conclave.sdk.fields.marks import NOT_SECRET, common, confidential, keeps_omitted, one_of, sent_as
 from conclave.sdk.hints import hints
@@ -193,13 +193,12 @@ class ArchiveOperations:
         from conclave.system.backup.archiving.ownership import revoked_pairings  # noqa: PLC0415  (on demand)
         from conclave.system.backup.archiving.trial import Trial  # noqa: PLC0415  (on demand)
 
-        ctx.require(Feature.APPEND_ONLY_ARCHIVES if body.append_only else Feature.ARCHIVES)
         if not NAME.fullmatch(name):
             raise InvalidRequest(f"an archive's name {NAME_RULE}")
         vault, before = self.vault, read_archives(ctx.view).get(name)
         if body.take_over and vault.role.is_secondary:
             raise InvalidRequest("a DR secondary takes no archive over; use sys/replication/dr/secondary/promote")
-        trial, revoked = Trial(vault, ctx.require), set[str]()
+        trial, revoked = Trial(vault), set[str]()
         pairings = read_pairings(ctx.view) if name == vault.role.archive else {}
         if before and self.archives.archiver and self.archives.archiver.is_behind(name):
             before = structs.replace(before, is_behind=True)

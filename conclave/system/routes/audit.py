@@ -12,14 +12,13 @@ from msgspec import Meta, Struct, structs
 
 from conclave.core.audit import broker
 from conclave.core.audit.broker import AuditDevice, AuditTable
-from conclave.core.audit.file_device import is_special_file
 from conclave.core.audit.hashing import hasher
-from conclave.core.audit.options import check_options, destination, is_jsonx
+from conclave.core.audit.options import check_options
 from conclave.core.audit.records import Subject
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.state.view import AREA_AUDIT
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Context, Feature, Later, Operation, Request, Response, Step, Works, operation
+from conclave.sdk.engine import Context, Later, Operation, Request, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import common, one_of
 from conclave.sdk.hints import hints
@@ -111,13 +110,8 @@ class AuditOperations:
         ignored = check_options(device.type, device.options)
         if b"\n" in device.prefix or b"\r" in device.prefix:  # It would add lines of the client's choice to a log.
             raise InvalidRequest("the prefix must not contain a line break")
-        if is_jsonx(device.options):  # an older node would write JSON
-            ctx.require(Feature.VAULT_FIELDS, "format=jsonx")
-        if device.type == "file" and await asyncio.to_thread(is_special_file, destination("file", device.options)):
-            ctx.require(Feature.AUDIT_SPECIAL_FILES)  # An older node would reject every request.
         run = None
         if device.is_chained:
-            ctx.require(Feature.AUDIT_CHAIN)
             run = self.lifecycle.vault.audit_chains.new_run(device)
         subject = Subject(Request(ctx.request.id, Operation.UPDATE, broker.TEST_PATH), Operation.UPDATE)
         forbidden = self.lifecycle.vault.audit_broker.forbidden

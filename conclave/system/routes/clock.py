@@ -10,7 +10,7 @@ from conclave.core.local_node import LocalNode
 from conclave.core.state.clock import accept_clocks, decide_pause, shift_ns, undecided_ns
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Feature, Response, Works, operation
+from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.hints import hints
 from conclave.system.replication.primary_time import forget_earlier_ages
@@ -55,7 +55,6 @@ class ClockOperations:
     @hints(title="Reset the cluster's time")
     def reset_clock(self, ctx: RequestContext, body: ResetClock) -> Response:
         """Confirm that the members' clocks are right, so that the cluster's time, which expires leases, follows them."""
-        ctx.require(Feature.TIME_RESET)
         if not self.node.replica.clocks.compare().has_majority:
             raise InvalidRequest("the members' clocks differ; correct them first")
         if body.primary_paused is not None:

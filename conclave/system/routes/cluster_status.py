@@ -32,9 +32,7 @@ from conclave.system.upgrade import upgrade_status
 
 LEADER_SECONDS_MAX: Final = 3.0
 """How long a standby waits for the active node's status."""
-NO_REPORT: Final = (
-    "leases, rotations and other background work: the leader is changing, unhealthy or of an older version"
-)
+NO_REPORT: Final = "leases, rotations and other background work: the leader is changing or unhealthy"
 
 
 @dataclass

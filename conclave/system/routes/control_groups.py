@@ -22,7 +22,7 @@ from conclave.core.state.cluster_settings import ControlGroupSettings, Settings
 from conclave.core.state.view import AREA_SETTINGS
 from conclave.formats.duration_fields import Seconds
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Feature, Later, Response, Works, operation
+from conclave.sdk.engine import Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, permission_denied
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_details
@@ -63,8 +63,6 @@ class ControlGroupOperations:
     @operation("config/control-group", update=ControlGroupConfig)
     def write_control_group_config(self, ctx: RequestContext, body: ControlGroupConfig) -> Response:
         """Limit the `ttl` of all control groups, in every namespace; open requests keep theirs."""
-        if body.max_ttl:
-            ctx.require(Feature.CONTROL_GROUP_DEFAULTS)
         if body.max_ttl is not None:
             _settings(ctx).control_groups = ControlGroupSettings(body.max_ttl)
         return Response()

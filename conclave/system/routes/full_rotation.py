@@ -4,7 +4,6 @@ from dataclasses import dataclass
 
 from msgspec import to_builtins
 
-from conclave.cluster.features import Feature
 from conclave.core.context.request_context import RequestContext
 from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.hints import hints
@@ -37,6 +36,5 @@ class FullRotationOperations:
     @hints(title="Replace all keys", destroys=f"You are signed out. {LOGOUTS} {FIRST}", wipes=True)
     async def rotate_all_keys(self, ctx: RequestContext) -> Response:
         """Start to replace all keys, and to encrypt all records again. Batch tokens and browser sessions end."""
-        ctx.require(Feature.KEY_EPOCHS)
         await self.lifecycle.replace_root_key(ctx, is_full=True)
         return Response()

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from conclave.core.context.request_context import core_context
-from conclave.sdk.engine import Context, Feature, Response, Works, operation
+from conclave.sdk.engine import Context, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.importing.marker import read_marker
@@ -45,7 +45,6 @@ class ImportOperations:
     async def import_snapshot(self, ctx: Context) -> Response:
         """Import a Vault or OpenBao snapshot that the command line has decrypted; `?dry_run=true` only reports on it."""
         _require_root(ctx)
-        ctx.require(Feature.IMPORT)
         if ctx.request.wrap_ttl_seconds:  # wrapping could fail after the import has succeeded
             raise InvalidRequest(NOT_WRAPPED)
         vault, is_dry = self.lifecycle.vault, ctx.request.query.get("dry_run", "false") != "false"

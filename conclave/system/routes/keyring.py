@@ -15,9 +15,9 @@ from conclave.core.core_node import CoreNode
 from conclave.core.seal import rotation
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Feature, Response, Works, operation
+from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.marks import keeps_omitted, leader_needs, needs
+from conclave.sdk.fields.marks import keeps_omitted
 from conclave.sdk.hints import hints
 from conclave.system.keys.batch import EXPIRY_FIELD, old_keys_expiry
 from conclave.system.keys.inventory import NAMESPACES_MAX, install_times, namespace_install_times
@@ -25,8 +25,6 @@ from conclave.system.keys.inventory import NAMESPACES_MAX, install_times, namesp
 RevokesBatchTokens = Annotated[
     bool,
     Meta(description="Revoke all batch tokens, because anybody with the old keys could forge them."),
-    needs(Feature.KEY_EPOCHS),
-    leader_needs(Feature.KEY_EPOCHS),  # An older leader would succeed, and revoke nothing.
 ]
 
 

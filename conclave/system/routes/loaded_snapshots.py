@@ -15,7 +15,7 @@ from msgspec import Meta, Struct
 from conclave.core.context.request_context import RequestContext
 from conclave.core.node.vault import Vault
 from conclave.formats.timestamps import parse_rfc3339
-from conclave.sdk.engine import Context, Feature, Response, Works, operation
+from conclave.sdk.engine import Context, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
 from conclave.sdk.listing import Page, list_details
 from conclave.storage.errors import ObjectStoreError, StorageError
@@ -60,7 +60,6 @@ class LoadedSnapshotOperations:
     )
     async def load_snapshot(self, ctx: Context) -> Response:
         """Load a snapshot file of this cluster, to read or recover data from it. The live data stays."""
-        ctx.require(Feature.LOADED_SNAPSHOTS)
         vault, loaded = self.vault, self.recovery.loaded
 
         async def load(upload: AsyncIterator[bytes]) -> Response:
@@ -81,7 +80,6 @@ class LoadedSnapshotOperations:
     )
     async def load_archived_snapshot(self, ctx: RequestContext, name: str, body: ArchivedState) -> Response:
         """Load an earlier state from an archive, to read or recover data from it. The live data stays."""
-        ctx.require(Feature.LOADED_SNAPSHOTS)
         with self.recovery.loaded.adding() as snapshot, _archive_errors():
             download = await self._find(await self.archives.open(ctx.view, name), body)
             self.recovery.loaded.start(snapshot, partial(self._download, name, download))

@@ -43,19 +43,17 @@ from conclave.core.routing.mounts import (
     new_mount,
     normalize,
 )
-from conclave.core.routing.namespaces import HEADERS_MAX
 from conclave.core.state.mount_index import index_mount
-from conclave.core.state.view import AREA_MOUNTS, AREA_QUOTAS, Limits, StateView
+from conclave.core.state.view import AREA_MOUNTS, AREA_QUOTAS, Limits
 from conclave.crypto.primitives import new_uuid
 from conclave.formats.durations import parse_seconds
-from conclave.sdk.engine import Feature, Later, Operation, Response, Step, Works, operation
-from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, unsupported_path
+from conclave.sdk.engine import Later, Operation, Response, Step, Works, operation
+from conclave.sdk.errors import InvalidRequest, NotFound, unsupported_path
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.fields.marks import (
     check_marks,
     common,
     ignored,
-    ignored_until,
     implied_by,
     keeps_omitted,
     nested,
@@ -73,11 +71,8 @@ MIGRATIONS_MAX: Final = 32
 _MIGRATIONS: Final = "migrations"
 _VISIBILITIES: Final = frozenset({"", "hidden", "unauth"})
 _TOKEN_TYPES: Final = frozenset({"", "default-service", "default-batch", "service", "batch"})
-_RELEASED_ENGINES: Final = frozenset({"approle", "kv", "kv-v2", "transit", "userpass"})
-"""The engines and methods that nodes of release 0.1.0 can serve."""
 _KV_VERSIONS: Final = frozenset({"1", "2"})
 _UNTUNABLE_PATHS: Final = frozenset({SYSTEM_PATH, CUBBYHOLE_PATH, IDENTITY_PATH})
-_NEW: Final = ignored_until(Feature.VAULT_FIELDS)
 _VERSION: Final = "If set, it must be the installed version."
 _OPTIONS: Final = f"Such as `version` of kv, or `{CASE_OPTION}` of an auth method."
 _LIFETIME: Final = normalized(lambda text: 0 if text == "system" else seconds_in(text))
@@ -128,12 +123,12 @@ class Settings(Struct):
         ),
         nested(LockoutFields),
     ] = None
-    trim_request_trailing_slashes: Annotated[
-        bool | None, Meta(description="Whether a write to `a/` goes to `a`."), _NEW
-    ] = None
-    identity_token_key: Annotated[str | None, Meta(description="A key of `identity/oidc`; only stored."), _NEW] = None
-    allowed_managed_keys: Annotated[list[str] | None, Meta(description="Only stored."), _NEW] = None
-    delegated_auth_accessors: Annotated[list[str] | None, Meta(description="Only stored."), _NEW] = None
+    trim_request_trailing_slashes: Annotated[bool | None, Meta(description="Whether a write to `a/` goes to `a`.")] = (
+        None
+    )
+    identity_token_key: Annotated[str | None, Meta(description="A key of `identity/oidc`; only stored.")] = None
+    allowed_managed_keys: Annotated[list[str] | None, Meta(description="Only stored.")] = None
+    delegated_auth_accessors: Annotated[list[str] | None, Meta(description="Only stored.")] = None
     plugin_version: Annotated[str | None, Meta(description=_VERSION)] = None
 
 
@@ -356,8 +351,6 @@ def _enable_when_loaded(ctx: RequestContext, path: str, body: Enable, known: Eng
     _check_type(kind, known, is_auth=is_auth_path(path))
     settings.plugin_version = body.plugin_version or settings.plugin_version
     mount = new_mount(path, kind, ctx.random, ctx.now_ns, body.options)
-    if mount.engine_key in known.plugins:
-        ctx.require(Feature.PROVIDERS, "a plugin")
     return _when_loaded(ctx, mount, lambda step: _enable(step, mount, body, settings))
 
 
@@ -366,7 +359,7 @@ def _type_of(body: Enable, settings: NewSettings) -> str:
 
 
 def _enable(ctx: RequestContext, mount: Mount, body: Enable, settings: NewSettings) -> Response:
-    path, kind = mount.path, mount.type
+    path = mount.path
     engine = ctx.view.engines_of(mount).require(mount.engine_key)
     _check_kv_version(mount)
     if mount.is_auth:
@@ -374,8 +367,6 @@ def _enable(ctx: RequestContext, mount: Mount, body: Enable, settings: NewSettin
     if body.options is None and "options" in ctx.request.parameters() and not mount.options:
         mount = msgspec.structs.replace(mount, options=None)  # an explicit null is shown as one
     check_marks(ctx, settings)
-    if kind in OLDER_TYPES and mount.engine_key != "kv":
-        ctx.require(Feature.VAULT_FIELDS, f"an engine of type {kind}")
     mount = msgspec.structs.replace(
         mount,
         description=body.description,
@@ -388,24 +379,16 @@ def _enable(ctx: RequestContext, mount: Mount, body: Enable, settings: NewSettin
     )
     mount = _with_settings(ctx, mount, settings)
     _check_new_lifetimes(mount, ctx.view.limits)
-    if mount.engine_key not in _RELEASED_ENGINES and not ctx.supports(Feature.MORE_ENGINES):
-        raise Unavailable(f"an engine of type {kind} can be enabled once every node of the cluster is upgraded")
     if (feature := engine.feature) is not None:
         ctx.require(feature)
     child = ctx.view.namespaces.child(ctx.view.namespace, path.partition("/")[0])
     if child is not None:
         raise InvalidRequest(f"existing mount at {child.name}/")
     _table(ctx).enable(mount, ctx.view.router)
-    _index_mount(ctx, ctx.view, mount)
+    index_mount(ctx.view, mount)
     KeyTable(ctx.view).bind_grants(mount.path, mount.uuid)
     emit_mount(ctx.view, "auth/enable" if mount.is_auth else "mount/enable", mount)
     return Response()
-
-
-def _index_mount(ctx: RequestContext, view: StateView, mount: Mount) -> None:
-    index_mount(view, mount)
-    if view.namespaces.needs_all_headers(mount.uuid):
-        ctx.require(Feature.VAULT_FIELDS, f"passing on more than {HEADERS_MAX} different headers in namespaces")
 
 
 def _check_type(kind: str, known: Engines, *, is_auth: bool) -> None:
@@ -453,7 +436,6 @@ def _disable(ctx: RequestContext, path: str) -> Response:
         leases_of(ctx.view).quotas.remove_mount(ctx.view.namespace.path + path)
         if mount.is_auth:
             delete_aliases_later(ctx.view, mount.accessor)
-        if mount.is_auth and ctx.supports(Feature.AUTH_RECOVERY):
             identities = Identities.of(ctx.view)
             identities.disabled_methods.put(mount.accessor, DisabledMethod(ctx.wall_ns, identities.mfa.covers(mount)))
     return Response()
@@ -485,7 +467,7 @@ def _move(ctx: RequestContext, source: str, target: str) -> None:
         new.engines_of(mount).require(mount.engine_key)  # its declarations go into the index
     revoke_moved(old, mount)
     note_arrival(new)
-    _index_mount(ctx, new, mount)
+    index_mount(new, mount)
     if old.namespace.id != new.namespace.id:  # Nobody could see or delete the grants from an earlier time there.
         KeyTable(new).end_grants(mount.uuid)
     KeyTable(new).bind_grants(new_path, mount.uuid)
@@ -534,12 +516,10 @@ def _tune(ctx: RequestContext, jobs: JobRunner, path: str, body: Tune) -> Respon
         if mount.is_auth and CASE_OPTION in body.options:
             check_case_option(ctx.view, changed)
     _table(ctx).put(changed)
-    _index_mount(ctx, ctx.view, changed)
+    index_mount(ctx.view, changed)
     emit_mount(ctx.view, "auth/tune" if mount.is_auth else "mount/tune", changed)
     if changed.engine_key != mount.engine_key:
         require_none_in(ctx.view, mount.path)
-        if mount.type == GENERIC or ctx.view.mount_storage(mount.uuid).directory.count(limit=1):
-            ctx.require(Feature.KV_UPGRADE)
         context = jobs.context(changed, ctx.view)
         context.engine.take_over(context)
     return Response()

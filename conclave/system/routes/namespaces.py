@@ -20,8 +20,8 @@ from conclave.core.state.namespace_view import NAMESPACE_SEALED
 from conclave.crypto.primitives import new_base62
 from conclave.formats.text import clean_value
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Feature, Later, Response, Step, Works, operation
-from conclave.sdk.errors import InvalidRequest, NotFound, Sealed, Unavailable
+from conclave.sdk.engine import Later, Response, Step, Works, operation
+from conclave.sdk.errors import InvalidRequest, NotFound, Sealed
 from conclave.sdk.fields.marks import HIDDEN, in_path, normalized
 from conclave.sdk.listing import Page, list_details
 from conclave.system.routes.namespace_seals import ABSENT, IN_PROGRESS, child_named, new_seal
@@ -112,8 +112,6 @@ class NamespaceOperations:
             raise InvalidRequest(SEAL_AT_CREATION)
         if namespace is not None:
             return _with_metadata(ctx, namespace, metadata)
-        if not (ctx.supports(Feature.NAMESPACES) or ctx.view.namespaces.has_children(ctx.view.root.namespace)):
-            raise Unavailable("namespaces can be created once every node of the cluster is upgraded")
         if not body.seal:
             return Response(namespace_lifecycle.create(ctx.view, path.strip("/"), metadata).describe())
         seal, key, shares = new_seal(body.seal, ctx.random, ctx.view.barrier.keyring.active)

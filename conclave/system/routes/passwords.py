@@ -16,7 +16,7 @@ from conclave.core.policy.passwords import (
     parse_password_policy,
     unknown_keys,
 )
-from conclave.sdk.engine import Context, Feature, Later, Response, Step, Works, operation
+from conclave.sdk.engine import Context, Later, Response, Step, Works, operation
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import MULTILINE, common
@@ -25,8 +25,6 @@ from conclave.sdk.listing import Page, list_names
 
 POLICY_CHARACTERS_MAX: Final = 64 * 1024
 """The longest accepted document."""
-OLD_LENGTH_MAX: Final = 100
-"""Older members cannot parse a policy for longer passwords."""
 NAMES_CHARACTERS_MAX: Final = 200
 """Of the unknown keys in a warning, which travels in a header."""
 
@@ -68,8 +66,6 @@ class PasswordOperations:
         if body.entropy_source not in ("", "platform"):
             raise InvalidRequest(f"1 error occurred:\n\t* unsupported entropy source {body.entropy_source}\n\n")
         parsed, unknown = await ctx.in_thread(lambda: (parse_password_policy(text), unknown_keys(text)))
-        if parsed.length > OLD_LENGTH_MAX:
-            ctx.require(Feature.LONG_PASSWORDS)
         stored = StoredPasswordPolicy(text, body.entropy_source, parsed if len(text) > PARSED_AT_ONCE_MAX else None)
 
         def store(step: Context) -> Response:

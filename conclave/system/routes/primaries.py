@@ -21,7 +21,7 @@ from conclave.core.state.loss import read_loss, require_no_stop, store_loss
 from conclave.core.state.role import Mode, Role, read_role, store_role
 from conclave.core.state.view import StateView
 from conclave.crypto.primitives import new_uuid
-from conclave.sdk.engine import Feature, Response, Works, operation
+from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.fields.marks import NOT_SECRET, refers_to
 from conclave.storage.barrier.keyring import KEY_BYTES
@@ -53,13 +53,9 @@ FORGEABLE: Final = (
     "revoke_batch_tokens=true and without an id."
 )
 NEW_AUTHORITY: Final = (
-    "An older release let secondaries read the key of the cluster's authority, so it is replaced as soon as all nodes are "
-    "upgraded. A sealed member is then cut off until it is unsealed, and a Raft member that is down must join again. "
+    "An older release let secondaries read the key of the cluster's authority, so it is replaced. "
+    "A sealed member is then cut off until it is unsealed, and a Raft member that is down must join again. "
     "`conclave read sys/rotate/all` shows the progress."
-)
-NOT_UPGRADED: Final = (
-    "A node runs an older release, so a revoked secondary can still read cookies, and forge segments and audit records. "
-    "Upgrade all nodes, then run `conclave operator rekey` and `conclave operator rotate -all`."
 )
 UNFINISHED: Final = (
     "this cluster accepts no more writes, but its last ones are not archived yet; "
@@ -111,7 +107,6 @@ class PrimaryOperations:
     def enable_primary(self, ctx: RequestContext, body: PrimaryEnable) -> Response:
         """Make this cluster a primary, whose secondaries follow one of its archives."""
         require_no_stop(ctx.view)
-        ctx.require(Feature.REPLICATION)
         role, settings = read_role(ctx.view), read_archives(ctx.view).get(body.archive)
         if role.is_secondary:
             raise InvalidRequest("this cluster is a DR secondary; use sys/replication/dr/secondary/promote")
@@ -201,7 +196,6 @@ class PrimaryOperations:
         ends_pairing = bool(body.id) or not body.revoke_batch_tokens
         if ends_pairing or read_role(ctx.view).is_secondary:
             _primary_role(ctx)
-        ctx.require(Feature.REPLICATION)
         others = read_pairings(ctx.view)
         if ends_pairing and others.pop(body.id, None) is None:
             raise InvalidRequest(UNKNOWN_ID)
@@ -283,10 +277,7 @@ def revoke_all_but(
     if was_exposed(ctx.view, AUTHORITY_KEY):
         request_new_authority(ctx.view)
         ctx.warn(NEW_AUTHORITY)
-    depth = rotation.Depth.epoch_at(vault.membership.cluster_version())
-    if depth is rotation.Depth.TERM:
-        ctx.warn(NOT_UPGRADED)
-    rotation.rotate(ctx.view, vault.serving_keys(), depth=depth, ends_batch_tokens=ends_batch_tokens)
+    rotation.rotate(ctx.view, vault.serving_keys(), depth=rotation.Depth.EPOCH, ends_batch_tokens=ends_batch_tokens)
 
 
 def _primary_role(ctx: RequestContext) -> Role:

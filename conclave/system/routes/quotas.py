@@ -22,9 +22,9 @@ from conclave.core.state.encoded_names import read_encoded_page
 from conclave.core.state.view import AREA_QUOTAS, AREA_SETTINGS
 from conclave.formats.durations import parse_seconds
 from conclave.formats.text import clean_value
-from conclave.sdk.engine import Feature, Later, Response, operation
-from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
-from conclave.sdk.fields.marks import DURATION_TEXT, HIDDEN, common, ignored_until, normalized, refers_to
+from conclave.sdk.engine import Later, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.fields.marks import DURATION_TEXT, HIDDEN, common, normalized, refers_to
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_keys
 from conclave.sdk.records import Records
@@ -70,7 +70,6 @@ class QuotaConfig(Struct):
             description="Paths without a limit, including their namespace. Those of `rate_limit_exempt_paths` apply "
             "within every namespace."
         ),
-        ignored_until(Feature.VAULT_FIELDS),
     ] = None
 
 
@@ -161,8 +160,6 @@ class QuotaOperations:
         if body.type not in ("", "rate-limit"):
             raise InvalidRequest(f'quota type "{body.type}" is not rate-limit')
         _check_grouping(body)
-        if body.role:
-            _check_upgraded(ctx, "rate limits of roles")
         path = _checked_path(ctx, body)
         interval_seconds = _interval("interval", body.interval)
         limit = RateLimit(
@@ -175,10 +172,7 @@ class QuotaOperations:
             body.inheritable,
             group_by=body.group_by,
         )
-        table = _table(ctx)
-        if ctx.supports(Feature.RAISED_LIMITS):
-            table.create_index()
-        table.put(limit)
+        _table(ctx).put(limit)
         return Response()
 
     @operation("quotas/rate-limit/{name}", delete=True, applies_locally=True)
@@ -217,7 +211,6 @@ class QuotaOperations:
             raise InvalidRequest(f'quota type "{body.type}" is not lease-count')
         if any(len(text.encode()) > TEXT_BYTES_MAX for text in (name, body.path, body.role)):
             raise InvalidRequest(f"the name, path and role of a quota can have {TEXT_BYTES_MAX} bytes each")
-        _check_upgraded(ctx, "lease-count quotas")
         path = _checked_path(ctx, body)
         leases = leases_of(ctx.view)
         quota = LeaseQuota(
@@ -227,7 +220,7 @@ class QuotaOperations:
             if (normal := normal_scope(ctx.view, older.path)) != older.path:
                 with suppress(InvalidRequest):  # Another quota has that path.
                     leases.quotas.put(structs.replace(older, path=normal))
-        leases.quotas.put(quota, may_index=ctx.supports(Feature.RAISED_LIMITS))
+        leases.quotas.put(quota)
         leases.count_step()
         return Response()
 
@@ -258,11 +251,6 @@ def _check_grouping(body: RateLimitWrite) -> None:
         raise InvalidRequest(f'invalid grouping mode "{body.group_by}"')
     if body.secondary_rate:
         raise InvalidRequest("secondary rate is only valid when using entity-based grouping")
-
-
-def _check_upgraded(ctx: RequestContext, feature: str) -> None:
-    if not ctx.supports(Feature.ROLE_AND_LEASE_QUOTAS):
-        raise Unavailable(f"{feature} can be set once every node of the cluster is upgraded")
 
 
 def _checked_role(ctx: RequestContext, path: str, role: str) -> str:

@@ -18,7 +18,7 @@ from conclave.core.seal.keys import Keys
 from conclave.core.seal.rekey_results import store_result, stored_result
 from conclave.core.seal.shares import encode_share, parse_share
 from conclave.formats.text import one_word
-from conclave.sdk.engine import Feature, Later, Response, Step, Works, operation
+from conclave.sdk.engine import Later, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.storage.barrier.seal import SealConfig
 from conclave.system.keys import namespace_shares
@@ -265,18 +265,13 @@ class RekeyOperations(QuorumOperations):
 
     def _checked_numbers(self, ctx: RequestContext, body: StartRekey) -> SealConfig:
         """Return the numbers of the new shares, if this rekeying can start."""
-        if body.backup or body.capital_backup:
-            if not body.pgp_keys:
-                raise InvalidRequest(
-                    "cannot request a backup of the new keys without providing PGP keys for encryption"
-                )
-            ctx.require(Feature.PGP_KEYS)
+        if (body.backup or body.capital_backup) and not body.pgp_keys:
+            raise InvalidRequest("cannot request a backup of the new keys without providing PGP keys for encryption")
         if ctx.view.namespace.id:
             namespace_shares.require_changeable(ctx, body.secret_shares)
             if body.revoke_batch_tokens:
                 raise InvalidRequest("revoke_batch_tokens works only in the root namespace")
         else:
-            self.lifecycle.root_key_rotation.require_followers()
             self.lifecycle.seal_manager.require_no_migration()
         numbers = SealConfig(body.secret_shares, body.secret_threshold)
         if self._seal_config.is_automatic and not (_is_recovery(ctx) or ctx.view.namespace.id):
@@ -366,11 +361,8 @@ class RekeyOperations(QuorumOperations):
                 revoke_batch_tokens(inner.view, inner.view.barrier.keyring.active)
             complete.data = {**(complete.data or {}), EXPIRY_FIELD: old_keys_expiry(self.lifecycle.vault, inner.view)}
             if key:
-                is_wrapped = inner.supports(Feature.REPLICATION)
                 keys = self.lifecycle.vault.serving_keys()
-                store_result(
-                    inner.view, keys, nonce, parse_share(key), {**complete.data, **sender}, is_wrapped=is_wrapped
-                )
+                store_result(inner.view, keys, nonce, parse_share(key), {**complete.data, **sender})
             return complete
 
         response = await self.lifecycle.root_key_rotation.change(ctx, step)
@@ -469,7 +461,7 @@ def _sender(ctx: RequestContext, rekey: Rekey) -> dict[str, str]:
 
     The whole quorum can fetch them, too: the token may end, or be lost together with the response.
     """
-    if not (rekey.quorum and ctx.supports(Feature.KEY_EPOCHS)):
+    if not rekey.quorum:
         return {}
     return {_SENDER: _client_id(ctx), _QUORUM: rekey.quorum}
 

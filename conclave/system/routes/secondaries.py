@@ -14,7 +14,7 @@ from msgspec import Meta, Struct, structs
 from conclave.core.context.request_context import RequestContext
 from conclave.core.state.loss import require_no_stop
 from conclave.core.state.role import Mode
-from conclave.sdk.engine import Feature, Response, Works, operation
+from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.fields.marks import confidential
 from conclave.storage.errors import ObjectStoreError, StorageError
@@ -56,7 +56,6 @@ class SecondaryOperations:
         """Create the public key for `primary/secondary-token`, which encrypts this cluster's activation token with it."""
         from conclave.system.replication.activation import generate_key
 
-        ctx.require(Feature.REPLICATION)
         if self.replication.is_changing:  # A token for a new key would revoke the pairing that is being loaded.
             raise Unavailable("an earlier pairing or promotion of this cluster is still in progress")
         return Response({"secondary_public_key": generate_key(self.replication.vault, ctx.view, may_reuse=body.reuse)})

@@ -11,7 +11,7 @@ from conclave.core.core_node import CoreNode
 from conclave.core.tokens.operation_tokens import require_trusted_token
 from conclave.crypto.server_certificates import Ca, server_name
 from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.engine import Context, Feature, Response, Works, operation
+from conclave.sdk.engine import Context, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import normalized
 from conclave.sdk.hints import hints
@@ -63,7 +63,6 @@ class TlsOperations:
     @operation("tls/config", update=TlsConfig, sudo=True, applies_locally=True, works=Works.ON_SECONDARY)
     def write_tls_config(self, ctx: RequestContext, body: TlsConfig) -> Response:
         """Change the names that every node's API certificate has. The first write creates the CA."""
-        ctx.require(Feature.LISTENER_CA)
         record = self._read(ctx) or ListenerCa(_new_ca(ctx))
         return self._store(ctx, record if body.names is None else structs.replace(record, names=_names(body.names)))
 

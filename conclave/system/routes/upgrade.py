@@ -9,7 +9,7 @@ from conclave.core.local_node import LocalNode
 from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.hints import hints
-from conclave.system.upgrade import has_trial, obstacles, set_hold, upgrade_status
+from conclave.system.upgrade import obstacles, set_hold, upgrade_status
 
 
 @dataclass
@@ -29,8 +29,6 @@ class UpgradeOperations:
     @hints(title="Hold the upgrade")
     def hold_upgrade(self, ctx: RequestContext) -> Response:
         """Keep a rollback possible until `sys/upgrade/finish`. Between upgrades, this applies to the next one."""
-        if not has_trial(self.node):
-            raise InvalidRequest("an upgrade from before 0.4.0 has no trial period; keep one node on the old version")
         if self.node.membership.cluster_version() >= PROTOCOL:
             ctx.warn("earlier releases cannot come back any more; this holds the next upgrade")
         set_hold(self.node, ctx.view, is_held=True)

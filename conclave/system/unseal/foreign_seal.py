@@ -20,7 +20,7 @@ from conclave.system.seals.choice import Seals
 log = logging.getLogger(__name__)
 
 SEAL_PREFIX: Final = b"foreign seal 1:"
-"""Starts a message between members. Earlier releases reject it, which counts as a no."""
+"""Starts a message between members."""
 RESPONSE_SECONDS_MAX: Final = 15.0
 """A member has to call its key service."""
 _YES: Final = b"yes"

@@ -28,7 +28,6 @@ from conclave.core.seal.rekey_results import carry_result
 from conclave.core.seal.unseal_public_key import put_unseal_key
 from conclave.core.state.local_records import JOIN_KEY
 from conclave.core.state.view import StateView
-from conclave.sdk.engine import Feature
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.seals import KeyService, SealFailed
 from conclave.storage.barrier.keyring import KEY_BYTES
@@ -45,7 +44,6 @@ log = logging.getLogger(__name__)
 CHECK_SECONDS: Final = 600.0
 """How often the leader checks that the key service works, and whether its key was rotated."""
 MIGRATING: Final = "a seal migration is in progress; try again when it is complete"
-NOT_UPGRADED: Final = "the seal migration waits until every member has reported a version with automatic unseal"
 ON_SECONDARY: Final = "a DR secondary cannot migrate its seal; restore the previous seal block, or promote the cluster"
 RETIRED_KEY: Final = "this node's seal block names the previous key; restart it with the new block, or migrate back"
 OWN_SERVICE: Final = (
@@ -178,8 +176,6 @@ class SealManager:
             self.migration_key = None
             log.warning("the shares were replaced during the seal migration; restart this node and enter the new ones")
             return
-        if not before.is_automatic and self._node.membership.cluster_version() < Feature.SEAL_MIGRATION.version:
-            raise Unavailable(NOT_UPGRADED)
         if self._seals.current is None:
             config, unseal_key = SealConfig(before.secret_shares, before.secret_threshold), key
         else:

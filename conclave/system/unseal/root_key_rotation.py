@@ -40,12 +40,12 @@ from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.scope import Scope
 from conclave.core.seal import rotation
 from conclave.core.seal.keys import Keys
-from conclave.core.seal.member_secrets import read_secret, store_secret, wrap_secrets, wraps_secrets
+from conclave.core.seal.member_secrets import read_secret, store_secret, wrap_secrets
 from conclave.core.seal.rotation import Depth
 from conclave.core.state.local_records import ROOT_KEYS
 from conclave.core.state.view import StateView
 from conclave.sdk.engine import Response
-from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk.errors import Unavailable
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import KEY_BYTES, unwrap, wrap
 from conclave.storage.barrier.seal import KEYRING_KEY, SEAL_CONFIG_KEY, SealConfig
@@ -72,9 +72,6 @@ RESPONSE_PURPOSE: Final = b"conclave root keys for a member that asked"
 
 CHANGING: Final = "the root key is being changed at this moment; try again"
 NOT_ACCEPTED: Final = "no other unsealed node has accepted the new root key in time; nothing has changed, try again"
-OUTDATED: Final = (
-    "the root key cannot be changed while members run a version that does not support it; upgrade these first: {names}"
-)
 
 
 UnsealedMembers: TypeAlias = tuple[tuple[int, int], ...]
@@ -208,16 +205,6 @@ class RootKeyRotation:
 
     # -- the leader --
 
-    def require_followers(self) -> None:
-        """Check that every member supports a new root key, as far as this node knows.
-
-        Raises:
-            InvalidRequest: some do not; the message names them.
-        """
-        outdated = [peer.node_id for peer in self._others() if peer.protocol == 0]
-        if outdated:
-            raise InvalidRequest(OUTDATED.format(names=", ".join(outdated)))
-
     async def change(self, ctx: RequestContext, step: RootKeyStep, *, is_full: bool = False) -> Response:
         """Put a new root key and a new key term into effect; return the response of `step` after the commit.
 
@@ -254,7 +241,6 @@ class RootKeyRotation:
     @contextlib.asynccontextmanager
     async def _changing(self) -> AsyncIterator[bytes]:
         """Yield a new root key that the other members have received; the caller commits it."""
-        self.require_followers()
         if self._is_changing:
             raise Unavailable(CHANGING)
         self._is_changing = True
@@ -306,14 +292,13 @@ class RootKeyRotation:
     def _replace(self, view: StateView, root_key: bytes, *, is_full: bool = False) -> None:
         keys = self._vault.serving_keys()
         known = _known(view, keys)
-        depth = Depth.FULL_EPOCH if is_full else Depth.epoch_at(self._vault.membership.cluster_version())
+        depth = Depth.FULL_EPOCH if is_full else Depth.EPOCH
         before = rotation.rotate(view, keys, root_key, depth=depth)
         unsealed = tuple(
             (peer.raft_id, peer.unsealing) for peer in self._vault.membership.peers() if peer.is_sealed is False
         )
         known = known.replaced(before, unsealed, view.now_ns)
-        if depth is not Depth.TERM or wraps_secrets(view):
-            wrap_secrets(view, keys, known.earlier)
+        wrap_secrets(view, keys, known.earlier)
         store_secret(view, keys, ROOT_KEYS, msgspec.msgpack.encode(known.retired() if is_full else known))
 
     async def _call(self, peer: Peer, message: Message) -> Reply | None:

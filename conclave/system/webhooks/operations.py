@@ -21,9 +21,9 @@ from conclave.formats.redaction import HIDDEN
 from conclave.formats.text import clean_value
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.auth.token_fields import POLICIES_MAX
-from conclave.sdk.engine import Feature, MountContext, Response, Step, Works, operation
+from conclave.sdk.engine import MountContext, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, TooManyRequests, Unavailable
-from conclave.sdk.fields.marks import MULTILINE, POLICY_NAMES, common, ignored_until, keeps_omitted, redacted_in_reads
+from conclave.sdk.fields.marks import MULTILINE, POLICY_NAMES, common, keeps_omitted, redacted_in_reads
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_page
 from conclave.system.webhooks.permissions import acls_of, may_see_nothing, with_writer
@@ -77,7 +77,6 @@ class WebhookWrite(Struct):
     timeout: Annotated[
         Seconds | None,
         Meta(description="How long an attempt may take; `30s` by default."),
-        ignored_until(Feature.WEBHOOK_CONTROLS),
     ] = None
     replace_writers: Annotated[
         bool,
@@ -134,7 +133,6 @@ class WebhookOperations:
         """Create or change a webhook. Only the response to its creation has its secret."""
         from conclave.system.webhooks.receiver import check_authorities  # noqa: PLC0415
 
-        ctx.require(Feature.EVENTS)
         if not _NAME.fullmatch(name):
             raise InvalidRequest(
                 f"a webhook's name has at most {NAME_CHARACTERS_MAX} letters, digits, `_`, `-` and `.`"
@@ -293,7 +291,6 @@ class WebhookOperations:
     @hints(title="Skip the failing event", destroys="The receiver gets a gap notice instead of the event.")
     def skip_webhook_message(self, ctx: RequestContext, name: str, body: Skip) -> Response:
         """Stop repeating the message that fails. The receiver gets a notice of the missed event."""
-        ctx.require(Feature.WEBHOOK_CONTROLS, "skipping an event")
         webhook = _existing(ctx, name)
         failing_id = progress_of(ctx.view, webhook.id).failing_id
         if not failing_id:

@@ -5,7 +5,7 @@ import contextlib
 
 import pytest
 
-from conclave.cluster.external import node, records, replica
+from conclave.cluster.external import records
 from conclave.cluster.external.offline import OfflineStore, Unusable
 from conclave.cluster.external.records import HEAD_KEY
 from tests.cluster.external.nodes import TIMING, StoreCluster, read
@@ -40,13 +40,9 @@ async def test_only_the_registration_of_the_leader_changes_without_writes():
         assert [peer.keeps_up for member in cluster.members for peer in member.node.peers()] == [True] * 9
 
 
-@pytest.mark.parametrize(("has_history", "protocol"), [(False, 6), (True, 5)])
 @on_loop
-async def test_heartbeats_change_the_head_on_postgresql_and_beside_older_nodes(monkeypatch, has_history, protocol):
-    for module in (node, replica):
-        monkeypatch.setattr(module, "PROTOCOL", protocol)
-
-    async with idle_cluster(has_history=has_history) as cluster:
+async def test_heartbeats_change_the_head_on_postgresql():
+    async with idle_cluster(has_history=False) as cluster:
         assert HEAD_KEY in await keys_changed_by_reads(cluster)
         assert not cluster.head.is_renewable
 

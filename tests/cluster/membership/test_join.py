@@ -3,6 +3,7 @@
 import pytest
 
 from conclave.cluster.errors import JoinRejected
+from conclave.cluster.features import PROTOCOL
 from conclave.cluster.membership.join import JoinAction, check_address, decide_join
 from conclave.cluster.membership.records import Member, MembershipRecord
 from conclave.cluster.raft import ConfState
@@ -25,7 +26,7 @@ def decide(
         node_id=node_id,
         cluster_address=cluster_address,
         incarnation=incarnation,
-        protocol=0,
+        protocol=PROTOCOL,
         has_taken_part=has_taken_part,
     )
 

@@ -3,7 +3,7 @@
 import pytest
 from msgspec import structs
 
-from conclave.cluster.features import PROTOCOL
+from conclave.cluster.features import PROTOCOL, PROTOCOL_MIN
 from conclave.cluster.membership.records import Member, MembershipRecord
 from conclave.cluster.membership.roster import Roster
 from conclave.cluster.raft import ConfState
@@ -178,13 +178,15 @@ def test_a_version_is_recorded_only_while_every_member_runs_it(protocol: int, he
         found.announced(raft_id, structs.replace(announce("n"), protocol=its_protocol))
 
     assert found.unrecorded_version(10.1) == unrecorded
-    assert found.cluster_version() <= RECORD.version  # Features wait for the record.
+    assert found.cluster_version() == RECORD.cluster_version  # Features wait for the record.
 
 
-@pytest.mark.parametrize("version", [1, 3, PROTOCOL])
-def test_the_record_tells_the_version_of_silent_members(version: int) -> None:
+@pytest.mark.parametrize(
+    ("recorded", "version"), [(1, PROTOCOL_MIN), (PROTOCOL_MIN, PROTOCOL_MIN), (PROTOCOL, PROTOCOL)]
+)
+def test_the_record_tells_the_version_of_silent_members(recorded: int, version: int) -> None:
     found = roster()
-    found.set_record(structs.replace(RECORD, version=version))
+    found.set_record(structs.replace(RECORD, version=recorded))
 
     assert found.cluster_version() == version
 

@@ -329,23 +329,6 @@ async def test_a_node_halts_before_it_applies_the_entry_of_a_newer_version():
     await cluster.stop()
 
 
-@on_loop
-async def test_a_member_that_does_not_say_that_it_answers_others_is_not_asked() -> None:
-    cluster = await Cluster().found("a", "b")
-    asking, asked = cluster.members
-    asked.node.serve_members(respond_to_as(asked.name))
-    part = asking.node._part
-    assert part is not None
-    await until(lambda: all(peer.protocol for peer in asking.node.peers()))
-    part.roster.announced(asked.raft_id, Announce("b", asked.address, "", "", "", False, 0, 0, 0))
-
-    with pytest.raises(NotLeader):
-        await asking.node.call_member("b", b"this", timeout_seconds=5)
-
-    assert [peer.protocol for peer in asking.node.peers()] == [PROTOCOL, 0]
-    await cluster.stop()
-
-
 def respond_to_as(name: str) -> Callable[[bytes, str], Awaitable[bytes]]:
     async def respond(body: bytes, asker: str) -> bytes:
         assert body == b"this"

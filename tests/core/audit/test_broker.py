@@ -191,17 +191,6 @@ async def test_a_stored_file_device_with_an_invalid_time_limit_still_records(tmp
     assert "secret/a" in (tmp_path / "log").read_text()
 
 
-@pytest.mark.parametrize("name", ["/dev/stdout", "/dev/stderr", "fifo"])
-def test_a_file_that_an_older_member_cannot_open_is_not_enabled(tmp_path, name):
-    os.mkfifo(tmp_path / "fifo")
-    with client() as vault:
-        vault.add_member(5)
-
-        outcome = vault.write("sys/audit/a", {"type": "file", "options": {"file_path": str(tmp_path / name)}})
-
-    assert "or a FIFO" in rejection(outcome)
-
-
 def test_the_time_limit_applies_again_soon_after_a_high_load():
     rate = threaded_file.Rate()
 

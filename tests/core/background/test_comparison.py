@@ -10,7 +10,6 @@ from unittest.mock import AsyncMock
 import pytest
 
 from conclave.client.settings import TIMEOUT_SECONDS
-from conclave.cluster.features import Feature
 from conclave.core.background import comparison
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import Unavailable
@@ -19,7 +18,7 @@ from conclave.storage.state.memory import MemoryState
 from conclave.system.backup import snapshots
 from conclave.system.unseal import unsealer
 from tests.clients import rejection
-from tests.core.node.test_corruption import LARGE, change_file, flipped, records, turns, vault_with_a_secret
+from tests.core.node.test_corruption import LARGE, change_file, flipped, records, vault_with_a_secret
 from tests.support.fakes import FakeVault, data_of, on_loop, started_standby, until
 from tests.system.backup.archiving.archived import Archived
 from tests.system.snapshot_files import restore, saved
@@ -221,18 +220,6 @@ async def test_a_member_that_lags_is_not_compared(monkeypatch: pytest.MonkeyPatc
 
         await trio[0].write("secret/data/new", {"data": {}})
         await whole_rounds(*trio[:2])
-
-        assert conditions(trio) == [""] * 3
-
-
-@on_loop
-async def test_nothing_is_compared_while_a_member_has_an_older_version() -> None:
-    async with comparing() as trio:
-        trio[2].replica.protocol = Feature.STATE_DIGESTS.version - 1
-        plant(trio[1], "missing")
-
-        await trio[1].vault.comparison.await_first_round()
-        await turns()
 
         assert conditions(trio) == [""] * 3
 

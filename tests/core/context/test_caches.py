@@ -9,7 +9,7 @@ from msgspec import structs
 from conclave.core.context.permissions import acl_of
 from conclave.core.policy.store import PolicyStore
 from conclave.core.prepared.read_set import ReadSetCheck, WatchedOverlay
-from conclave.core.state.view import AREA_POLICIES, AREA_TOKENS
+from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.store import TokenRecord, direct_name_of
 from conclave.sdk.engine import Operation, Response
 from conclave.storage.state.transaction import Transaction
@@ -86,7 +86,7 @@ async def test_only_writers_see_a_change_before_its_commit(others):
             return [acl_of(each, record).capabilities("x")[0] for each in views]
 
         assert seen(reading(fake), view) == ["deny", "deny"]
-        PolicyStore(view.area(AREA_POLICIES)).write("own", READS_X, 0)
+        PolicyStore.of(view).write("own", READS_X, 0)
         assert seen(view, reading(fake), view, fake.view()) == ["read", "deny", "read", "deny"]
         fake.store.commit(view.transaction, lambda _: None)
         assert seen(fake.view(), reading(fake), fake.view()) == ["read", "deny", "read"]

@@ -5,7 +5,6 @@ from typing import Any
 
 import pytest
 
-from conclave.cluster.features import PROTOCOL
 from conclave.core.identity import alias_names
 from conclave.core.identity.entities import MISSPELLED_GROUP, MISSPELLED_USER, Identities
 from conclave.core.login.accounts import RESTRICTED_ENTITY, RESTRICTED_GROUP
@@ -20,10 +19,8 @@ from tests.engines.identity.company import code_at, request_id
 from tests.support.entities import deny_production
 from tests.support.fakes import data_of
 from tests.support.identity_provider import RSA, pem, sign
-from tests.system.reports.reporting import paths
 
 KELVIN = "\u212a"
-NOT_UPGRADED = f"Unavailable: {alias_names.NOT_UPGRADED}"
 
 
 class Provider:
@@ -68,9 +65,6 @@ class Provider:
         method_id = data_of(self.vault.write("identity/mfa/method/totp", {"issuer": "Corp"}))["method_id"]
         assert is_done(self.vault.write("identity/mfa/login-enforcement/e", {"mfa_method_ids": method_id, **condition}))
         return str(method_id)
-
-    def set_version(self, version: int) -> None:
-        self.vault.fake.replica.cluster_version = lambda: version  # type: ignore[method-assign]  # a fake
 
 
 @pytest.fixture
@@ -424,24 +418,6 @@ def test_a_renewal_does_not_shed_the_denial_of_a_group_that_matched_in_another_c
 # -- earlier releases --
 
 
-def test_a_second_spelling_waits_until_every_member_can_tell_them_apart(sso: Provider) -> None:
-    sso.set_version(6)
-
-    attempts = [sso.login("Kate"), sso.alias("entity", "Kate"), sso.alias("group", "Kube-Admins")]
-
-    assert list(map(rejection, attempts)) == [NOT_UPGRADED] * 3
-    assert sso.vault.keys("identity/entity/id") == [sso.kate]
-    assert [sso.policies_of("kate", "Kube-Admins"), sso.policies_of("Ann", "kube-admins")] == [["admin"], ["kube"]]
-
-
-def test_a_mount_that_ignores_case_keeps_working_during_an_upgrade(sso: Provider) -> None:
-    sso.set_version(6)
-
-    sso.ignore_case()
-
-    assert sso.policies_of("Kate", "Kube-Admins") == ["admin", "kube"]
-
-
 def test_a_single_spelling_has_the_records_that_earlier_releases_read(sso: Provider) -> None:
     alias_id = data_of(sso.alias("entity", "Ann"))["id"]
     storage = sso.vault.fake.view().area(AREA_IDENTITY)
@@ -449,23 +425,3 @@ def test_a_single_spelling_has_the_records_that_earlier_releases_read(sso: Provi
     found = {storage.get(f"alias_key/{sso.accessor}/{hash_text(name, 'conclave-alias')}") for name in ("Ann", "ann")}
 
     assert found == {alias_id.encode()}
-
-
-@pytest.mark.parametrize("version", [6, PROTOCOL])
-def test_the_upgrade_check_names_the_mounts_whose_aliases_now_compare_exactly(sso: Provider, version: int) -> None:
-    vault = sso.vault
-    vault.write("sys/auth/unused", {"type": "jwt"})
-    for kind, choice in (("cert", ""), ("userpass", ""), ("approle", ""), ("jwt", "true"), ("oidc", "false")):
-        vault.write(f"sys/auth/{kind}", {"type": kind, "options": {"names_ignore_case": choice}})
-        vault.write("identity/group-alias", {"name": "a", "mount_accessor": vault.data(f"sys/auth/{kind}")["accessor"]})
-    sso.set_version(version)
-
-    assert paths(vault, "incompatible", limit=1) == ["auth/cert/", "auth/sso/"]
-
-
-def test_the_upgrade_check_names_a_mount_only_to_those_who_may_read_its_settings(sso: Provider) -> None:
-    sso.vault.write("sys/policies/acl/p", {"policy": 'path "auth/*" { capabilities = ["read", "list"] }'})
-    token = sso.vault.new_token(policies=["p"]).client_token
-    sso.set_version(6)
-
-    assert paths(sso.vault, "incompatible", token=token) == []

@@ -164,17 +164,6 @@ async def test_a_node_that_leads_no_more_has_nothing_open() -> None:
 
 
 @on_loop
-async def test_a_mount_that_works_outside_waits_until_every_node_is_upgraded() -> None:
-    async with nodes() as pair:
-        pair.standby.replica.protocol = 0
-
-        rejected = await pair.leader.write("sys/mounts/more", {"type": "accounts"})
-
-        assert "every node" in str(rejected)
-        assert isinstance(await pair.leader.write("sys/mounts/more", {"type": "kv"}), Response)
-
-
-@on_loop
 async def test_a_revocation_whose_end_could_not_be_written_down_is_to_be_tried_again() -> None:
     async with nodes() as pair:
         made = await pair.leader.read("outside/creds/app")

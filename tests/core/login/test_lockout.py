@@ -190,16 +190,6 @@ def test_an_invented_name_is_locked_until_it_becomes_a_user(method):
     assert not method.is_locked("eve")
 
 
-def test_a_lockout_is_only_stored_once_every_member_is_upgraded(method):
-    method.vault.add_member(5)
-    method.fail()
-    assert (method.is_locked(), method.stored_count()) == (True, 0)
-
-    del method.vault.fake.replica.network["older"]
-
-    assert (method.is_locked(), method.stored_count()) == (True, 1)
-
-
 def test_a_mount_goes_before_its_type_its_type_before_all_methods_and_those_before_the_defaults() -> None:
     lockouts = Lockouts(
         {"all": LockoutSettings(8, 80, is_disabled=True), "userpass": LockoutSettings(7, is_disabled=False)}

@@ -130,7 +130,7 @@ async def test_no_write_of_a_burst_waits_for_a_timer(monkeypatch):
 
 
 class Calling(Engine):
-    """A plugin that asks for a prefetched call."""
+    """A plugin whose writes can be prepared."""
 
     type = "calling"
     preparable = frozenset({"write"})
@@ -139,10 +139,6 @@ class Calling(Engine):
     def write(self, ctx: MountContext, name: str) -> Response:
         """Store a record."""
 
-        async def call(_):
-            return Result()
-
-        assert ctx.prefetched(name, call, Result) is None
         ctx.storage.put(name, b"")
         return Response()
 
@@ -153,7 +149,7 @@ class Result(Struct):
 
 @pytest.mark.parametrize("steps_down", [False, True])
 @on_loop
-async def test_a_burst_with_a_call_is_answered_by_this_leader_or_the_next(steps_down):
+async def test_a_burst_of_two_engines_is_answered_by_this_leader_or_the_next(steps_down):
     engines = {"calling": Calling()}
     async with started_vault(engines=engines) as fake, started_standby(fake, engines=engines) as standby:
         await fake.mount("calling/", "calling")

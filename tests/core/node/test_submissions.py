@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from conclave.cluster.features import PROTOCOL, Feature
+from conclave.cluster.features import PROTOCOL
 from conclave.core.audit.broker import NOT_RECORDED
 from conclave.core.audit.devices import DeviceFailed
 from conclave.core.node.forwarding import HOLD_SECONDS_MAX, NO_LEADER, UNKNOWN_OUTCOME, RpcKind, RpcRequest
@@ -252,14 +252,11 @@ async def test_a_standby_with_another_time_learns_the_leaders(seconds):
 
 
 @on_loop
-async def test_an_older_member_wrapping_and_a_wish_for_a_redirect_prevent_it():
+async def test_wrapping_and_a_wish_for_a_redirect_prevent_it():
     async with pair() as nodes:
         assert ((await nodes.start(wrap_ttl_seconds=60)).wrap_info is not None, nodes.sent) == (True, FORWARDED)
         redirected = await nodes.start(is_forwarding_rejected=True)
         assert (isinstance(redirected, Redirected), nodes.sent) == (True, [])
-
-        nodes.standby.replica.protocol = 4
-        assert (data_of(await nodes.start())["version"], nodes.sent) == (2, FORWARDED)
 
 
 @pytest.mark.parametrize(("protocol", "sent"), [(PROTOCOL, PREPARED), (PROTOCOL - 1, FORWARDED)])
@@ -556,16 +553,13 @@ async def test_the_writes_of_a_batch_that_the_leader_cannot_read_are_given_back(
     [
         (PROTOCOL, PROTOCOL, True),
         (PROTOCOL, None, True),
-        (Feature.PREPARED_WRITES.version, PROTOCOL, True),
-        (Feature.PREPARED_WRITES.version - 1, PROTOCOL, False),
-        (Feature.PREPARED_WRITES.version, PROTOCOL - 1, False),
-        (Feature.PREPARED_WRITES.version, None, False),
+        (PROTOCOL - 1, PROTOCOL, True),
+        (PROTOCOL - 1, PROTOCOL - 1, False),
+        (PROTOCOL - 1, None, False),
     ],
 )
 @on_loop
-async def test_a_batch_needs_the_cluster_version_and_a_leader_that_cannot_be_older(
-    version, leader_protocol, is_possible
-):
+async def test_a_batch_needs_a_leader_that_cannot_be_older(version, leader_protocol, is_possible):
     async with sender() as node:
         node.fake.replica.recorded_version, node.leader.fake.replica.protocol = version, leader_protocol
         if leader_protocol is None:

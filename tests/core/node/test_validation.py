@@ -5,7 +5,6 @@ import asyncio
 import msgspec
 import pytest
 
-from conclave.cluster.features import Feature
 from conclave.core.node.forwarding import Reply
 from conclave.core.prepared.messages import Verdict, Verdicts
 from conclave.core.prepared.read_set import ReadSet
@@ -188,17 +187,6 @@ async def test_the_write_of_a_plugin_needs_the_same_version_of_it_on_the_leader(
         leader.install("2", is_auth=is_auth)
 
         assert await leader.verdicts(old, leader.write(path)) == [REDO, COMMITTED]
-
-
-@on_loop
-async def test_writes_are_accepted_from_the_cluster_version_of_their_feature_on():
-    async with started_leader() as leader:
-        verdicts = []
-        for version in (Feature.PREPARED_WRITES.version - 1, Feature.PREPARED_WRITES.version):
-            leader.fake.replica.recorded_version = version
-            verdicts += await leader.verdicts(leader.write())
-
-        assert verdicts == [REDO, COMMITTED]
 
 
 @on_loop

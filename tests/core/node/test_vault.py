@@ -9,7 +9,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import NodeState
 from conclave.core.levels import Level
 from conclave.core.local_node import Event
@@ -20,7 +19,7 @@ from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Context, Engine, Later, Operation, Response, operation
 from conclave.sdk.errors import InternalError, InvalidRequest, PermissionDenied, RequestError, Unavailable
 from tests.clients import auth_of, rejection
-from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault
+from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_vault
 
 
 class Slow(Engine):
@@ -195,17 +194,6 @@ async def test_a_rejection_that_saw_uncommitted_state_waits_for_it() -> None:
 
         assert data_of(outcome_now(first))["version"] == 1
         assert isinstance(outcome_now(second), InvalidRequest)
-
-
-@pytest.mark.parametrize(
-    ("protocol", "version"), [(PROTOCOL, PROTOCOL), (PROTOCOL - 1, PROTOCOL - 1), (0, 0), (None, 0)]
-)
-@on_loop
-async def test_the_oldest_member_decides_the_cluster_version(protocol: int | None, version: int) -> None:
-    async with started_vault() as leader, started_standby(leader) as standby:
-        standby.replica.protocol = protocol
-
-        assert leader.vault.membership.cluster_version() == version
 
 
 @on_loop

@@ -6,11 +6,10 @@ import pytest
 from msgspec import structs
 
 from conclave.cluster.errors import NoQuorum, NotLeader
-from conclave.cluster.features import PROTOCOL, Feature
+from conclave.cluster.features import PROTOCOL
 from conclave.core.audit.large_records import LARGE_BODY_BYTES
 from conclave.core.node.forwarding import HOLD_SECONDS_MAX, NO_LEADER, UNKNOWN_OUTCOME
 from conclave.core.node.runner import STOPPING
-from conclave.core.node.writes import OLDER_LEADER, OLDER_MEMBER
 from conclave.core.request.pacing import FIRST_WRITES, SLICE_COSTLY_WRITES
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InternalError, InvalidRequest, Redirected, Sealed, TooLarge, Unavailable
@@ -34,7 +33,7 @@ from tests.support.fakes import data_of, on_loop, started_standby
 from tests.support.scripted import raising
 
 LEADER = "http://127.0.0.1:8200"
-UNKNOWN, STOPPED, OLDER = (f"Unavailable: {each}" for each in (UNKNOWN_OUTCOME, STOPPING, OLDER_LEADER))
+UNKNOWN, STOPPED = (f"Unavailable: {each}" for each in (UNKNOWN_OUTCOME, STOPPING))
 
 each_write = pytest.mark.parametrize("path", ["now", "prepared", "step"])
 
@@ -282,7 +281,7 @@ async def test_only_the_leader_rejects_a_write(error, is_logged, caplog):
 async def test_a_standby_runs_no_handler_if_its_result_would_be_useless(obstacle):
     async with started_pair() as (leader, standby):
         standby.store.gate.set_checking(is_checking=obstacle == "unchecked")
-        standby.replica.protocol = 4 if obstacle == "older" else PROTOCOL
+        standby.replica.recorded_version = leader.replica.protocol = PROTOCOL - (obstacle == "older")
 
         await only(send(standby, "prepared", wrap_ttl_seconds=60 * (obstacle == "wrapped")))
 
@@ -377,79 +376,6 @@ async def test_a_standby_without_the_engine_passes_on_the_leaders_response():
 # -- older leaders --
 
 
-@pytest.mark.parametrize(
-    ("feature", "path", "more"),
-    [
-        (Feature.FORWARDING_EXTENSIONS, "secret/metadata", {"kind": Operation.SCAN, "is_for_leader": True}),
-        (Feature.FORWARDING_EXTENSIONS, "now", {"namespace": "team/", "is_for_leader": True}),
-        (Feature.CEREMONY_TOKENS, "sys/generate-root/attempt", {"needs_token": True}),
-    ],
-    ids=["scan", "namespace", "ceremony"],
-)
-@on_loop
-async def test_only_a_leader_that_knows_a_kind_of_request_gets_it(feature, path, more):
-    async with started_pair() as (leader, standby):
-        await leader.write("sys/namespaces/team")
-        for protocol in (None, feature.version - 1):
-            leader.replica.protocol = protocol
-            assert rejection(await only(send(standby, path, **more))) == OLDER
-        assert leader.replica.asked == []
-
-        leader.replica.protocol = feature.version
-        await only(send(standby, path, **more))
-
-        assert len(leader.replica.asked) == 1
-
-
-@on_loop
-async def test_an_older_leader_that_is_elected_while_a_request_waits_is_not_asked(monkeypatch):
-    async def elect_older(*_arguments, **_named):
-        calls.append(leader.replica.protocol)
-        leader.replica.protocol = 3
-        raise NotLeader
-
-    async with started_pair() as (leader, standby):
-        calls = []
-        monkeypatch.setattr(standby.replica, "call_leader", elect_older)
-
-        outcome = await only(send(standby, "sys/generate-root/attempt", needs_token=True))
-
-        assert (rejection(outcome), calls) == (OLDER, [PROTOCOL])
-
-
-@on_loop
-async def test_the_oldest_leader_gets_an_ordinary_write():
-    async with started_pair() as (leader, standby):
-        leader.replica.protocol = 0
-
-        assert data_of(await only(send(standby))) == {"count": 1}
-
-
-@pytest.mark.parametrize(
-    ("path", "field", "value"),
-    [
-        ("auth/k/config", "keep_stored", ["token_reviewer_jwt"]),
-        ("consul/config/access", "keep_stored", ["token"]),
-        ("sys/rotate", "revoke_batch_tokens", True),
-        ("sys/rotate/root", "revoke_batch_tokens", True),
-        ("sys/rekey/init", "revoke_batch_tokens", True),
-    ],
-)
-@on_loop
-async def test_a_leader_that_would_ignore_a_field_is_not_asked(path, field, value):
-    async with started_pair() as (leader, standby):
-        await leader.write("sys/auth/k", {"type": "kubernetes"})
-        await leader.mount("consul/", "consul")
-
-        async def is_withheld(protocol, fields):
-            leader.replica.protocol = protocol
-            return OLDER_LEADER in str(await standby.write(path, fields, token="wrong", is_for_leader=True))
-
-        assert await is_withheld(5, {field: value})
-        assert not await is_withheld(5, {"other": field})
-        assert not await is_withheld(PROTOCOL, {field: value})
-
-
 @on_loop
 async def test_a_newer_request_waits_for_an_election():
     async with started_pair() as (leader, standby):
@@ -460,28 +386,6 @@ async def test_a_newer_request_waits_for_an_election():
         leader.replica.lead()
 
         assert data_of(await only(outcomes)) == {"count": 1}
-
-
-@on_loop
-async def test_a_node_that_leads_again_does_not_take_itself_for_an_older_leader():
-    async with started_leader() as fake:
-        outcomes = await held(fake, fake, "now", needs_token=True)
-        fake.replica.protocol = None
-
-        lead_again(fake)
-
-        assert data_of(await only(outcomes)) == {"count": 1}
-
-
-@pytest.mark.parametrize("behind", [0, 1])
-@on_loop
-async def test_a_request_about_a_snapshot_is_forwarded_only_if_no_member_would_serve_the_live_record(behind):
-    async with started_pair() as (leader, standby):
-        standby.replica.recorded_version = Feature.LOADED_SNAPSHOTS.version - behind
-
-        outcome = await standby.read("secret/data/a", snapshot=SnapshotAccess("s"), is_for_leader=True)
-
-        assert (OLDER_MEMBER in rejection(outcome), len(leader.replica.asked)) == (behind, 1 - behind)
 
 
 # -- redirects --

@@ -8,7 +8,7 @@ from conclave.core.policy.acl import Acl
 from conclave.core.policy.control_groups import TTL_SECONDS_DEFAULT, ControlGroup, Factor, combined
 from conclave.core.policy.language import InvalidPolicy, parse_policy, read_document
 from conclave.core.policy.store import StoredPolicy
-from conclave.sdk.engine import Feature, Operation
+from conclave.sdk.engine import Operation
 from conclave.system.importing.policies import enforceable
 
 FACTOR = 'factor "f" { controlled_capabilities = ["read"], identity { group_names = ["g"], approvals = 2 } }'
@@ -223,19 +223,6 @@ def test_a_surprising_effect_gets_a_warning(text, warning):
 
 def test_an_ordinary_control_group_gets_no_warning():
     assert not list(group_of("self_auth_allowed = 0, " + FACTOR.replace("2", "100")).warnings())
-
-
-@pytest.mark.parametrize(
-    ("more", "feature"),
-    [
-        ("", Feature.CONTROL_GROUPS),
-        (FACTOR.replace('"read"', ""), Feature.CONTROL_GROUP_DEFAULTS),
-        (FACTOR.replace("group_names", "group_ids"), Feature.CONTROL_GROUP_DEFAULTS),
-        ("require_reason = true", Feature.APPROVAL_REVIEWS),
-    ],
-)
-def test_a_control_group_names_what_members_need_to_enforce_it(more, feature):
-    assert group_of(f"{FACTOR} {more}").feature is feature
 
 
 def test_a_second_label_is_a_key_within_the_factor():

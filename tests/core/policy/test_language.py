@@ -173,21 +173,6 @@ def test_a_document_is_recognised_that_the_first_versions_read_otherwise(text, i
     assert language.is_read_by_earlier_versions(parse_policy("p", text), text) is is_read
 
 
-@pytest.mark.parametrize(
-    ("text", "is_newer"),
-    [
-        (block("") + block("mfa_methods = []"), True),
-        (block("comment = <<1\na\n1"), True),
-        (block('comment = "<<1"'), False),
-        (block('# <<""1'), False),
-        ('{"path": {"a": {"capabilities": [\u2028"read"]}}}', True),
-        ('{"path": {"a\u2028": {"policy": "read"}}}', False),
-    ],
-)
-def test_a_document_is_recognised_that_older_members_cannot_parse(text, is_newer):
-    assert language.needs_vault_policies(parse_policy("p", text), text) is is_newer
-
-
 def test_parsed_rules_share_their_sets():
     one, other = policy_of("read on a; read on b").rules
 

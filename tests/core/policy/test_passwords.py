@@ -8,7 +8,6 @@ import pytest
 from hypothesis import given
 from hypothesis.strategies import integers, lists, text, tuples
 
-from conclave.cluster.features import Feature
 from conclave.core.policy.passwords import CharsetRule, PasswordPolicy, generate_password, parse_password_policy
 from conclave.sdk.errors import InvalidRequest
 from tests.clients import client, is_done, rejection
@@ -104,18 +103,6 @@ def test_a_password_can_be_as_long_as_a_key_in_hex(length):
         assert not vault.write("sys/policies/password/pp", {"policy": POLICY.replace("20", str(length))}).warnings
 
         assert len(vault.data("sys/policies/password/pp/generate")["password"]) == length
-
-
-def test_a_length_that_older_members_reject_waits_for_the_upgrade():
-    with client() as vault:
-        vault.fake.replica.cluster_version = lambda: Feature.LONG_PASSWORDS.version - 1
-
-        old, new = (
-            vault.write("sys/policies/password/pp", {"policy": POLICY.replace("20", n)}) for n in ("100", "101")
-        )
-
-        assert is_done(old)
-        assert "once every node of the cluster is upgraded" in str(new)
 
 
 @pytest.mark.parametrize(

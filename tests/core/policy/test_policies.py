@@ -5,7 +5,6 @@ import threading
 
 import pytest
 
-from conclave.core.node.execution import Execution
 from conclave.core.policy import language
 from conclave.core.policy.language import PARSED_AT_ONCE_MAX, POLICY_BYTES_MAX, RULES_MAX, parse_policy, read_document
 from conclave.core.policy.passwords import parse_password_policy
@@ -407,31 +406,6 @@ def test_an_end_that_cannot_be_is_rejected(fields: dict[str, object], reason: st
         assert rejection(response) == f"InvalidRequest: {reason}"
 
 
-@pytest.mark.parametrize(
-    "fields",
-    [
-        {"policy": READ_A, "ttl": "1h"},
-        {"policy": READ_A.replace("{", "{ expiration = 32503680000")},
-        {"policy": READ_A.replace(" =", "\xa0=")},
-        {"policy": "# why\r" + READ_A},
-        {"policy": '{"path": {"x": {"capabilities": ["read"],}}}'},
-    ],
-)
-def test_what_a_node_of_an_earlier_version_could_not_read_waits_until_it_is_upgraded(
-    fields: dict[str, str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    with client() as vault:
-        monkeypatch.setattr(Execution, "cluster_version", 0)
-        assert rejection(vault.write("sys/policies/acl/app", fields)).startswith(
-            "InvalidRequest: some nodes may run a version"
-        )
-        assert is_done(vault.write("sys/policies/acl/app", {"policy": "\ufeff# caf\xe9\r\n" + READ_A}))
-
-        monkeypatch.undo()
-
-        assert is_done(vault.write("sys/policies/acl/app", fields))
-
-
 def test_policies_are_listed_below_a_name() -> None:
     with client() as vault:
         for name in ("team/a", "team/b/c", "teams"):
@@ -500,15 +474,6 @@ def test_words_that_only_grant_something_unknown_are_stored() -> None:
         assert told["capabilities"] == ["read", "recover", "subscribe"]
         assert vault.data("sys/policies/acl/events")["policy"] == EVENTS
         assert rejection(vault.write("secret/data/a", {"data": {}}, token=token)).startswith("PermissionDenied")
-
-
-@pytest.mark.parametrize("words", ['capabilities = ["deny", "subscribe"]', "mfa_methods = []"])
-def test_such_words_wait_for_older_members(words: str) -> None:
-    with client() as vault:
-        vault.add_member(protocol=3)
-
-        assert rejection(vault.write("sys/policy/p", {"policy": f'path "a" {{ {words} }}'})).startswith("Unavailable")
-        assert rejection(vault.read("sys/policy/p")) == "NotFound"
 
 
 @pytest.mark.parametrize("words", ['mfa_methods = ["totp"]', "pagination_limit = 5"])

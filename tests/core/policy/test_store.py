@@ -211,7 +211,7 @@ def test_a_policy_exists_until_its_expiry(store, view, now_ns, exists):
     view.now_ns = now_ns
 
     assert PolicyStore.of(view).exists("p") is exists
-    assert PolicyStore(view.area(AREA_POLICIES), now_ns).exists("p") is exists
+    assert PolicyStore(view, now_ns).exists("p") is exists
 
 
 def test_an_expired_policy_is_found_on_request(store, view):

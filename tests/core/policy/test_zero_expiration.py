@@ -7,12 +7,9 @@ import pytest
 
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.language import pack_rules, parse_policy
-from conclave.core.policy.lint import check_unchanged
 from conclave.core.policy.rules import ZERO_EXPIRATION
 from conclave.core.policy.store import PolicyStore, StoredPolicy
-from conclave.core.state.view import AREA_POLICIES
 from conclave.sdk.engine import Operation
-from conclave.sdk.errors import InvalidRequest
 from tests.clients import client, rejection
 
 NOW_NS = 1_800_000_000 * 10**9
@@ -54,8 +51,6 @@ def test_a_stored_restriction_keeps_shadowing_a_wider_rule(release, end, body):
     assert not acl.check("secret/data/prod", Operation.READ, parameters=dict)
     assert not acl.below("secret/").check("data/prod", Operation.READ, parameters=dict)
     assert acl.check("secret/data/test", Operation.READ, parameters=dict)
-    with pytest.raises(InvalidRequest, match="line 2"):
-        check_unchanged(stored)
 
 
 def test_the_rule_grants_only_what_is_granted_without_it():
@@ -98,7 +93,7 @@ def test_a_write_is_warned_of_and_stores_a_denial_that_no_release_takes_for_expi
     with client() as vault:
         written = vault.write("sys/policies/acl/p", {"policy": with_narrow('capabilities = ["deny"]', end)})
         token = vault.new_token(policies=["p"]).client_token
-        stored = PolicyStore(vault.fake.view().area(AREA_POLICIES)).read("p")
+        stored = PolicyStore.of(vault.fake.view()).read("p")
 
         assert list(written.warnings) == [ZERO_EXPIRATION]
         assert rejection(vault.read("secret/data/prod", token=token)).startswith("PermissionDenied")

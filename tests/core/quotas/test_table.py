@@ -6,10 +6,9 @@ import pytest
 
 from conclave.core.leases.store import leases_of
 from conclave.core.quotas import rate_limits
-from conclave.core.quotas.lease_counts import LeaseQuota
+from conclave.core.quotas.lease_counts import RULES, LeaseQuota, _Rules
 from conclave.core.quotas.rate_limits import RateLimit, RateLimiter, RateLimitTable
 from conclave.core.quotas.scopes import Scopes, is_inheritable
-from conclave.core.quotas.table import UNINDEXED_MAX
 from conclave.core.state.view import AREA_LEASE_QUOTAS, AREA_QUOTAS
 from conclave.storage.barrier.tree import Directory
 from tests.clients import client, is_done, rejection
@@ -33,32 +32,22 @@ def fill(vault, kind, numbers):
     assert all(is_done(put(vault, kind, f"q{number:04}", f"secret/data/t{number:04}/*")) for number in numbers)
 
 
-def run_version(vault, monkeypatch, version):
-    monkeypatch.setattr(vault.fake.replica, "cluster_version", lambda: version)
-
-
-@KINDS
-def test_the_number_of_quotas_is_limited_only_until_every_node_is_upgraded(vault, monkeypatch, kind):
-    run_version(vault, monkeypatch, 6)
-    fill(vault, kind, range(UNINDEXED_MAX))
+def test_the_rate_limits_of_an_older_release_are_indexed_by_the_next_write(vault):
     view = vault.fake.view()
+    view.area(AREA_QUOTAS).put("old", RateLimit("old", "secret/", 1))
+    vault.commit(view)
 
-    assert "until every node is upgraded" in rejection(put(vault, kind, "more", "other/"))
-    assert not view.area(AREA_QUOTAS).exists("index/")
-    assert not view.area(AREA_LEASE_QUOTAS).exists("quotas/")
+    assert 'under the name "old"' in rejection(put(vault, "rate-limit", "same", "secret/"))
+    assert is_done(put(vault, "rate-limit", "new", "other/"))
 
-    run_version(vault, monkeypatch, 7)
-    fill(vault, kind, range(UNINDEXED_MAX, 300))
-
-    assert vault.keys(f"sys/quotas/{kind}") == [f"q{number:04}" for number in range(300)]
-    assert 'under the name "q0007"' in rejection(put(vault, kind, "same", "secret/data/t0007/*"))
+    assert RateLimitTable(vault.fake.view().area(AREA_QUOTAS)).narrowest("secret/a", "", "").name == "old"
 
 
-def test_the_counts_of_leases_survive_the_creation_of_the_index(vault, monkeypatch):
-    run_version(vault, monkeypatch, 6)
-    put(vault, "lease-count", "tokens", "auth/token/", 5)
+def test_the_lease_counts_of_an_older_release_survive_the_creation_of_the_index(vault):
+    view = vault.fake.view()
+    view.area(AREA_LEASE_QUOTAS).put(RULES, _Rules([LeaseQuota("tokens", "auth/token/", "", 5)]))
+    vault.commit(view)
     vault.new_token(policies=["default"], ttl="1h")
-    run_version(vault, monkeypatch, 7)
 
     put(vault, "lease-count", "tokens", "auth/token/", 1)
 
@@ -152,7 +141,7 @@ def test_both_indexes_find_the_narrowest_quota_after_any_changes(vault, seed):
             in_memory.remove(quotas.pop(name))
         else:
             quotas[name] = LeaseQuota(name, path, role, 1, random.choice([None, True, False]))
-            stored.put(quotas[name], may_index=True)
+            stored.put(quotas[name])
             in_memory.add(quotas[name])
 
         request = random.choice(["m/", "m/a", "m/ab", "m/a/b", "m//b", "m/" + "ü/" * 201, "x"])
@@ -164,7 +153,6 @@ def test_both_indexes_find_the_narrowest_quota_after_any_changes(vault, seed):
 
 def test_a_mount_with_a_long_path_takes_only_its_own_quotas_along(vault):
     table, deep = RateLimitTable(vault.fake.view().area(AREA_QUOTAS)), "a/" * 200
-    table.create_index()
     for name in "bc":
         table.put(RateLimit(name, f"{deep}{name}/x", 1))
 

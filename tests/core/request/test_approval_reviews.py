@@ -263,12 +263,3 @@ def test_old_entries_are_dropped_in_every_namespace(team, monkeypatch):
 
     app = team.fake.view().view_of_id(old[0])
     assert list(history.accessors(app)) == app.area(AREA_TOKENS).list("approval-history/") == [young]
-
-
-def test_nothing_is_promised_that_an_older_leader_would_not_keep(team, monkeypatch):
-    monkeypatch.setattr(team.fake.replica, "cluster_version", lambda: 6)
-    info = team.approved(team.carol.write(SECRET, {"data": NEW}))
-
-    assert ask(team.bob, "request", info)["changes"] is None
-    team.unwrap(info)
-    assert list(history.accessors(team.fake.view())) == []

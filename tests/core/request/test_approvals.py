@@ -451,13 +451,6 @@ def test_a_large_request_is_not_stored(team: Team) -> None:
         team.alice.write(SECRET, {"data": {"a": "x" * records.BODY_BYTES_MAX}})
 
 
-def test_a_control_group_waits_for_the_upgrade_of_every_node(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(team.fake.replica, "cluster_version", lambda: 5)
-
-    with pytest.raises(Unavailable, match="upgraded"):
-        team.guard()
-
-
 def test_an_approval_has_this_layout() -> None:
     requester, decision = Requester("n", "h", "d", "e", ("c",)), Decision("e", "d", "r")
     approval = Approval("read", {"q": "1"}, requester, (Factor("f", ("read",), ("g",), 2),), 3, (decision,), decision)

@@ -6,7 +6,7 @@ import pytest
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from msgspec import msgpack, structs
 
-from conclave.core.request.approvals import history, holding, records
+from conclave.core.request.approvals import holding, records
 from conclave.core.request.approvals.records import BODY_BYTES_MAX, find_request
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.request_audit import DeferredAudit
@@ -143,15 +143,6 @@ def test_a_token_whose_parent_is_gone_counts_for_itself(team):
     record = find_request(team.fake.view(), held(team.alice.read(SECRET)).accessor).token
 
     assert holding._counted_as(team.fake.view(), structs.replace(record, parent="gone")) == record.name
-
-
-def test_nothing_is_tracked_while_an_older_node_could_lead(team, monkeypatch):
-    monkeypatch.setattr(team.fake.replica, "cluster_version", lambda: 6)
-
-    info = held(team.alice.write(SECRET, {"data": {}}))
-
-    assert find_request(team.fake.view(), info.accessor).approval.revision is None
-    assert list(history.accessors(team.fake.view())) == []
 
 
 # -- the release --

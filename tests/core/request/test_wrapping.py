@@ -8,7 +8,6 @@ from msgspec import Raw, structs
 from conclave.core.context.attempts import Attempt
 from conclave.core.context.permissions import find_token
 from conclave.core.context.request_context import RequestContext
-from conclave.core.node.writes import OLDER_LEADER
 from conclave.core.request import wrapping
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.wrapping import NOTHING_GIVEN
@@ -152,16 +151,6 @@ async def test_a_wrapped_response_of_a_node_is_not_lost_with_its_leader() -> Non
         leader.replica.lead()
 
         wrap_info_of(await future)
-
-
-@on_loop
-async def test_an_older_leader_is_not_asked_to_wrap_what_a_node_tells_of_itself() -> None:
-    async with started_vault() as leader, started_standby(leader) as standby:
-        leader.replica.protocol = 0
-
-        outcome = await standby.ask(Operation.READ, "sys/host-info", token=leader.root, wrap_ttl_seconds=60)
-
-        assert rejection(outcome) == f"Unavailable: {OLDER_LEADER}"
 
 
 @pytest.mark.parametrize("path", ["secret/config", "team/kv/config", "sys/loggers", "sys/internal/ui/mounts"])

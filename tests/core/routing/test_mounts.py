@@ -457,17 +457,6 @@ def test_settings_of_vault_are_read_back(table: str, kind: str) -> None:
         assert vault.data(f"sys/{table}/tuned/tune").items() >= STORED.items()
 
 
-@pytest.mark.parametrize(
-    "fields",
-    [{"type": "openldap"}, {"type": "generic", "options": {"version": "2"}}],
-)
-def test_mounts_that_older_members_would_misread_wait_for_them(fields: dict[str, Any]) -> None:
-    with client() as vault:
-        vault.add_member(protocol=3)
-
-        assert rejection(vault.write("sys/mounts/m", fields)).startswith("Unavailable")
-
-
 def test_the_key_for_identity_tokens_must_exist() -> None:
     with client() as vault:
         fields = {"identity_token_key": "k"}

@@ -391,14 +391,6 @@ async def test_the_next_leader_finishes_a_deletion(steps: int) -> None:
         assert pair.outside.accounts == {}
 
 
-@on_loop
-async def test_the_first_namespace_waits_for_the_upgrade_of_all_nodes() -> None:
-    async with nodes() as pair:
-        pair.standby.replica.protocol = 0
-
-        assert "upgraded" in rejection(await pair.leader.write("sys/namespaces/team"))
-
-
 @pytest.mark.parametrize("fields", [{"seal": 'seal "shamir" { shares = 1 threshold = 1 }'}, {"pgp_keys": ["a"]}])
 def test_a_patch_cannot_give_a_namespace_a_seal(teams: Teams, fields: dict[str, Any]) -> None:
     assert "when a namespace is created" in rejection(teams.vault.patch("sys/namespaces/team", fields))

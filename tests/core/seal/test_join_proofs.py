@@ -109,15 +109,6 @@ def test_a_challenge_is_a_hash_by_the_root_key_that_is_encrypted_twice():
     )
 
 
-def test_the_join_key_alone_makes_a_proof_only_while_older_programs_may_join():
-    older = join_proofs.JoinKeys(KEY.join_key, b"r" * 32, None)
-
-    proof = join_proofs.prove(join_proofs.expected_response(KEY.join_key, "Node", 0), CLAIMS)
-
-    assert proof == proof_at(0, older)
-    assert [join_proofs.is_proof(each, "Node", proof, CLAIMS, now_seconds=0) for each in (older, KEY)] == [True, False]
-
-
 def test_a_challenge_for_another_public_key_does_not_open():
     other = join_proofs.JoinKeys(KEY.join_key, ROOT_KEY, unseal_public_key_of(key_from(0)))
 

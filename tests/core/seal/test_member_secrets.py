@@ -3,7 +3,7 @@
 import pytest
 
 from conclave.core.seal.keys import Keys
-from conclave.core.seal.member_secrets import read_secret, store_secret, was_exposed, wrap_secrets, wraps_secrets
+from conclave.core.seal.member_secrets import read_secret, store_secret, was_exposed, wrap_secrets
 from conclave.core.state.local_records import AUTHORITY_KEY, JOIN_KEY, ROOT_KEYS
 from conclave.core.state.view import AREA_CLUSTER
 from tests.support.bare_state import store_keyring
@@ -60,25 +60,6 @@ def test_the_root_key_of_the_state_wraps_a_secret_even_if_the_node_lags(view, ke
     store_secret(view, keys, JOIN_KEY, b"secret")
 
     assert read_secret(view, keys, JOIN_KEY) == opened(records, JOIN_KEY, NEW_KEY, is_exposed=False) == b"secret"
-
-
-@pytest.mark.parametrize("name", [JOIN_KEY, AUTHORITY_KEY])
-def test_secrets_stay_readable_for_an_older_release_until_one_is_wrapped(view, keys, records, name):
-    records.put(name, b"\xc1wrappe, by chance")
-
-    store_secret(view, keys, ROOT_KEYS, b"secret")
-
-    assert (records.get(ROOT_KEYS), was_exposed(view, ROOT_KEYS)) == (b"secret", True)
-    assert read_secret(view, keys, name) == records.get(name)
-
-
-@pytest.mark.parametrize(("wrapped", "plain"), [(JOIN_KEY, AUTHORITY_KEY), (AUTHORITY_KEY, JOIN_KEY)])
-def test_one_unwrapped_record_does_not_turn_wrapping_off(view, keys, records, wrapped, plain):
-    store_secret(view, keys, wrapped, b"secret")
-
-    records.put(plain, b"secret")
-
-    assert wraps_secrets(view)
 
 
 def test_the_secrets_of_an_older_release_are_wrapped_as_exposed(view, keys, records):

@@ -1,35 +1,35 @@
 """The stored response to the last share of a rekeying."""
 
+import contextlib
 import hmac
+from unittest.mock import patch
 
 import pytest
 from msgspec import msgpack
 
-from conclave.cluster.features import PROTOCOL, Feature
+from conclave.core.seal import rekey_results
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.member_secrets import read_secret, store_secret
 from conclave.core.seal.rekey_results import carry_result, forget_result, store_result, stored_result
 from conclave.core.state.local_records import JOIN_KEY, REKEY_RESULT
 from conclave.core.state.view import AREA_CLUSTER
 from tests.support.bare_state import NOW_NS
-from tests.support.fakes import data_of, on_loop, started_standby, started_vault
+from tests.support.fakes import data_of, on_loop, started_vault
 from tests.support.forgeries.members import store_as_older_release
 from tests.support.keyrings import key_from, near_misses, unwrapped
 
 
-@pytest.mark.parametrize(("protocol", "is_readable"), [(PROTOCOL, False), (Feature.REPLICATION.version - 1, True)])
 @on_loop
-async def test_the_keyring_opens_the_new_shares_only_beside_an_older_member(protocol, is_readable):
-    async with started_vault() as fake, started_standby(fake) as standby:
+async def test_the_keyring_does_not_open_the_new_shares_in_the_data_of_an_older_release():
+    async with started_vault() as fake:
         assert fake.made is not None
-        standby.replica.protocol = protocol
         await store_as_older_release(fake)
         nonce = data_of(await fake.write("sys/rekey/init", {"secret_shares": 1, "secret_threshold": 1}))["nonce"]
         entered = {"key": fake.made.shares_hex[0], "nonce": nonce}
 
         (share,) = data_of(await fake.write("sys/rekey/update", entered))["keys"]
 
-        assert (share.encode() in (fake.view().area(AREA_CLUSTER).get(REKEY_RESULT) or b"")) == is_readable
+        assert share.encode() not in fake.view().area(AREA_CLUSTER).get(REKEY_RESULT)
         assert data_of(await fake.write("sys/rekey/update", entered))["keys"] == [share]
 
 
@@ -39,7 +39,8 @@ END_NS = NOW_NS + 600 * 10**9
 
 def keep(view, keys, *, is_wrapped=True):
     store_secret(view, keys, JOIN_KEY, key_from(1))
-    store_result(view, keys, "Nonce", SHARE, RESPONSE, is_wrapped=is_wrapped)
+    with contextlib.nullcontext() if is_wrapped else patch.object(rekey_results, "wrap", lambda _, __, text: text):
+        store_result(view, keys, "Nonce", SHARE, RESPONSE)  # Release 0.2.0 stored the response unwrapped.
 
 
 def fields_of(view, keys):
@@ -64,12 +65,6 @@ def test_the_record_has_a_golden_proof_and_a_response_that_the_share_wraps(view,
     assert proof.hex() == "37de095e1cf50633be91731406c5086d329c0cbd2ca086a435b80b3bc1c65eac"
     assert unwrapped(hmac.digest(SHARE, purpose, "sha256"), purpose, response) == b'{"keys":["new"]}'
     assert rest == [END_NS, b""]
-
-
-def test_an_older_member_gets_a_plain_response(view, keys):
-    keep(view, keys, is_wrapped=False)
-
-    assert fields_of(view, keys)[1] == b'{"keys":["new"]}'
 
 
 @pytest.mark.parametrize("is_carried", [False, True])
@@ -120,7 +115,7 @@ def test_a_carried_response_outlasts_new_unseal_keys(view, keys):
 
 
 def test_a_state_without_a_join_key_keeps_a_response_too(view, keys):
-    store_result(view, keys, "Nonce", SHARE, RESPONSE, is_wrapped=True)
+    store_result(view, keys, "Nonce", SHARE, RESPONSE)
 
     carry_result(view, keys)
 

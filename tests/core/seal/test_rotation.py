@@ -2,7 +2,6 @@
 
 import pytest
 
-from conclave.cluster.features import Feature
 from conclave.core.events.emitting import Event, opened
 from conclave.core.seal.batch_keys import accepted_until_ns, start_bounds, term_min
 from conclave.core.seal.join_proofs import join_key
@@ -109,12 +108,6 @@ def test_an_epoch_is_dated_by_the_later_clock_unless_a_rival_may_make_backups(vi
     assert (epoch.install_time_ns, epoch.date_ns, epoch.wall_ns) == (NOW_NS, date_ns, NOW_NS - ahead_ns)
 
 
-def test_epochs_wait_until_every_member_knows_them():
-    depths = [Depth.epoch_at(Feature.KEY_EPOCHS.version + each) for each in (-1, 0, 1)]
-
-    assert depths == [Depth.TERM, Depth.EPOCH, Depth.EPOCH]
-
-
 def test_a_rotation_is_an_event(view, keys):
     view.transaction.put(RECORDING_KEY, b"on")
 
@@ -185,7 +178,7 @@ def test_a_new_leader_continues_the_higher_count_of_the_active_key(view, keys, w
 def test_the_step_also_stores_a_missing_public_key_and_deletes_an_expired_response(view, keys):
     keys.public_key = public_key_for(UNSEAL_KEY)
     store_secret(view, keys, JOIN_KEY, join_key(UNSEAL_KEY))
-    store_result(view, keys, "nonce", b"share", {}, is_wrapped=True)
+    store_result(view, keys, "nonce", b"share", {})
 
     view.now_ns += 600 * SECOND
 

@@ -5,7 +5,6 @@ from random import Random
 import pytest
 
 from conclave.core.policy.store import PolicyStore, StoredPolicy
-from conclave.core.state.view import AREA_POLICIES
 from conclave.storage.barrier.sorted_names import LargeListing
 from tests.clients import client
 
@@ -15,7 +14,7 @@ LIST = "sys/policies/acl"
 def store(vault, names):
     view = vault.fake.view()
     for name in names:
-        PolicyStore(view.area(AREA_POLICIES)).put(StoredPolicy(name, "", 1, 1))
+        PolicyStore.of(view).put(StoredPolicy(name, "", 1, 1))
     vault.commit(view)
 
 

@@ -1,20 +1,20 @@
 """Indexed, direct and bucketed tokens in one cluster, as after two upgrades; and what a new token costs."""
 
 from collections import Counter
+from contextlib import nullcontext
 from unittest.mock import patch
 
 import pytest
 
-from conclave.cluster.features import PROTOCOL
 from conclave.core.state.token_buckets import bucket_at
 from conclave.core.state.view import AREA_LEASES, AREA_TOKENS
 from conclave.core.tokens.store import name_of
 from conclave.sdk.errors import NotFound
 from conclave.storage.state.overlay import Overlay
 from tests.clients import DEAD_TOKEN, auth_of, client, rejection
-from tests.support.fakes import FakeReplica, data_of
+from tests.support.fakes import data_of
+from tests.support.old_layouts import TOKEN_FORMS, derived_lease_ids, tokens_in_form
 
-VERSIONS = (0, 3, PROTOCOL)
 LOGINS = "auth/approle/login/"
 
 
@@ -42,8 +42,8 @@ def look_up(vault, auth):
 
 def in_each_form(vault, create):
     auths = []
-    for version in VERSIONS:
-        with patch.object(FakeReplica, "cluster_version", return_value=version):
+    for form in TOKEN_FORMS:
+        with tokens_in_form(form):
             auths.append(create(vault))
     return auths
 
@@ -65,7 +65,7 @@ def assert_nothing_is_left(vault):
     assert len(vault.keys("auth/token/accessors")) == 1
 
 
-def test_the_cluster_version_decides_the_form(vault):
+def test_each_form_has_its_own_records(vault):
     indexed, direct, bucketed = in_each_form(vault, log_in)
 
     names = vault.fake.view().area(AREA_TOKENS).list()
@@ -211,8 +211,8 @@ def test_the_storage_keys_of_bucketed_records_never_change(vault):
         assert directory.key_of(name) == of_bucket[:18] + of_name[18:]
 
 
-def chosen_with_lease(vault, version=PROTOCOL, **fields):
-    with patch.object(FakeReplica, "cluster_version", return_value=version):
+def chosen_with_lease(vault, is_old=False, **fields):
+    with derived_lease_ids() if is_old else nullcontext():
         auth = vault.new_token(id="my-chosen-token", **fields)
     (name,) = vault.keys("sys/leases/lookup/auth/token/create")
     return auth, f"auth/token/create/{name}"
@@ -231,16 +231,16 @@ def test_the_lease_id_of_a_chosen_token_does_not_follow_from_the_token(vault, fi
     assert data_of(look_up(vault, auth))
 
 
-def test_a_chosen_token_has_the_lease_id_that_a_member_of_protocol_3_derives(vault):
-    auth, lease_id = chosen_with_lease(vault, 3, ttl="1h")
+def test_the_lease_id_of_an_old_chosen_token_is_derived_from_it(vault):
+    auth, lease_id = chosen_with_lease(vault, is_old=True, ttl="1h")
 
     assert lease_id.endswith(name_of(auth.client_token))
 
 
-@pytest.mark.parametrize("version", [3, 5])
+@pytest.mark.parametrize("is_old", [True, False])
 @pytest.mark.parametrize("end", ["revoke/{}", "revoke-prefix/auth/token/create", "expiry"])
-def test_a_chosen_token_is_renewed_and_ends_with_its_lease(vault, version, end):
-    auth, lease_id = chosen_with_lease(vault, version, ttl="1h", policies=["parent"])
+def test_a_chosen_token_is_renewed_and_ends_with_its_lease(vault, is_old, end):
+    auth, lease_id = chosen_with_lease(vault, is_old, ttl="1h", policies=["parent"])
     as_token(vault, auth, "renew-self", {"increment": "2h"})
     assert data_of(vault.write("sys/leases/lookup", {"lease_id": lease_id}))["ttl"] > 3600
 

@@ -3,6 +3,7 @@
 import re
 from hashlib import blake2b
 
+import msgspec
 import pytest
 from msgspec import msgpack, structs
 
@@ -28,14 +29,14 @@ from conclave.core.tokens.store import (
     name_of,
     with_default,
 )
-from conclave.sdk.engine import Feature, TokenView
+from conclave.sdk.engine import TokenView
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.barrier.cipher import Barrier
 from tests.support.bare_views import SECOND, at, bare_view, below, pause
 from tests.support.fakes import START_NS
+from tests.support.old_layouts import BUCKETED, DIRECT, INDEXED, TOKEN_FORMS, tokens_in_form
 from tests.support.source_tokens import KEYS, batch_form, jwt_form, long_form, message, text_of
 
-FORMS = INDEXED, DIRECT, BUCKETED = 0, Feature.DIRECT_TOKENS.version, Feature.BUCKETED_TOKENS.version
 """The first cluster version with each form of token."""
 
 
@@ -50,13 +51,14 @@ def tokens(view):
     return Tokens(view)
 
 
-def make(tokens, **more):
-    return tokens.create(**{"policies": ["default"], "path": "auth/token/create"} | more)
+def make(tokens, form=INDEXED, **more):
+    with tokens_in_form(form):
+        return tokens.create(**{"policies": ["default"], "path": "auth/token/create"} | more)
 
 
-@pytest.mark.parametrize("cluster_version", FORMS)
-def test_a_token_is_found_by_its_text_and_by_its_accessor(tokens: Tokens, cluster_version: int) -> None:
-    text, record = make(tokens, cluster_version=cluster_version)
+@pytest.mark.parametrize("form", TOKEN_FORMS)
+def test_a_token_is_found_by_its_text_and_by_its_accessor(tokens: Tokens, form: str) -> None:
+    text, record = make(tokens, form=form)
 
     assert text.startswith(SERVICE_PREFIX)
     assert tokens.lookup(text) == record
@@ -207,18 +209,18 @@ def test_an_indexed_token_that_starts_like_a_direct_one_is_found(tokens: Tokens,
     assert tokens.find_unchecked(text) == record
 
 
-@pytest.mark.parametrize(("cluster_version", "indexes"), [(INDEXED, {"accessor/"}), (DIRECT, set()), (BUCKETED, set())])
-def test_only_an_upgraded_cluster_needs_no_index_of_accessors(
-    tokens: Tokens, view: StateView, cluster_version: int, indexes: set[str]
+@pytest.mark.parametrize(("form", "indexes"), [(INDEXED, {"accessor/"}), (DIRECT, set()), (BUCKETED, set())])
+def test_only_an_indexed_token_needs_an_index_of_accessors(
+    tokens: Tokens, view: StateView, form: str, indexes: set[str]
 ) -> None:
-    _, record = make(tokens, cluster_version=cluster_version)
+    _, record = make(tokens, form=form)
 
     assert set(view.area(AREA_TOKENS).list()) == {record.name, *indexes}
 
 
-@pytest.mark.parametrize("cluster_version", FORMS)
-def test_token_accessor_and_lease_id_do_not_replace_each_other(tokens: Tokens, cluster_version: int) -> None:
-    text, record = make(tokens, ttl_seconds=60, cluster_version=cluster_version)
+@pytest.mark.parametrize("form", TOKEN_FORMS)
+def test_token_accessor_and_lease_id_do_not_replace_each_other(tokens: Tokens, form: str) -> None:
+    text, record = make(tokens, ttl_seconds=60, form=form)
 
     assert re.fullmatch("[0-9A-Za-z]{24}", record.accessor)
     assert re.fullmatch("auth/token/create/h[0-9a-f]{64}", record.lease_id)
@@ -228,12 +230,10 @@ def test_token_accessor_and_lease_id_do_not_replace_each_other(tokens: Tokens, c
     assert tokens.lookup_accessor(record.lease_id[-64:]) is None
 
 
-@pytest.mark.parametrize("cluster_version", [DIRECT, BUCKETED])
-def test_the_accessor_of_a_released_direct_token_is_gone_at_once(
-    tokens: Tokens, view: StateView, cluster_version: int
-) -> None:
-    _, parent = make(tokens, cluster_version=cluster_version)
-    _, child = make(tokens, parent=parent.name, cluster_version=cluster_version)
+@pytest.mark.parametrize("form", [DIRECT, BUCKETED])
+def test_the_accessor_of_a_released_direct_token_is_gone_at_once(tokens: Tokens, view: StateView, form: str) -> None:
+    _, parent = make(tokens, form=form)
+    _, child = make(tokens, parent=parent.name, form=form)
 
     tokens.release(parent)
 
@@ -248,10 +248,10 @@ def test_the_accessor_of_a_released_direct_token_is_gone_at_once(
 
 
 @pytest.mark.parametrize(
-    ("version", "prefix", "count"), [(DIRECT - 1, "hvs.", 24), (DIRECT, "hvs.A", 23), (BUCKETED, "hvs.B", 22)]
+    ("form", "prefix", "count"), [(INDEXED, "hvs.", 24), (DIRECT, "hvs.A", 23), (BUCKETED, "hvs.B", 22)]
 )
-def test_a_token_has_at_least_130_random_bits(tokens, version, prefix, count):
-    texts = [make(tokens, cluster_version=version)[0] for _ in range(12)]
+def test_a_token_has_at_least_130_random_bits(tokens, form, prefix, count):
+    texts = [make(tokens, form=form)[0] for _ in range(12)]
 
     columns = {column for column in zip(*texts, strict=True) if len(set(column)) > 6}
 
@@ -260,18 +260,18 @@ def test_a_token_has_at_least_130_random_bits(tokens, version, prefix, count):
     assert len({each for column in columns for each in column}) > 55
 
 
-@pytest.mark.parametrize("version", FORMS)
-def test_no_record_reveals_a_part_of_its_token(tokens, view, version):
-    text, record = make(tokens, cluster_version=version, ttl_seconds=60)
+@pytest.mark.parametrize("form", TOKEN_FORMS)
+def test_no_record_reveals_a_part_of_its_token(tokens, view, form):
+    text, record = make(tokens, form=form, ttl_seconds=60)
 
     assert text[8:16].encode() not in view.area(AREA_TOKENS).get(record.name)
     assert record.accessor[:8] not in record.lease_id
     assert tokens.lookup(record.name) is None
 
 
-@pytest.mark.parametrize("version", FORMS)
-def test_each_character_of_a_token_counts(tokens, version):
-    text, _ = make(tokens, cluster_version=version)
+@pytest.mark.parametrize("form", TOKEN_FORMS)
+def test_each_character_of_a_token_counts(tokens, form):
+    text, _ = make(tokens, form=form)
     others = [text[:place] + "_" + text[place + 1 :] for place in range(len(text) + 1)]
 
     assert not any(map(tokens.lookup, [*others, text[:-1], text[:5] + text[5:-1].swapcase() + text[-1]]))
@@ -291,7 +291,7 @@ def test_an_empty_text_is_no_token_even_with_a_record(tokens):
 
 @pytest.mark.parametrize(("length", "is_found"), [(65, True), (16_384, True), (16_385, False)])
 def test_the_length_of_a_token_is_limited(tokens, length, is_found):
-    text, _ = make(tokens, text="x" * length, cluster_version=BUCKETED)
+    text, _ = make(tokens, text="x" * length, form=BUCKETED)
 
     assert (len(text), bool(tokens.lookup(text))) == (length, is_found)
 
@@ -327,21 +327,20 @@ def test_the_directory_of_a_cubbyhole_never_changes():
 
 
 def test_the_lease_id_of_a_direct_token_never_changes(view):
-    _, record = make(Tokens(below(view)), cluster_version=DIRECT, path="p")
+    _, record = make(Tokens(below(view)), form=DIRECT, path="p")
 
     assert record.lease_id == f"p/h{hashed(record.accessor, b'conclave-lease')}.team01"
 
 
-def test_a_chosen_token_gets_a_random_lease_id_once_all_members_read_it(view):
-    tokens, version = Tokens(below(view)), Feature.IMPORT.version
+def test_a_chosen_token_gets_a_random_lease_id(view):
+    tokens = Tokens(below(view))
 
-    _, old = make(tokens, text="old", path="p", cluster_version=version - 1)
-    _, new = make(tokens, text="new", path="p", cluster_version=version)
+    _, new = make(tokens, text="new", path="p")
 
-    assert old.lease_id == f"p/h{old.name}"
+    assert msgspec.structs.replace(new, stored_lease_id="").lease_id == f"p/h{new.name}"
     assert re.fullmatch(r"p/h[0-9a-f]{64}\.team01", new.lease_id)
     assert new.name not in new.lease_id
-    assert make(tokens, cluster_version=version)[1].stored_lease_id == ""
+    assert make(tokens)[1].stored_lease_id == ""
 
 
 @pytest.mark.parametrize(
@@ -485,11 +484,11 @@ def test_a_new_token_with_the_text_of_a_revoked_one_revives_no_children(tokens, 
     assert_revoked(tokens, child)
 
 
-@pytest.mark.parametrize("version", FORMS)
+@pytest.mark.parametrize("form", TOKEN_FORMS)
 @pytest.mark.parametrize("end", ["remove", "release"])
-def test_a_token_without_children_leaves_no_record(tokens, view, version, end):
-    _, parent = make(tokens, cluster_version=DIRECT)
-    _, child = make(tokens, parent=parent.name, cluster_version=version)
+def test_a_token_without_children_leaves_no_record(tokens, view, form, end):
+    _, parent = make(tokens, form=DIRECT)
+    _, child = make(tokens, parent=parent.name, form=form)
 
     getattr(tokens, end)(child)
     getattr(tokens, end)(parent)
@@ -544,11 +543,11 @@ def test_a_revoked_prefix_ends_the_earlier_tokens_below_it_and_their_children(to
 # -- namespaces --
 
 
-@pytest.mark.parametrize("version", FORMS)
-def test_a_service_token_is_found_only_in_its_namespace(tokens, view, version):
+@pytest.mark.parametrize("form", TOKEN_FORMS)
+def test_a_service_token_is_found_only_in_its_namespace(tokens, view, form):
     team, other = Tokens(below(view)), Tokens(below(view, "team02"))
 
-    text, record = make(team, cluster_version=version)
+    text, record = make(team, form=form)
 
     assert {each[-7:] for each in (text, record.name, record.accessor, record.lease_id)} == {".team01"}
     assert team.lookup(text) == team.lookup_accessor(record.accessor) == record

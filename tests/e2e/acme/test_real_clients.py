@@ -1,4 +1,4 @@
-"""certbot, dehydrated, lego and Caddy get and renew certificates over HTTPS, with bindings. Run by `make test-acme`."""
+"""certbot, dehydrated, lego and Caddy get and renew certificates over HTTPS, with bindings. Run by `make suite NAME=acme`."""
 
 import json
 import socket

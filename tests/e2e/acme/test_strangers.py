@@ -91,20 +91,6 @@ def test_a_displaced_account_leaves_nothing(ca: Authority, acme: Acme) -> None:
     assert (stored(ca), usage(ca)) == (["config", "usage/"], {})
 
 
-def test_a_client_of_an_earlier_release_keeps_its_account_and_renews(ca: Authority) -> None:
-    ca.vault.add_member(protocol=6)
-    earlier = ca.account()
-    earlier.obtain(NAME)
-    assert ca.account().order("a.acme.test", "b.acme.test", "c.acme.test").status == 201
-    assert (earlier.order(NAME).status, "unproven/" in stored(ca)) == (429, False)
-    del ca.vault.fake.replica.network["older"]
-    for _ in range(3):
-        ca.account()
-
-    assert earlier.obtain(NAME)
-    assert usage(ca) == {"unbound": Usage(2, 3, 4), "proven": Usage(1, 0, 1)}
-
-
 def test_without_room_among_the_proven_a_client_still_gets_its_certificate(
     ca: Authority, acme: Acme, monkeypatch: pytest.MonkeyPatch
 ) -> None:

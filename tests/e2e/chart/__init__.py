@@ -1,1 +1,1 @@
-"""The Helm chart and the image: `make test-chart`."""
+"""The Helm chart and the image: `make suite NAME=chart`."""

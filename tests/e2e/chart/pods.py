@@ -32,7 +32,9 @@ def run(*command: str) -> str:
 
 
 def make_bridge() -> None:
-    assert not run("ip", "-brief", "link", "show", "up"), "this needs a new network namespace: use `make test-chart`"
+    assert not run("ip", "-brief", "link", "show", "up"), (
+        "this needs a new network namespace: use `make suite NAME=chart`"
+    )
     bridge = "ip link add pods address 02:00:00:00:00:01 up type bridge"
     run("sh", "-ec", f"{_ROUTE_LOOPBACK} {bridge}; ip address add {GATEWAY}/24 dev pods scope global")
 

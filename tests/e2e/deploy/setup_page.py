@@ -1,4 +1,4 @@
-"""Machines with a real systemd, and an operator who follows docs/tutorials/setup.md on them: `make test-setup`.
+"""Machines with a real systemd, and an operator who follows docs/tutorials/setup.md on them: `make suite NAME=setup`.
 
 The script `setup` installs Conclave into an image, without the extra `s3`. It runs the tests in a network namespace whose
 only interface is loopback, with the page's addresses. The containers share it. Only placeholders and the bucket's name

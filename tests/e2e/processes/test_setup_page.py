@@ -11,7 +11,7 @@ Only this is replaced on the page:
 | `deploy/install` | the package that is being tested; test_packages.py installs a real one |
 | `useradd`, `chown`, `scp`, `systemctl` | scripts that do for such a directory what these do for a machine |
 
-`make test-setup` follows the page on three containers with a real systemd.
+`make suite NAME=setup` follows the page on three containers with a real systemd.
 """
 
 import contextlib

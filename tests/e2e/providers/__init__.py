@@ -1,1 +1,1 @@
-"""Engines and auth methods of clouds and other providers, beside the real Vault. `make test-providers` runs these."""
+"""Engines and auth methods of clouds and other providers, beside the real Vault. `make suite NAME=providers` runs these."""

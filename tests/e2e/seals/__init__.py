@@ -1,1 +1,1 @@
-"""Automatic unseal: key services on loopback, and drills with real processes (`make seals`)."""
+"""Automatic unseal: key services on loopback, and drills with real processes (`make fault NAME=seals`)."""

@@ -1,4 +1,4 @@
-"""`make seals`: one cluster of three for each type of seal, side by side, with migrations, outages and kills."""
+"""`make fault NAME=seals`: one cluster of three for each type of seal, side by side, with migrations, outages and kills."""
 
 import argparse
 import random

@@ -1,4 +1,4 @@
-"""Real processes with automatic seals: a short version of `make seals`, joining, and the command lines."""
+"""Real processes with automatic seals: a short version of `make fault NAME=seals`, joining, and the command lines."""
 
 import json
 import subprocess

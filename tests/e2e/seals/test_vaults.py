@@ -10,7 +10,6 @@ import pytest
 from msgspec import structs
 
 from conclave.api.restrictions import REKEY_PREFIX, Restrictions, Rules
-from conclave.cluster.features import PROTOCOL
 from conclave.config.seals import StaticSeal
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk import seals as service_module
@@ -22,7 +21,7 @@ from conclave.system.lifecycle import UnsafeOptions
 from conclave.system.seals.choice import Seals
 from conclave.system.seals.static import StaticKey
 from conclave.system.unseal import retrying
-from conclave.system.unseal.migration import MIGRATING, NOT_UPGRADED
+from conclave.system.unseal.migration import MIGRATING
 from conclave.system.unseal.recovery_keys import NO_RECOVERY_KEYS, WRONG_RECOVERY_KEY
 from conclave.system.unseal.root_key_rotation import CHANGING
 from conclave.system.unseal.unsealer import MIGRATION_PENDING, NO_MIGRATION
@@ -368,7 +367,7 @@ async def test_key_shares_open_nothing_that_is_written_after_their_migration() -
 
 
 @on_real_loop
-async def test_a_migration_waits_for_the_new_service_and_for_older_members() -> None:
+async def test_a_migration_waits_for_the_new_service() -> None:
     key = Key("a")
     key.is_down = True
     async with founded(None) as old, restarted(old, key) as new:
@@ -376,9 +375,7 @@ async def test_a_migration_waits_for_the_new_service_and_for_older_members() -> 
         assert "cannot check or change its seal" in await warning_of(new)
         assert MIGRATING in rejection(await new.write("sys/rotate/root"))
         async with started_standby(new) as standby:
-            standby.replica.protocol, key.is_down = 0, False
-            await until(lambda: new.lifecycle.seal_manager.housekeeping.fault == NOT_UPGRADED)
-            standby.replica.protocol = PROTOCOL
+            key.is_down = False
 
             assert await opens(new)
             assert await value(standby) == "kept"  # with its old configuration

@@ -1,1 +1,1 @@
-"""The soak (`make soak`), and tests of the resources of real nodes. Start with `__main__.py`."""
+"""The soak (`make fault NAME=soak`), and tests of the resources of real nodes. Start with `__main__.py`."""

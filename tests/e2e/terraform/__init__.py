@@ -1,1 +1,1 @@
-"""Terraform with its Vault provider, against Vault and Conclave: `make test-terraform`."""
+"""Terraform with its Vault provider, against Vault and Conclave: `make suite NAME=terraform`."""

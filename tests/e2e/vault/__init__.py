@@ -1,1 +1,1 @@
-"""The real Vault as a client of Conclave, and as a server for our client: `make test-vault`."""
+"""The real Vault as a client of Conclave, and as a server for our client: `make suite NAME=vault`."""

@@ -199,16 +199,12 @@ def test_the_wait_for_a_primary_outlasts_an_election(details, expected):
 def test_a_certificate_is_the_login_unless_there_is_a_user_with_a_password(url, is_login):
     address = address_of(settings(url, tls_certificate_key=HOLDER.pem + HOLDER.key_pem))
 
-    assert (address.options.get("authmechanism") == "MONGODB-X509") == is_login != address.is_new_form
+    assert (address.options.get("authmechanism") == "MONGODB-X509") == is_login
 
 
-def test_options_of_other_tools_are_accepted_once_all_nodes_do(world):
+def test_options_of_other_tools_are_accepted(world):
     url = f"mongodb://{world.server.place}/?authenticationDatabase=admin&sslVerifyCertificate=false"
     assert is_done(world.configure(connection_url=url))
-
-    world.vault.fake.replica.cluster_version = lambda: 5
-
-    assert "upgraded" in rejection(world.configure(connection_url=url))
 
 
 def test_requests_that_are_cancelled_while_they_wait_for_a_primary_do_not_block_a_revocation():

@@ -486,15 +486,6 @@ def test_a_connection_is_read_with_vaults_fields(world: World) -> None:
     assert world.vault.data("database/config/db").items() >= (fields | empty).items()
 
 
-@pytest.mark.parametrize("fields", [{"tls_ca": AUTHORITY.pem}, {"connection_url": "host=127.0.0.1 sslsni=0"}])
-def test_what_an_older_leader_would_misread_waits_for_the_upgrade(world: World, fields: dict[str, str]) -> None:
-    world.vault.fake.replica.cluster_version = lambda: 3  # type: ignore[method-assign]  # of this fake only
-
-    assert "upgraded" in rejection(world.configure(**{"connection_url": "host=127.0.0.1"} | fields))
-    assert is_done(world.configure())
-    assert is_done(world.revoke(world.credentials()[1]))
-
-
 def test_a_password_in_the_address_cannot_be_rotated(world: World) -> None:
     world.configure(connection_url=world.server.url("keeper", "keeper-0"))
 

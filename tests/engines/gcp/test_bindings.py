@@ -8,7 +8,7 @@ import pytest
 from conclave.engines.gcp.bindings import read_bindings
 from conclave.engines.gcp.resources import read_resource
 from conclave.sdk import InvalidRequest
-from tests.clients import is_done, rejection
+from tests.clients import is_done
 from tests.engines.gcp.world import BACKUP, KEYS, SHOP, STATIC, bindings
 
 TEXT = 'resource "projects/shop" {\n  roles = ["roles/b", "projects/shop/roles/a"]\n}\n'
@@ -140,17 +140,3 @@ def test_a_relative_name_finds_its_only_service(name, service, path):
     resource = read_resource(name)
 
     assert (resource.service, "/".join(resource.path)) == (service, path.format(name))
-
-
-def test_a_name_that_older_nodes_cannot_read_waits_for_the_upgrade(world, monkeypatch):
-    pool = "locations/global/workforcePools/p"
-    world.google.policies[pool] = {"etag": "0"}
-    relative, full = ({"bindings": bindings("roles/a", resource=each + pool)} for each in ("", "//iam.googleapis.com/"))
-    with monkeypatch.context() as patch:
-        patch.setattr(world.vault.fake.replica, "cluster_version", lambda: 5)
-        world.create("static-account/a", STATIC | KEYS)
-        world.create("static-account/a", full)
-
-        assert "kind of resource name" in rejection(world.vault.write("gcp/static-account/a", relative))
-
-    world.create("static-account/a", relative)

@@ -2,23 +2,22 @@
 
 import asyncio
 from collections.abc import Iterator
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
 
-from conclave.cluster.features import PROTOCOL
 from conclave.core.identity.entities import Identities
 from conclave.core.login.issue import entity_of
 from conclave.core.state.view import AREA_IDENTITY, StateView
 from conclave.engines.identity.members import SUPERSEDED
 from conclave.sdk.engine import Login, TokenParameters
-from conclave.sdk.errors import Unavailable
 from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.fakes import data_of
+from tests.support.old_layouts import unindexed_members
 from tests.support.teams import SEAL, started_teams
 
 GROUP = "identity/group/name/g"
-OLD_PROTOCOL = 3
 
 
 @pytest.fixture(autouse=True)
@@ -68,10 +67,6 @@ def log_in(vault: Client, names: str, groups: tuple[str, ...] = ("g",), namespac
         ids.append(entity_of(view, mount["accessor"], login)[0])
         vault.commit(root)
     return sorted(ids)
-
-
-def set_version(vault: Client, version: int) -> None:
-    vault.fake.vault.membership.cluster_version = lambda: version  # type: ignore[method-assign]  # of this fake only
 
 
 def settle(vault: Client) -> None:
@@ -196,11 +191,11 @@ def test_a_deleted_group_gives_no_rights_at_once_and_leaves_no_records(vault: Cl
     assert {"member/", "group_member/"}.isdisjoint(vault.fake.view().area(AREA_IDENTITY).list())
 
 
-@pytest.mark.parametrize("protocol", [OLD_PROTOCOL, PROTOCOL])
-def test_an_external_group_lists_all_members_and_can_be_emptied(vault: Client, protocol: int) -> None:
-    set_version(vault, protocol)
-    external(vault)
-    ids = log_in(vault, "abcdefghijkl")
+@pytest.mark.parametrize("is_old", [True, False])
+def test_an_external_group_lists_all_members_and_can_be_emptied(vault: Client, is_old: bool) -> None:
+    with unindexed_members(vault) if is_old else nullcontext():
+        external(vault)
+        ids = log_in(vault, "abcdefghijkl")
     (left,) = log_in(vault, "l", groups=())
     check_members(vault, [each for each in ids if each != left])
 
@@ -210,14 +205,13 @@ def test_an_external_group_lists_all_members_and_can_be_emptied(vault: Client, p
 
 
 def test_members_from_before_an_upgrade_are_right_at_each_step_of_their_indexing(vault: Client) -> None:
-    set_version(vault, OLD_PROTOCOL)
-    external(vault)
-    external(vault, "gone")
-    members = set(log_in(vault, "abcdefgh", ("g", "gone")))
-    vault.delete("identity/group/name/gone")
-    settle(vault)
+    with unindexed_members(vault):
+        external(vault)
+        external(vault, "gone")
+        members = set(log_in(vault, "abcdefgh", ("g", "gone")))
+        vault.delete("identity/group/name/gone")
+        settle(vault)
     assert not identities(vault.fake.view()).groups.index.is_begun
-    set_version(vault, PROTOCOL)
 
     for leaving, joining in zip("ahc", "xyz", strict=True):
         vault.run(vault.fake.clean_up())
@@ -231,17 +225,26 @@ def test_members_from_before_an_upgrade_are_right_at_each_step_of_their_indexing
     check_members(vault, sorted(members))
 
 
+def test_a_login_before_the_indexing_of_older_members_is_listed(vault: Client) -> None:
+    with unindexed_members(vault):
+        external(vault)
+        earlier = log_in(vault, "ab")
+
+    later = log_in(vault, "c")
+
+    check_members(vault, sorted(earlier + later))
+
+
 def test_a_sealed_namespace_is_indexed_after_it_is_unsealed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("conclave.core.background.member_indexing.PAUSE_SECONDS", 0)
     monkeypatch.setattr("conclave.core.background.member_indexing.VISITED_MAX", 1)
     with started_teams() as teams:
         vault = teams.vault
-        set_version(vault, OLD_PROTOCOL)
-        teams.create("safe", seal=SEAL)
-        external(vault, namespace="safe/")
-        ids = log_in(vault, "abcde", namespace="safe/")
-        vault.write("sys/namespaces/safe/seal")
-        set_version(vault, PROTOCOL)
+        with unindexed_members(vault):
+            teams.create("safe", seal=SEAL)
+            external(vault, namespace="safe/")
+            ids = log_in(vault, "abcde", namespace="safe/")
+            vault.write("sys/namespaces/safe/seal")
         for _ in range(10):
             vault.run(vault.fake.clean_up())
 
@@ -250,15 +253,6 @@ def test_a_sealed_namespace_is_indexed_after_it_is_unsealed(monkeypatch: pytest.
 
         monkeypatch.delattr("conclave.core.identity.member_index.MemberIndex.search")
         assert vault.data(f"safe/{GROUP}")["member_entity_ids"] == ids
-
-
-def test_a_large_internal_group_waits_for_the_upgrade(vault: Client) -> None:
-    set_version(vault, OLD_PROTOCOL)
-    ids = people(vault, 4)
-
-    assert isinstance(vault.write(GROUP, {"member_entity_ids": ids}), Unavailable)
-    vault.write(GROUP, {"policies": ["g"], "member_entity_ids": ids[:3]})
-    check_members(vault, ids[:3])
 
 
 def test_a_merge_moves_a_limited_number_of_memberships(vault: Client, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,7 @@ from conclave.sdk.errors import PermissionDenied
 from tests.clients import auth_of, rejection
 from tests.core.node.test_three_vaults import Member, trio
 from tests.engines.identity.company import ALICE, code_at, request_id
-from tests.support.fakes import data_of, on_loop, started_standby, started_vault
+from tests.support.fakes import data_of, on_loop
 
 
 async def login(member: Member, *codes: str) -> Outcome:
@@ -75,14 +75,3 @@ async def test_a_code_works_once_in_the_cluster_and_a_login_survives_its_leader(
             await cluster.write(before, "sys/mfa/validate", begun | {"mfa_payload": used})
         )
         assert auth_of(await cluster.write(before, "sys/mfa/validate", begun | {"mfa_payload": fresh})).client_token
-
-
-@pytest.mark.parametrize(
-    "path", ["identity/mfa/login-enforcement/all", "identity/oidc/key/k", "identity/oidc/client/c"]
-)
-@on_loop
-async def test_enforcements_and_keys_wait_for_the_end_of_an_upgrade(path: str) -> None:
-    async with started_vault() as leader, started_standby(leader, "n2") as standby:
-        standby.replica.protocol = 0
-
-        assert "upgrade them first" in rejection(await leader.write(path))

@@ -80,15 +80,6 @@ def test_a_mount_without_settings_says_what_is_missing():
         assert "missing issuer" in rejection(vault.write("other/config", {"algorithm": "ES384"}))
 
 
-def test_the_engine_waits_for_the_upgrade_of_all_nodes():
-    with client() as vault:
-        vault.add_member(3)
-
-        outcome = vault.write(f"sys/mounts/{MOUNT}", {"type": "kubernetes-signer"})
-
-        assert rejection(outcome).startswith("Unavailable: the kubernetes-signer engine can be used once every node")
-
-
 def test_a_new_algorithm_applies_to_the_next_key(signer):
     before = signer.published()
 

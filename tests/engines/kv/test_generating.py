@@ -133,12 +133,6 @@ def test_bad_settings_are_rejected(vault, fields, problem):
     assert vault.data(METADATA)["generate"] == SETTINGS["generate"]
 
 
-def test_it_waits_for_the_upgrade(vault):
-    vault.add_member(6)
-
-    assert "once every node" in rejection(vault.write("secret/metadata/b", SETTINGS))
-
-
 def test_a_failed_rotation_is_reported_and_retried(vault, monkeypatch):
     failures, events = [], []
     vault.delete(POLICY)

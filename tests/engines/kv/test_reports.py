@@ -55,9 +55,3 @@ def test_a_time_with_a_zone_is_shown_in_utc(vault):
 def test_a_bad_value_is_rejected_by_name(vault, fields):
     assert next(iter(fields)) in rejection(vault.write(PATH, fields))
     assert upkeep(vault) == SET
-
-
-def test_they_wait_for_the_upgrade(vault):
-    vault.add_member(3)
-
-    assert "once every node" in rejection(vault.write(PATH, {"owner": "dev"}))

@@ -112,15 +112,6 @@ def test_the_largest_secret_is_converted_also_in_several_runs(kind: str, monkeyp
         assert vault.data("sys/mounts/m")["type"] == kind
 
 
-def test_the_upgrade_waits_for_older_members() -> None:
-    with client() as vault:
-        fill(vault)
-        vault.add_member(protocol=3)
-
-        assert rejection(vault.write("sys/mounts/m/tune", VERSIONED)).startswith("Unavailable")
-        assert vault.data("m/a") == SECRETS["a"]
-
-
 @on_loop
 async def test_the_next_leader_continues_the_upgrade() -> None:
     async with nodes() as pair:

@@ -1,4 +1,4 @@
-"""`make pki-roles`: no certificate contains anything that its role forbids.
+"""`make suite NAME=pki-roles`: no certificate contains anything that its role forbids.
 
 `judge.py` examines the certificates for 20,000 random roles and requests. The first 2,000 also go to OpenBao; each difference
 is printed, and must have one of the reasons in `differences.md`.

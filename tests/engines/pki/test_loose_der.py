@@ -10,9 +10,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from conclave.core.node.execution import Execution
 from conclave.formats import pem
-from tests.clients import rejection
 from tests.engines.pki.world import Mount, parsed
 from tests.support import loose_der
 from tests.support.fakes import data_of
@@ -110,14 +108,3 @@ def test_transit_takes_loose_templates_and_chains(pki: Mount) -> None:
 
     assert x509.load_pem_x509_csr(csr.encode()).subject.rfc4514_string() == f"CN={HOST},O=Müller"
     assert stored["certificate_chain"] == chain
-
-
-def test_during_an_upgrade_nothing_is_stored_that_older_members_cannot_read(
-    pki: Mount, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(Execution, "cluster_version", 3)
-    csr, root = request_pem(subject=LATIN), as_pem(loose_der.certificate(LATIN))
-
-    assert pki.write("sign/any", csr=csr)
-    assert "upgrade" in rejection(pki.vault.write("pki/sign-verbatim", {"csr": csr}))
-    assert "upgrade" in rejection(pki.vault.write("pki/config/ca", {"pem_bundle": root}))

@@ -9,7 +9,6 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from conclave.formats import pem
-from tests.clients import rejection
 from tests.engines.pki.world import Mount, parsed, value_of
 from tests.support.programs import program
 
@@ -48,19 +47,6 @@ def test_other_parameter_sets_are_rejected(pki: Mount) -> None:
     assert "minimum of a 65-bit key" in pki.rejection("sign/any", csr=request)
     assert "44, 65 or 87" in pki.rejection("keys/generate/internal", key_type="mldsa", key_bits=2048)
     assert "one of MLDSA44 for" in pki.rejection("issuer/pq", revocation_signature_algorithm="mldsa65")
-
-
-def test_keys_roles_and_issuers_wait_for_older_members(pki: Mount) -> None:
-    root = Mount(pki.vault, "other").root("pq", key_type="mldsa")
-    request = pki.write("intermediate/generate/internal", common_name="a", key_type="mldsa")["csr"]
-    pki.patch("roles/any", key_type="any")
-    pki.vault.add_member(6)
-
-    for path in ("sign/any", "sign-verbatim", "root/sign-intermediate"):
-        assert "ML-DSA" in rejection(pki.vault.write(f"pki/{path}", {"csr": request}))
-    for path in ("keys/generate/internal", "roles/pq", "issue/any"):
-        assert "ML-DSA" in rejection(pki.vault.write(f"pki/{path}", {"key_type": "mldsa"}))
-    assert "ML-DSA" in rejection(pki.vault.write("pki/config/ca", {"pem_bundle": root["certificate"]}))
 
 
 @pytest.mark.suite("external_keys")

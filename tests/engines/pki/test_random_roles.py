@@ -1,4 +1,4 @@
-"""A short run of `make pki-roles`, and proof that its judge finds violations."""
+"""A short run of `make suite NAME=pki-roles`, and proof that its judge finds violations."""
 
 from pathlib import Path
 

@@ -65,15 +65,13 @@ def test_metadata_of_certificates_is_rejected(pki: Mount) -> None:
     assert "metadata is not supported" in pki.rejection("issue/any", common_name="a", cert_metadata="aGk=")
 
 
-@pytest.mark.parametrize(("protocol", "bits"), [(5, 0), (6, 2048)])
-def test_a_role_for_ed25519_keeps_key_bits_once_no_member_enforces_them(pki: Mount, protocol: int, bits: int) -> None:
+def test_a_role_for_ed25519_keeps_key_bits(pki: Mount) -> None:
     builder = x509.CertificateSigningRequestBuilder(x509.Name.from_rfc4514_string("CN=a"))
     request = builder.sign(ed25519.Ed25519PrivateKey.generate(), None).public_bytes(Encoding.PEM).decode()
-    pki.vault.add_member(protocol)
 
     pki.write("roles/ed", key_type="ed25519", key_bits=2048, allow_any_name=True, ttl="1h")
 
-    assert pki.read("roles/ed")["key_bits"] == bits
+    assert pki.read("roles/ed")["key_bits"] == 2048
     assert pki.issue("issue/ed")["private_key_type"] == "ed25519"
     assert pki.write("sign/ed", csr=request)["certificate"]
 

@@ -13,8 +13,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from conclave.core.node.execution import Execution
-from conclave.engines.transit import imports, primitives
+from conclave.engines.transit import imports, keys, primitives
+from conclave.engines.transit.keyset import Key
 from conclave.formats.base64_text import encode
 from tests.clients import Client, client, is_done, rejection
 from tests.support.fakes import data_of
@@ -157,11 +157,16 @@ def test_a_convergent_nonce_is_vaults_unless_there_is_associated_data(vault: Cli
     assert "authentication failed" in rejection(vault.write("transit/decrypt/k", bound | {"context": HI}))
 
 
+def create_keys_of_the_first_release(monkeypatch):
+    monkeypatch.setattr(keys, "Key", lambda *first, **more: Key(*first, **more | {"derives_like_vault": False}))
+
+
 @pytest.mark.parametrize(("is_upgraded", "length"), [(True, 64), (False, 32)])
 def test_a_signing_key_keeps_the_derivation_that_it_was_created_with(
     vault: Client, monkeypatch: pytest.MonkeyPatch, is_upgraded: bool, length: int
 ) -> None:
-    monkeypatch.setattr(Execution, "cluster_version", 3 if is_upgraded else 0)
+    if not is_upgraded:
+        create_keys_of_the_first_release(monkeypatch)
     post(vault, "keys/k", type="ed25519", derived=True, exportable=True)
     monkeypatch.undo()
 
@@ -174,7 +179,7 @@ def test_a_signing_key_keeps_the_derivation_that_it_was_created_with(
 def test_a_convergent_key_from_before_an_upgrade_keeps_its_nonces(
     vault: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Execution, "cluster_version", 0)
+    create_keys_of_the_first_release(monkeypatch)
     post(vault, "keys/k", derived=True, convergent_encryption=True, exportable=True)
     monkeypatch.undo()
 
@@ -182,20 +187,6 @@ def test_a_convergent_key_from_before_an_upgrade_keeps_its_nonces(
 
     key = primitives.derive(b64decode(exported(vault, "encryption-key/k")), b"hi", 32)
     assert sealed[:12] == primitives.older_convergent_nonce(key, b"hi", b"")
-
-
-def test_nothing_is_stored_that_older_nodes_would_misread(vault: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    post(vault, "keys/k", type="ed25519", derived=True, exportable=True, allow_plaintext_backup=True)
-    monkeypatch.setattr(Execution, "cluster_version", 0)
-
-    for path, fields in {
-        "keys/new": {"type": "mldsa-44"},
-        "encrypt/new": {"type": "xchacha20-poly1305", "plaintext": HI},
-        "derive-key/new": AGREEMENT,
-        "restore/new": vault.data("transit/backup/k"),
-        "keys/k/set-certificate": {"certificate_chain": ""},
-    }.items():
-        assert "upgrade them first" in rejection(vault.write(f"transit/{path}", fields))
 
 
 def test_rsa_ciphertext_of_an_old_system_is_rewrapped_to_oaep(vault: Client) -> None:

@@ -10,7 +10,6 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.keywrap import aes_key_wrap_with_padding
 
-from conclave.core.node.execution import Execution
 from conclave.engines.transit import imports, primitives
 from conclave.engines.transit.primitives import KEY_TYPES, PrivateKey
 from conclave.sdk.engine import Response
@@ -220,29 +219,11 @@ def test_a_public_ed25519_key_verifies() -> None:
         assert data_of(vault.write("transit/verify/k", {"input": HELLO, "signature": signature})) == {"valid": True}
 
 
-def test_keys_are_imported_only_once_every_node_can_use_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    with client() as vault:
-        fields = {"ciphertext": wrapped(mounted(vault), os.urandom(32))}
-        with monkeypatch.context() as patch:
-            patch.setattr(Execution, "cluster_version", 0)
-            rejected = vault.write("transit/keys/k/import", fields)
-
-        assert rejection(rejected).startswith(
-            "InvalidRequest: nodes of an earlier version could not use an imported key"
-        )
-        assert isinstance(vault.write("transit/keys/k/import", fields), Response)
-
-
-def test_a_backup_of_an_imported_key_restores_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_backup_of_an_imported_key_restores_it() -> None:
     with client() as vault:
         imported(mounted(vault), os.urandom(32), exportable=True, allow_plaintext_backup=True)
         backup = vault.data("transit/backup/k")["backup"]
         sealed = data_of(vault.write("transit/encrypt/k", {"plaintext": HELLO}))
-        with monkeypatch.context() as patch:
-            patch.setattr(Execution, "cluster_version", 0)
-            rejected = vault.write("transit/restore/copy", {"backup": backup})
-
-        assert "nodes of an earlier version" in rejection(rejected)
         assert isinstance(vault.write("transit/restore/copy", {"backup": backup}), Response)
         assert data_of(vault.write("transit/decrypt/copy", sealed))["plaintext"] == HELLO
         assert vault.data("transit/keys/copy")["imported_key"]

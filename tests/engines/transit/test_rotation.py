@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from conclave.sdk.engine import Response
-from tests.clients import Client, client, rejection
+from tests.clients import Client, client
 from tests.support.fakes import data_of
 
 HOUR = 3600
@@ -103,11 +103,3 @@ def test_a_key_without_room_for_a_version_is_tried_again(vault: Client, monkeypa
     pass_time(vault, 2)
 
     assert latest(vault, "k") == 2
-
-
-def test_no_period_is_taken_that_a_node_could_not_act_on(vault: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.core.node.execution.Execution.cluster_version", 0)
-
-    rejected = vault.write("transit/keys/k", {"auto_rotate_period": "1h"})
-
-    assert "upgrade them first" in rejection(rejected)

@@ -12,7 +12,6 @@ from typing import Any
 
 import pytest
 
-from conclave.core.node.execution import Execution
 from tests.clients import Client, client, is_done, rejection
 from tests.support.fakes import data_of
 
@@ -111,12 +110,6 @@ def test_a_corrupt_or_unsupported_backup_is_rejected(
     vault: Client, name: str, policy: dict[str, Any], version: dict[str, Any], message: str
 ) -> None:
     assert message in rejection(restore(vault, changed(f"vault {name}", policy, version)))
-
-
-def test_a_backup_of_vault_waits_for_the_end_of_an_upgrade(vault: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Execution, "cluster_version", 3)
-
-    assert "upgrade" in rejection(restore(vault, RECORDED["vault counter-kdf"]["backup"]))
 
 
 def test_a_nonce_of_the_client_is_rejected(vault: Client) -> None:

@@ -278,11 +278,9 @@ def test_other_posts_displace_only_the_reason_of_a_failure(world: World, monkeyp
     assert auth_of(world.back(state=good["state"]))
 
 
-@pytest.mark.parametrize("protocol", [6, 7])
-def test_a_posted_code_is_exchanged_once(world: World, protocol: int) -> None:
+def test_a_posted_code_is_exchanged_once(world: World) -> None:
     world.configure(oidc_response_mode="form_post")
     world.role(claim_mappings={"team": "team"})
-    world.vault.add_member(protocol)
     form = world.idp.visit(world.page())
 
     def exchanges() -> int:
@@ -291,7 +289,7 @@ def test_a_posted_code_is_exchanged_once(world: World, protocol: int) -> None:
     world.post(**form)
     world.post(**form)
 
-    assert exchanges() == (protocol > 6)  # An older leader would exchange it again.
+    assert exchanges() == 1
     assert auth_of(world.back(**form)).metadata == {"role": "web", "team": "blue"}
     assert exchanges() == 1
 

@@ -191,7 +191,7 @@ class _Comparison:
     def _flaw_of(self, change: Change) -> str:
         match change:
             case Gated(feature, _) if feature.version <= self._release.protocol:
-                return f"the last release has {feature} already; add one of version {self._release.protocol + 1}"
+                return f"the last release has {feature.name} already; add one of version {self._release.protocol + 1}"
             case Gated(feature, module) if not _checks(module, feature):
                 return f"conclave.{module} does not check {feature}; name the module that does"
             case Harmless(reason) | NotStored(reason) if len(reason.split()) < REASON_WORDS_MIN:

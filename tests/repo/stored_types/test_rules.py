@@ -2,22 +2,31 @@
 
 import enum
 import runpy
-from types import ModuleType
+import sys
+from types import ModuleType, SimpleNamespace
 from typing import Annotated, Literal
 
 import pytest
 from msgspec import defstruct
 
-from conclave.cluster.features import Feature
 from conclave.methods.approle import method as approle
 from conclave.sdk.fields.marks import ignored_until, needs
 from tests.repo.stored_types.record import Release
 from tests.repo.stored_types.rules import Gated, Harmless, NotStored, Renamed, problems
 from tests.repo.stored_types.shapes import shapes_of, stored_in
+from tests.support.features import Planned
 
-OLD, NEW = Feature.KEEP_STORED, Feature.STRANGER_LIMITS
+CHECKS = "engines.checking"
+"""A module that checks the new feature."""
+NEW = Planned.NEW
+OLD = SimpleNamespace(name="OLD", version=NEW.version - 1)
 ADDED = "methods.approle.method:Role.added_text"
 A, B = ("a", str), ("b", int, 0)
+
+
+@pytest.fixture(autouse=True)
+def checking_module(monkeypatch):
+    monkeypatch.setitem(sys.modules, f"conclave.{CHECKS}", sys.modules[__name__])
 
 
 def compared(before, now, changes=None, requests=()):
@@ -58,7 +67,7 @@ def test_a_mark_in_another_engine_is_no_gate():
     assert "is a new field" in approle_with_a_new_field(Annotated[str, needs(NEW)], module="conclave.methods.cert")
 
 
-@pytest.mark.parametrize("change", [Gated(NEW, "methods.jwt.form_post"), Harmless("Only people read this text.")])
+@pytest.mark.parametrize("change", [Gated(NEW, CHECKS), Harmless("Only people read this text.")])
 def test_an_entry_explains_a_new_field(change):
     assert approle_with_a_new_field(changes={ADDED: change}) == ""
 
@@ -66,8 +75,8 @@ def test_an_entry_explains_a_new_field(change):
 @pytest.mark.parametrize(
     ("change", "problem"),
     [
-        (Gated(OLD, "methods.jwt.form_post"), "the last release has Feature.KEEP_STORED already"),
-        (Gated(NEW, "methods.approle.method"), "does not check Feature.STRANGER_LIMITS"),
+        (Gated(OLD, CHECKS), "the last release has OLD already"),
+        (Gated(NEW, "methods.approle.method"), "does not check Planned.NEW"),
         (Gated(NEW, "absent"), "does not check"),
         (Harmless("ok"), "give the reason"),
     ],
@@ -98,7 +107,7 @@ def test_an_entry_without_its_change_fails():
     ],
 )
 def test_a_change_that_breaks_old_data_fails_even_with_a_gate(before, now, problem):
-    gates = {f"engines.x:Record.{field}": Gated(NEW, "methods.jwt.form_post") for field in "abc"}
+    gates = {f"engines.x:Record.{field}": Gated(NEW, CHECKS) for field in "abc"}
 
     assert problem in compared([before], [now], gates)
 
@@ -116,7 +125,7 @@ def test_a_new_value_within_a_field_needs_a_gate(before, now, name):
     types = [record(("a", before))], [record(("a", now))]
 
     assert compared(*types).startswith(name)
-    assert compared(*types, {name: Gated(NEW, "methods.jwt.form_post")}) == ""
+    assert compared(*types, {name: Gated(NEW, CHECKS)}) == ""
 
 
 def test_the_members_of_an_enum_keep_their_values():

@@ -191,7 +191,7 @@ async def test_a_file_of_a_vault_with_other_keys_is_rejected_unless_it_is_forced
 
 @pytest.mark.parametrize(
     ("saved_at", "restored_at", "is_taken"),
-    [(3, 3, True), (3, 4, True), (4, 4, True), (4, 3, False), (PROTOCOL + 1, PROTOCOL, False)],
+    [(1, PROTOCOL, True), (PROTOCOL, PROTOCOL, True), (PROTOCOL, PROTOCOL - 1, False), (PROTOCOL + 1, PROTOCOL, False)],
 )
 @on_loop
 async def test_a_file_is_restored_only_by_a_cluster_of_its_version_or_later(saved_at, restored_at, is_taken):

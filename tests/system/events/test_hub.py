@@ -11,7 +11,7 @@ from conclave.sdk.errors import Gone, InvalidRequest, TooManyRequests, Unavailab
 from conclave.sdk.messages import Stream
 from conclave.system.events import hub
 from conclave.system.events.subscriber import Subscriber
-from tests.support.fakes import FakeReplica, data_of, on_loop, on_real_loop, started_standby, started_vault, until
+from tests.support.fakes import data_of, on_loop, on_real_loop, started_standby, started_vault, until
 from tests.support.subscriptions import ROUTE, Listener, new_token, put, request, rule, settle, subscribe
 from tests.system.snapshot_files import restore, saved
 
@@ -253,15 +253,6 @@ async def test_invalid_requests_are_rejected():
 
         assert [type(each) for each in outcomes] == [InvalidRequest] * len(outcomes)
         assert not data_of(await fake.read("sys/events/config"))["recording"]
-
-
-@on_loop
-async def test_subscriptions_wait_for_the_upgrade_of_all_nodes():
-    async with started_vault() as fake:
-        older = fake.replica.network["older"] = FakeReplica("older")
-        older.protocol = 1
-
-        assert "once every node of the cluster is upgraded" in str(await request(fake))
 
 
 @on_loop

@@ -10,11 +10,11 @@ from contextlib import asynccontextmanager
 import msgspec
 import pytest
 
-from conclave.core.policy.language import REPEATED, parse_policy
+from conclave.core.policy.language import parse_policy
 from conclave.core.policy.passwords import parse_password_policy
 from conclave.formats import hcl, import_stream
 from conclave.sdk.engine import Operation
-from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
+from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
 from conclave.system.importing.policies import enforceable
 from conclave.system.lifecycle import UnsafeOptions
@@ -91,33 +91,6 @@ def test_a_policy_that_cannot_be_read_denies_its_paths(text, denied):
 
     assert [(rule.path, rule.capabilities) for rule in rules_of(changed)] == [(path, DENY) for path in denied]
     assert problems
-
-
-@on_loop
-async def test_a_control_group_is_imported_once_every_node_enforces_it(monkeypatch):
-    factor = 'factor "f" { controlled_capabilities = ["read"] identity { group_names = ["g"] approvals = 1 } }'
-    text = f'path "a" {{ capabilities = ["read"] control_group = {{ self_auth_allowed = true {factor} }} }}'
-    records = {"sys/policy/p": {"Raw": text}}
-    async with started_vault() as fake:
-        with monkeypatch.context() as older:
-            older.setattr(fake.replica, "cluster_version", lambda: 5)
-            assert isinstance(await outcome_of(fake, records), Unavailable)
-
-        assert "self_auth_allowed has no effect" in (await findings_of(fake, records))["sys/policies/acl/p"]
-        assert (await read(fake, "sys/policies/acl/p"))["policy"] == text
-
-
-@on_loop
-async def test_a_repeat_is_imported_once_every_node_lets_it_yield(monkeypatch):
-    records = {"sys/policy/p": {"Raw": (text := f'{REPEATED}"q".\n{READ}')}}
-    async with started_vault() as fake:
-        with monkeypatch.context() as older:
-            older.setattr(fake.replica, "cluster_version", lambda: 8)
-            assert "upgrade finish" in str(await outcome_of(fake, records))
-            assert "p" not in (await read(fake, "sys/policy"))["keys"]
-
-        assert await findings_of(fake, records) == {}
-        assert (await read(fake, "sys/policies/acl/p"))["policy"] == text
 
 
 @on_real_loop

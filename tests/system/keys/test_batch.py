@@ -5,10 +5,9 @@ from datetime import datetime
 
 import pytest
 
-from conclave.cluster.features import Feature
 from conclave.core.seal.batch_keys import BOUNDS, has_all_bounds
 from conclave.core.state.view import AREA_CLUSTER
-from conclave.sdk.errors import PermissionDenied, Unavailable
+from conclave.sdk.errors import PermissionDenied
 from conclave.system.keys.batch import EXPIRY_FIELD
 from tests.clients import auth_of
 from tests.support.fakes import data_of, on_loop, started_standby, started_vault, until
@@ -224,25 +223,6 @@ async def test_keys_of_an_older_release_get_the_longest_lifetime_once(path, fiel
 
 
 @on_loop
-async def test_nothing_is_stored_or_ended_while_an_older_member_may_issue_tokens():
-    async with started_vault() as fake, started_standby(fake) as standby:
-        await as_of_an_older_release(fake)
-        standby.replica.protocol = Feature.KEY_EPOCHS.version - 1
-        fake.restart_work("bounds of batch tokens")
-        token = await issued(fake)
-
-        await rotate(fake)
-        await asyncio.sleep(2)
-
-        assert isinstance(await fake.write("sys/rotate", REVOKE), Unavailable)
-        assert (await accepts(fake, token), await expiry(fake)) == (True, "unknown")
-        assert not fake.view().area(AREA_CLUSTER).exists(BOUNDS)
-        standby.replica.protocol += 1
-        await asyncio.sleep(2)
-        assert await seconds_left(fake) == 32 * DAY
-
-
-@on_loop
 async def test_a_failback_keeps_a_revocation_that_the_new_primary_has_missed(tmp_path):
     async with paired(tmp_path) as (east, west):
         old = await issued(east.fake)
@@ -256,14 +236,3 @@ async def test_a_failback_keeps_a_revocation_that_the_new_primary_has_missed(tmp
         await switch_over(west, east)
 
         assert (await accepts(east.fake, old), await accepts(east.fake, new)) == (False, True)
-
-
-@pytest.mark.parametrize("is_mixed", [False, True])
-@on_loop
-async def test_a_revocation_warns_if_an_older_member_prevents_an_epoch(tmp_path, is_mixed):
-    async with paired(tmp_path) as (primary, secondary), started_standby(primary.fake) as standby:
-        standby.replica.protocol = Feature.KEY_EPOCHS.version - is_mixed
-
-        response = await primary.fake.write(DR + "primary/revoke-secondary", {"id": secondary.name, **REVOKE})
-
-        assert any("operator rotate -all" in each for each in response.warnings) is is_mixed

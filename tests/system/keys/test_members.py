@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-from conclave.cluster.features import PROTOCOL, Feature
 from conclave.core.seal.join_proofs import open_challenge
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.member_secrets import store_secret, was_exposed
@@ -13,7 +12,6 @@ from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.engine import Response
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.seal import KEYRING_KEY
-from conclave.system.lifecycle import TOO_OLD
 from conclave.system.unseal.root_key_rotation import root_key_changed_ns
 from tests.e2e.seals.test_vaults import Key, founded
 from tests.support.fakes import on_loop, started_standby, started_vault, until
@@ -31,8 +29,6 @@ from tests.support.replication import paired
 from tests.system.ceremony import new_shares
 from tests.system.snapshot_files import restore, saved
 from tests.system.unseal.test_root_key_rotation import started
-
-OLDER = Feature.KEY_EPOCHS.version - 1
 
 
 async def joins_with_shares(fake):
@@ -73,24 +69,18 @@ async def test_the_keyring_opens_no_member_secret_and_the_newest_root_key_opens_
 
 
 @on_loop
-async def test_old_data_is_wrapped_and_its_join_key_ends_when_the_last_member_is_upgraded():
-    async with started_vault() as fake, started_standby(fake) as standby:
-        standby.replica.protocol = OLDER
+async def test_old_data_is_wrapped_and_its_join_key_admits_nobody():
+    async with started_vault() as fake:
         await store_as_older_release(fake)
-        await reopen(fake)
-        assert await fake.write("sys/rotate/root") == Response()
         old = secrets_of(fake)
         assert readable_with_keyring(fake) == set(old)
-        assert await joins_with_join_key(fake, old[JOIN_KEY])
-        assert await joins_with_shares(fake)
+        assert not await joins_with_join_key(fake, old[JOIN_KEY])
 
-        standby.replica.protocol = PROTOCOL
-        await asyncio.sleep(2)
+        await reopen(fake)
 
         assert (secrets_of(fake), readable_with_keyring(fake)) == (old, set())
         assert not await joins_with_join_key(fake, old[JOIN_KEY])
         assert await joins_with_shares(fake)
-        assert TOO_OLD in str(await answer(fake, b"unopened", OLDER))
 
 
 @on_loop

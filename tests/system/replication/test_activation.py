@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from conclave.cluster.features import PROTOCOL
 from conclave.core.state.local_records import LOCAL_NAMES
 from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.engine import Operation
@@ -70,7 +71,7 @@ async def forbidden_directory(_east, west):
 
 
 async def older_version(_east, west):
-    west.fake.replica.cluster_version = lambda: 1
+    west.fake.replica.cluster_version = lambda: PROTOCOL - 1
 
 
 async def joining_node(_east, west):

@@ -8,7 +8,7 @@ from tests.system.replication.test_ownership import (
     _usual_pauses,  # noqa: F401  (a fixture)
     run_for,
 )
-from tests.system.replication.test_waiting_jobs import add_older_member, without_bucket
+from tests.system.replication.test_waiting_jobs import without_bucket
 
 SEAL = 'seal "shamir" {\n shares = 1\n threshold = 1\n}'
 
@@ -36,14 +36,11 @@ async def seal_with_expiring_leases(site):
     return share, accounts, passwords
 
 
-@pytest.mark.parametrize("is_mixed", [False, True])
 @pytest.mark.parametrize("resumes_first", [False, True])
 @on_loop
-async def test_passwords_wait_for_the_unseal_and_accounts_also_for_the_resume(tmp_path, resumes_first, is_mixed):
+async def test_passwords_wait_for_the_unseal_and_accounts_also_for_the_resume(tmp_path, resumes_first):
     async with without_bucket(tmp_path) as (site, database):
         share, accounts, passwords = await seal_with_expiring_leases(site)
-        if is_mixed:
-            add_older_member(site)
         await run_for(site, 4)
         if resumes_first:
             await site.dr("primary/resume")

@@ -7,7 +7,6 @@ from functools import partial
 import pytest
 
 from conclave.api.protocol.envelope import respond
-from conclave.cluster.features import Feature
 from conclave.core.leases.revocation import EXPIRED_MAX
 from conclave.core.standing import CONFIRMED_SECONDS_MAX, GRACE_SECONDS, UNREAD
 from conclave.methods.cert import revocation_lists
@@ -171,13 +170,8 @@ async def test_a_bucket_that_fails_again_restarts_the_time_for_a_successors_clai
         assert len(database) < 2
 
 
-def add_older_member(site):
-    site.fake.replica.cluster_version = lambda: Feature.ARCHIVE_GENERATIONS.version - 1
-
-
-@pytest.mark.parametrize("is_mixed", [False, True])
 @on_loop
-async def test_an_expired_token_keeps_its_accounts_but_loses_its_one_time_passwords(tmp_path, is_mixed):
+async def test_an_expired_token_keeps_its_accounts_but_loses_its_one_time_passwords(tmp_path):
     async with without_bucket(tmp_path) as (site, database):
         await site.write("sys/namespaces/team")
         await site.write("team/sys/mounts/ssh", {"type": "ssh"})
@@ -190,8 +184,6 @@ async def test_an_expired_token_keeps_its_accounts_but_loses_its_one_time_passwo
             passwords.append((await site.write("team/ssh/creds/r", {"ip": "10.0.0.1"}, token=token))["key"])
         unrelated = await site.write("team/ssh/creds/r", {"ip": "10.0.0.1"})
         accounts = set(database)
-        if is_mixed:
-            add_older_member(site)
 
         await run_for(site, 5)
 
@@ -200,21 +192,6 @@ async def test_an_expired_token_keeps_its_accounts_but_loses_its_one_time_passwo
         for password in passwords:
             with pytest.raises(InvalidRequest, match="OTP not found"):
                 await site.write("team/ssh/verify", {"otp": password})
-
-
-@on_loop
-async def test_a_leader_that_knows_no_spared_leases_still_finds_those_of_a_mixed_cluster(tmp_path, monkeypatch):
-    async with without_bucket(tmp_path) as (site, database):
-        add_older_member(site)
-        _, issued = await account_of_a_child(site, ttl=1)
-        await run_for(site, 3)
-        assert issued.data["username"] in database
-
-        monkeypatch.setattr("conclave.core.background.scheduler.expire_spared", lambda *_: 0)
-        await site.dr("primary/resume")
-        await run_for(site, 3)
-
-        assert issued.data["username"] not in database
 
 
 @pytest.mark.parametrize("was_in_doubt", [False, True])

@@ -241,9 +241,3 @@ def test_a_flush_does_not_conflict_with_a_prepared_write():
 )
 def test_bad_settings_are_rejected(vault, fields):
     assert rejection(vault.write("sys/reports/config", fields)).startswith("InvalidRequest")
-
-
-def test_recording_waits_for_the_upgrade(vault):
-    vault.add_member(3)
-
-    assert "once every node" in rejection(vault.write("sys/reports/config", {"record_reads": True}))

@@ -1,48 +1,64 @@
-"""Incompatible objects in the report. `tests/e2e/upgrade/test_going_back.py` has those that only a release can store."""
+"""Incompatible objects in the report."""
 
 import pytest
+from msgspec import Struct
 
 from conclave.cluster.features import PROTOCOL
-from tests.support.fakes import data_of
+from conclave.core.policy.store import PolicyStore, StoredPolicy
+from conclave.sdk import Context, Engine, InvalidRequest, Response, operation
+from conclave.sdk.engine.reports import Checked, roles_in
+from tests.clients import client
+from tests.support.features import Planned
 from tests.system.reports.reporting import findings, paths
 
-CHANGED = ["ssh/roles/any", "sys/policies/acl/a/old", "sys/policies/acl/roles"]
+
+class Role(Struct):
+    is_changed: bool = False
 
 
-@pytest.fixture(autouse=True)
-def objects(vault):
-    role = {"key_type": "ca", "allow_user_certificates": True, "allowed_users": "*"}
-    vault.write("sys/mounts/ssh", {"type": "ssh"})
-    vault.write("ssh/roles/any", role)
-    vault.write("ssh/roles/fine", role | {"default_user": "a"})
-    vault.write("sys/policies/acl/a/old", {"policy": 'path "a" { capabilities = ["deny"] expiration = 0 }'})
-    vault.write("sys/policies/acl/roles", {"policy": 'path "auth/token/roles/*" { capabilities = ["update"] }'})
-    vault.fake.replica.cluster_version = lambda: 3
+def check(role):
+    if role.is_changed:
+        raise InvalidRequest("it has another meaning")
 
 
-@pytest.mark.parametrize(("version", "expected"), [(3, CHANGED), (5, CHANGED[1:]), (PROTOCOL, [])])
+class Changing(Engine):
+    type = "changing"
+    reported = (Checked(roles_in("roles/"), Role, check, until=Planned.NEW),)
+
+    @operation("roles/{name}", update=Role)
+    def write(self, ctx: Context, name: str, body: Role) -> Response:
+        ctx.storage.put(f"roles/{name}", body)
+        return Response()
+
+
+@pytest.fixture
+def vault():
+    with client({"changing": Changing()}) as vault:
+        vault.write("sys/mounts/m", {"type": "changing"})
+        for name in ("a", "b", "fine"):
+            vault.write(f"m/roles/{name}", {"is_changed": name != "fine"})
+        yield vault
+
+
+@pytest.mark.parametrize(("version", "expected"), [(PROTOCOL - 1, ["m/roles/a", "m/roles/b"]), (PROTOCOL, [])])
 def test_a_valid_object_is_named_while_a_member_reads_it_differently(vault, version, expected):
-    vault.fake.replica.cluster_version = lambda: version
+    vault.fake.replica.recorded_version = version
 
     assert paths(vault, "incompatible", limit=1) == expected
 
 
-@pytest.mark.parametrize(("rights", "expected"), [('"list"', []), ('"read"', []), ('"list", "read"', CHANGED[::2])])
+@pytest.mark.parametrize(("rights", "expected"), [('"list"', []), ('"read"', []), ('"list", "read"', ["m/roles/b"])])
 def test_a_token_gets_only_objects_that_it_can_find_and_read(vault, rights, expected):
-    policy = f'path "*" {{ capabilities = [{rights}] }} path "sys/policies/acl/a/*" {{ capabilities = ["deny"] }}'
+    vault.fake.replica.recorded_version = PROTOCOL - 1
+    policy = f'path "*" {{ capabilities = [{rights}] }} path "m/roles/a" {{ capabilities = ["deny"] }}'
     vault.write("sys/policies/acl/p", {"policy": policy})
 
     assert [each["path"] for each in findings(vault, token=vault.new_token(policies=["p"]).client_token)] == expected
 
 
-@pytest.mark.parametrize(("schedule", "expected"), [("0 12 */2 * MON", 1), ("0 12 */2 * *", 0), ("0 12 1 * MON", 0)])
-def test_a_schedule_with_a_step_in_one_day_field_and_a_value_in_the_other_is_named(vault, schedule, expected):
-    connection = {"plugin_name": "mysql-database-plugin", "connection_url": "u:p@/", "verify_connection": False}
-    role = {"db_name": "a", "username": "a", "rotation_schedule": schedule, "skip_import_rotation": True}
-    vault.fake.replica.cluster_version = lambda: PROTOCOL
-    vault.write("sys/mounts/db", {"type": "database"})
-    vault.write("db/config/a", connection | {"allowed_roles": "*"})
-    data_of(vault.write("db/static-roles/a", role))
-    vault.fake.replica.cluster_version = lambda: 3
+def test_a_stored_policy_that_this_version_cannot_parse_is_named(vault):
+    view = vault.fake.view()
+    PolicyStore.of(view).put(StoredPolicy("old", 'path "a" { capabilities = ["unknown"] }', 1, 1))
+    vault.commit(view)
 
-    assert paths(vault, "incompatible", path="db/") == ["db/static-roles/a"] * expected
+    assert paths(vault, "incompatible") == ["sys/policies/acl/old"]

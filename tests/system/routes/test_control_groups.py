@@ -2,7 +2,7 @@
 
 import pytest
 
-from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
+from conclave.sdk.errors import InvalidRequest, RequestError
 from conclave.testing.server import Server
 from tests.support.approval_team import SECRET, Team, ask, held
 
@@ -35,24 +35,6 @@ def test_only_the_members_of_a_group_that_is_named_by_its_id_approve(team):
     assert ask(team.carol, "authorize", info) == {"approved": False}
     assert ask(team.bob, "authorize", info) == {"approved": True}
     assert ask(team.bob, "request", info)["factors"][0]["group_names"] == ["leads"]
-
-
-@pytest.mark.parametrize(
-    "write",
-    [
-        guard,
-        lambda team: team.guard(more="require_reason = true"),
-        lambda team: guard(team, controlled='controlled_capabilities = ["sudo"]'),
-        lambda team: guard(team, 'group_ids = ["a"]', 'controlled_capabilities = ["read"]'),
-        lambda team: team.server.write(CONFIG, {"max_ttl": 60}),
-    ],
-)
-def test_what_the_last_release_would_not_enforce_waits_for_the_upgrade(team, monkeypatch, write):
-    monkeypatch.setattr(team.fake.replica, "cluster_version", lambda: 6)
-    team.guard()
-
-    with pytest.raises(Unavailable):
-        write(team)
 
 
 def test_max_ttl_limits_new_requests_until_it_is_deleted(team):

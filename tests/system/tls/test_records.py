@@ -31,14 +31,6 @@ async def test_wrong_names_create_no_ca(names):
 
 
 @on_loop
-async def test_the_ca_waits_for_the_end_of_an_upgrade():
-    async with started_vault() as fake:
-        fake.replica.cluster_version = lambda: 7
-
-        assert "a CA for the listeners" in str(await fake.write(CONFIG))
-
-
-@on_loop
 async def test_a_repeated_step_of_a_rotation_makes_no_further_ca():
     async with started_vault() as fake:
         await fake.write(CONFIG)

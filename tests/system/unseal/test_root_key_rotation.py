@@ -517,17 +517,3 @@ async def test_the_last_share_alone_tries_again_what_another_member_has_held_up(
         assert rejection(rejected) == f"Unavailable: {NOT_ACCEPTED}"
         assert done["complete"]
         assert await reopened(standby, given if require_verification else done["keys"][:2])
-
-
-@pytest.mark.parametrize("path", [INIT, "sys/rotate/root"])
-@on_loop
-async def test_members_that_could_not_follow_are_named(path: str) -> None:
-    async with started_vault(3, 2) as fake, started_standby(fake), started_standby(fake, "n3") as third:
-        third.replica.protocol = 0
-
-        rejected = await fake.write(path, {"secret_shares": 1, "secret_threshold": 1})
-
-        assert rejection(rejected) == (
-            "InvalidRequest: the root key cannot be changed while members run a version that does not support it; "
-            "upgrade these first: n3"
-        )

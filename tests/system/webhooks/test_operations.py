@@ -60,12 +60,6 @@ def test_nothing_is_allowed_without_rules(stand):
     assert "allowed_addresses in the webhooks block" in rejection(stand.vault.write(HOOK, {"url": stand.receiver.url}))
 
 
-def test_a_webhook_needs_an_upgraded_cluster(stand):
-    stand.vault.add_member(protocol=3)
-
-    assert rejection(stand.vault.write(HOOK, {"url": stand.receiver.url})).startswith("Unavailable")
-
-
 @pytest.mark.parametrize("limit", ["WEBHOOKS_MAX", "WEBHOOKS_EACH_MAX"])
 def test_the_number_of_webhooks_is_limited(stand, monkeypatch, limit):
     monkeypatch.setattr(records, limit, 1)
@@ -156,15 +150,6 @@ def test_a_silent_receiver_times_out(stand):
 
     assert "does not respond within the webhook's timeout of 1s" in stand.test()["error"]
     stand.until(lambda: "timeout of 1s" in stand.status()["last_error"])
-
-
-def test_during_an_upgrade_a_timeout_is_ignored_with_a_warning_and_a_skip_waits(stand):
-    stand.vault.add_member(5)
-    stand.create()
-
-    assert "'timeout' was ignored" in stand.vault.write(HOOK, {"timeout": 60}).warnings[0]
-    assert stand.vault.data(HOOK)["timeout"] == 30
-    assert rejection(stand.vault.write(f"{HOOK}/skip")).startswith("Unavailable")
 
 
 def test_a_certificate_must_be_from_the_given_authority_and_for_the_name(stand, tmp_path):

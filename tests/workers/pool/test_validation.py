@@ -2,6 +2,7 @@
 
 import pytest
 
+from conclave.cluster.features import PROTOCOL
 from conclave.core.audit.broker import AuditDevice
 from conclave.core.audit.devices import DeviceFailed
 from conclave.core.node.execution import OVERLOADED
@@ -226,7 +227,7 @@ def test_a_restore_in_progress_rejects_the_write(worker):
 
 def add_older_member(worker):
     old = FakeReplica("old")
-    old.protocol, old.machine = 0, worker.fake.store
+    old.protocol, old.machine = PROTOCOL - 1, worker.fake.store
     worker.fake.replica.network["old"] = old
 
 

@@ -99,7 +99,7 @@ class Row(Struct, kw_only=True, omit_defaults=True, gc=False):
     handle: str = ""  # its accessor or serial number, as logged
     node: str = ""
     count: int = 1
-    first_ns: int = 0  # of a group's first request; 0 if that is `time_ns`, or from release 0.5.0
+    first_ns: int = 0  # of a group's first request; 0 if that is `time_ns`
     versions: tuple[int, ...] = ()  # of a group, sorted: the lowest `Row.VERSIONS_MAX`
     mount_accessor: str = ""
     fingerprints: tuple[str, ...] = ()  # of all data in a group of `READS`; none if a part is unknown
@@ -141,7 +141,7 @@ class Found(Struct):
     incomplete: list[str] = []
     first_ns: int = 0  # the oldest record, whether it fits or not; 0 without records
     enabled_ns: int = 0  # the same, if that is the test record of a new device
-    last_ns: int = 0  # the newest record; release 0.5.0 does not send it
+    last_ns: int = 0  # the newest record
     is_known: bool = False  # a request with the query's path was served, whoever sent it and whenever
     is_folder: bool = False  # a request had a path below it
     namesakes: dict[str, str] = {}  # with `Grouping.PEOPLE`, the logins with a similar name, by their entities' ids

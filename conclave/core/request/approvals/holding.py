@@ -33,7 +33,7 @@ from conclave.core.state.view import AREA_SETTINGS, AREA_TOKENS, StateView
 from conclave.core.tokens.store import USES_SPENT, TokenRecord, name_of
 from conclave.crypto.primitives import hash_text
 from conclave.formats.text import clean_value
-from conclave.sdk.engine import Feature, Operation, Request, Response
+from conclave.sdk.engine import Operation, Request, Response
 from conclave.sdk.errors import NEEDS_APPROVAL, NEEDS_REASON, InvalidRequest, PermissionDenied, TooLarge
 from conclave.sdk.fields.bodies import canonical_object
 from conclave.storage.barrier import keyring
@@ -67,7 +67,6 @@ def hold(ctx: RequestContext, operation: Operation, group: ControlGroup) -> Resp
     requester = Requester(
         token.namespace_id, token_hash(request), token.display_name, token.entity_id, token.creator_ids
     )
-    is_tracked = ctx.supports(Feature.APPROVAL_REVIEWS)  # An older leader checks no revision, and records no end.
     approval = Approval(
         operation.value,
         request.query,
@@ -75,13 +74,12 @@ def hold(ctx: RequestContext, operation: Operation, group: ControlGroup) -> Resp
         group.factors,
         last_restore(view).time_ns,
         reason=request.approval_reason,
-        revision=preview.revision if is_tracked and (preview := preview_of(ctx)) else None,
+        revision=preview.revision if (preview := preview_of(ctx)) else None,
     )
     held = HeldRequest(view, record, approval)
     counted_as = _counted_as(view, token) or requester.token_hash
     add_to_index(held, counted_as)
-    if is_tracked:
-        history.add(held, counted_as)
+    history.add(held, counted_as)
     held.put("approval", approval)
     held.put("body", request.body)
     held.put("request", keyring.wrap(_key(info.token), _PURPOSE, msgpack.encode(structs.replace(request, body=b""))))

@@ -15,7 +15,6 @@ from conclave.engines.identity.settings import Duration, Name, Names, shown, upd
 from conclave.sdk import (
     Context,
     Engine,
-    Feature,
     InvalidRequest,
     MountContext,
     Page,
@@ -124,8 +123,6 @@ async def save_with_key(ctx: Context, build: Callable[[Context], Role | Client])
 
 async def _change(ctx: Context, changed: Callable[[Context], Key]) -> Step:
     """Generate the pairs that a changed key lacks, and return the step that stores it and schedules its rotation."""
-    if not (ctx.supports(Feature.IDENTITY_TOKENS) or ctx.storage.exists(f"oidc/{Key.kind}/")):
-        raise InvalidRequest("nodes of an earlier version do not rotate signing keys; upgrade them first")
     planned = changed(ctx)
     key_ids = [new_uuid(ctx.random) for _ in range(2 - len(planned.pairs))]
     fresh: list[KeyPair] = await ctx.in_thread(lambda: [new_pair(planned.algorithm, each) for each in key_ids])

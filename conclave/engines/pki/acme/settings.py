@@ -10,7 +10,7 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct, structs
 
 from conclave.engines.pki.acme import authority
-from conclave.sdk import Context, Feature, InvalidRequest, Response, common, keeps_omitted, needs, one_of, refers_to
+from conclave.sdk import Context, InvalidRequest, Response, common, keeps_omitted, one_of, refers_to
 from conclave.sdk.fields import cidrs
 from conclave.sdk.formats import Seconds, variable
 
@@ -99,12 +99,10 @@ class WriteSettings(Struct):
     challenge_permitted_ip_ranges: Annotated[
         list[str] | None,
         Meta(description="The only address ranges that challenges may contact; empty for all."),
-        needs(Feature.VAULT_FIELDS),
     ] = None
     challenge_excluded_ip_ranges: Annotated[
         list[str] | None,
         Meta(description="Address ranges that challenges never contact, even if they are permitted."),
-        needs(Feature.VAULT_FIELDS),
     ] = None
 
 

@@ -8,7 +8,7 @@ from conclave.engines.pki.acme import cleanup, limits
 from conclave.engines.pki.acme.arrivals import UNPROVEN_ACCOUNTS, UNPROVEN_ORDERS
 from conclave.engines.pki.acme.limits import ONE_ACCOUNT, Usage
 from conclave.engines.pki.acme.records import ACCOUNTS, PROVEN, UNBOUND, Account, Order
-from conclave.sdk import Feature, MountContext, Storage
+from conclave.sdk import MountContext, Storage
 
 
 def admit_account(ctx: MountContext, account: Account) -> None:
@@ -17,7 +17,7 @@ def admit_account(ctx: MountContext, account: Account) -> None:
     Raises:
         Problem: its share is full.
     """
-    storage, is_stranger = ctx.storage, _is_stranger(ctx, account)
+    storage, is_stranger = ctx.storage, account.group == UNBOUND
     if is_stranger and limits.excess(storage, UNBOUND, ONE_ACCOUNT) and (oldest := UNPROVEN_ACCOUNTS.oldest(storage)):
         dropped = storage.get(ACCOUNTS + oldest, Account)
         assert dropped is not None, "an account leaves the list when it is removed"
@@ -37,9 +37,9 @@ def admit_order(ctx: MountContext, account: Account, order: Order) -> Account:
     """
     storage, usage = ctx.storage, Usage.of(order)
     limits.check_account(account, usage.open_names)
-    if _is_stranger(ctx, account) and _has_earlier_proof(storage, account):
+    if account.group == UNBOUND and _has_earlier_proof(storage, account):
         _promote_account(storage, account)
-    is_stranger = _is_stranger(ctx, account)
+    is_stranger = account.group == UNBOUND
     if is_stranger:
         _make_room(ctx, usage)
         account = order.owner(storage) or account  # It may have lost orders.
@@ -54,16 +54,12 @@ def admit_order(ctx: MountContext, account: Account, order: Order) -> Account:
 def note_proof(ctx: MountContext, account: Account, order: Order) -> None:
     """Promote an order with a proved name, and its account. The caller stores the order."""
     storage = ctx.storage
-    if order.group(account) != UNBOUND or not ctx.supports(Feature.STRANGER_LIMITS):
+    if order.group(account) != UNBOUND:
         return
     UNPROVEN_ORDERS.discard(storage, order.id)
     order.is_promoted = _promote(storage, Usage.of(order))
     if not account.is_promoted:
         _promote_account(storage, account)
-
-
-def _is_stranger(ctx: MountContext, account: Account) -> bool:
-    return account.group == UNBOUND and ctx.supports(Feature.STRANGER_LIMITS)
 
 
 def _has_earlier_proof(storage: Storage, account: Account) -> bool:

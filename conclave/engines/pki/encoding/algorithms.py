@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, mldsa, padding, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from conclave.sdk import Context, Feature, InvalidRequest
+from conclave.sdk import InvalidRequest
 from conclave.sdk.x509 import MlDsaPublicKey, parameter_set
 
 _MlDsaKey: TypeAlias = mldsa.MLDSA44PrivateKey | mldsa.MLDSA65PrivateKey | mldsa.MLDSA87PrivateKey
@@ -39,11 +39,6 @@ class KeyKind(NamedTuple):
     def is_quick(self) -> bool:
         """Whether generating such a key, or signing with it, costs less than handing the work to a thread."""
         return self.bits <= 256 and self.type != "mldsa"
-
-    def require(self, ctx: Context) -> None:
-        """Before storing such a key, or a role or certificate for it, wait for members that cannot read it."""
-        if self.type == "mldsa":
-            ctx.require(Feature.ML_DSA_CERTIFICATES)
 
     def generate(self) -> PrivateKey:
         """Return a new key."""

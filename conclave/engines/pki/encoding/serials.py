@@ -22,11 +22,6 @@ def new_serial(random: Callable[[int], bytes], not_after: int, now: int) -> int:
     return first_serial(not_after) | (now % 256) << 8 * RANDOM_BYTES | int.from_bytes(random(RANDOM_BYTES))
 
 
-def undated_serial(random: Callable[[int], bytes]) -> int:
-    """Return a random serial number of the same length."""
-    return 1 << 158 | int.from_bytes(random(20)) >> 2
-
-
 def first_serial(not_after: int) -> int:
     """Return the lowest serial number for this expiry."""
     return (_EXPIRY_END | not_after % _EXPIRY_END) << _EXPIRY_SHIFT

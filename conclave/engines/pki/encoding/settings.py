@@ -10,8 +10,8 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import Meta, Struct
 
 from conclave.engines.pki.encoding.fields import String
-from conclave.sdk import Feature, InvalidRequest, Storage, common, ignored
-from conclave.sdk.fields.marks import DURATION_TEXT, ignored_until
+from conclave.sdk import InvalidRequest, Storage, common, ignored
+from conclave.sdk.fields.marks import DURATION_TEXT
 from conclave.sdk.formats import parse_seconds
 
 CLUSTER: Final = "config/cluster"
@@ -120,7 +120,6 @@ class CrlSettings(Struct):
     max_crl_entries: Annotated[
         int,
         Meta(description="The most entries of one CRL; further revocations fail. -1: no limit; 0: unchanged.", ge=-1),
-        ignored_until(Feature.VAULT_FIELDS),
     ] = CRL_ENTRIES_DEFAULT
 
     def check(self) -> None:

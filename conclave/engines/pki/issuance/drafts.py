@@ -22,12 +22,12 @@ from conclave.engines.pki.encoding.formats import (
     written_der,
     written_key,
 )
-from conclave.engines.pki.encoding.serials import new_serial, undated_serial
+from conclave.engines.pki.encoding.serials import new_serial
 from conclave.engines.pki.encoding.signing import LinkedKey, SigningKey, signature
 from conclave.engines.pki.issuance.roles import Role
 from conclave.engines.pki.store.catalog import Issuer, catalog_of, locations_of, signing_key_of
-from conclave.engines.pki.store.inventory import CERTIFICATES, StoredCertificate, require_readable
-from conclave.sdk import Context, Feature, InvalidRequest, MountContext
+from conclave.engines.pki.store.inventory import CERTIFICATES, StoredCertificate
+from conclave.sdk import Context, InvalidRequest, MountContext
 from conclave.sdk.formats import NANOSECONDS, base64_text, pem
 from conclave.sdk.x509 import with_fields, with_members
 
@@ -48,7 +48,7 @@ class Issued(Struct, frozen=True):
     def store(self, ctx: Context, authority: str) -> None:
         """Store it as a certificate of this authority."""
         record = StoredCertificate(self.not_after, authority, self.der)
-        CERTIFICATES.put(ctx.storage, self.serial, record, is_dated=ctx.supports(Feature.DATED_CERTIFICATES))
+        CERTIFICATES.put(ctx.storage, self.serial, record)
 
 
 class Draft(Struct):
@@ -122,9 +122,8 @@ def new_draft(
     )
 
 
-def copied_extensions(ctx: Context, csr: SigningRequest) -> list[Extension]:
+def copied_extensions(csr: SigningRequest) -> list[Extension]:
     """Return the extensions of a signing request for its certificate; those that were not strict DER are rewritten."""
-    require_readable(ctx, csr.source)
     try:
         return csr.source.extensions_to_copy()
     except ValueError as error:
@@ -132,10 +131,8 @@ def copied_extensions(ctx: Context, csr: SigningRequest) -> list[Extension]:
 
 
 def serial_for(ctx: Context, not_after: int) -> int:
-    """Return a new serial number. It is undated during an upgrade: the old layout needs random first digits."""
-    if ctx.supports(Feature.DATED_CERTIFICATES):
-        return new_serial(ctx.random, not_after, ctx.wall_ns // NANOSECONDS)
-    return undated_serial(ctx.random)
+    """Return a new serial number, which starts with the expiry."""
+    return new_serial(ctx.random, not_after, ctx.wall_ns // NANOSECONDS)
 
 
 def certificate_data(certificate: Issued, issuer: Issuer, chain: Iterable[Issuer], form: str) -> dict[str, Any]:

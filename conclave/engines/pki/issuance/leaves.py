@@ -40,7 +40,6 @@ def draft_leaf(
         names.add_fields(fields, ctx.warn)
     else:
         check_key(role, csr.kind)
-        csr.kind.require(ctx)
         names = _names_with_csr(ctx, role, fields, csr)
     if role.require_cn and not names.common_name:
         raise InvalidRequest(
@@ -56,11 +55,10 @@ def draft_leaf(
 def draft_verbatim(ctx: Context, issuer: Issuer, role: Role, fields: CertificateFields, csr: SigningRequest) -> Draft:
     """Return a draft with the subject and the extensions of a signing request. It never becomes an authority."""
     check_key(role, csr.kind)
-    csr.kind.require(ctx)
     constraints = find(csr, x509.BasicConstraints)
     if constraints is not None and constraints.ca:
         ctx.warn("the CSR requests a CA certificate, which only sign-intermediate issues; this was ignored")
-    copied = [each for each in copied_extensions(ctx, csr) if each.oid != x509.BasicConstraints.oid]
+    copied = [each for each in copied_extensions(csr) if each.oid != x509.BasicConstraints.oid]
     return new_draft(
         ctx, issuer, role, csr.subject, validity(ctx, role, fields, issuer), role.fixed_extensions + copied
     )

@@ -21,7 +21,6 @@ from conclave.sdk import (
     Collection,
     Context,
     Engine,
-    Feature,
     InvalidRequest,
     Response,
     Storage,
@@ -277,10 +276,8 @@ def _complete(ctx: Context, role: Role) -> None:
     role.allowed_ip_sans_cidr = check_cidrs(role.allowed_ip_sans_cidr, keeps_length=True)
     role.cn_validations = [kind.lower() for kind in role.cn_validations] or Role().cn_validations
     # Ed25519 has one size, but Terraform expects to read back the 2048 that it sends.
-    if role.key_type != "any" and not (role.key_type == "ed25519" and ctx.supports(Feature.ED25519_KEY_BITS)):
-        kind = key_kind(role.key_type, role.key_bits)
-        kind.require(ctx)
-        role.key_bits = kind.bits
+    if role.key_type not in {"any", "ed25519"}:
+        role.key_bits = key_kind(role.key_type, role.key_bits).bits
     if role.no_store and role.generate_lease:
         ctx.warn("no_store and generate_lease exclude each other; no_store takes priority")
         role.generate_lease = False

@@ -159,7 +159,6 @@ class AuthorityOperations(Engine):
         issuer = catalog_of(ctx.storage).signer(issuer_ref or body.issuer_ref or DEFAULT)
         csr, role = parse_csr(body.csr), body.as_role()
         check_key(role, csr.kind)
-        csr.kind.require(ctx)
         subject, listed = _intermediate_content(ctx, issuer, body, csr)
         period = validity(ctx, role, body, issuer, "" if body.enforce_leaf_not_after_behavior else "permit")
         if period[1] > issuer.not_after:
@@ -224,7 +223,7 @@ def _intermediate_content(
 ) -> tuple[x509.Name, list[Extension]]:
     usages: list[str] = []
     if body.use_csr_values:
-        subject, listed, usages = csr.subject, copied_extensions(ctx, csr), extensions.key_usages_of(csr)
+        subject, listed, usages = csr.subject, copied_extensions(csr), extensions.key_usages_of(csr)
     else:
         subject, listed = body.identity(ctx, "" if body.common_name else attribute_of(csr.subject, NameOID.COMMON_NAME))
     _check_subject(subject)

@@ -24,7 +24,6 @@ from conclave.engines.pki.store.inventory import REVOCATIONS, find_certificate
 from conclave.sdk import (
     Context,
     Engine,
-    Feature,
     Handler,
     InvalidRequest,
     Later,
@@ -220,7 +219,7 @@ def _with_crl(
         if crl is None:
             age_seconds = ctx.wall_ns // NANOSECONDS - catalog_of(ctx.storage).modified
             return issuer.can(CRL_SIGNING) and age_seconds <= REBUILD_SECONDS_MAX
-        is_restored = ctx.now_ns - ctx.restored_ns < RECENT_RESTORE_NS and ctx.supports(Feature.TIME_RESET)
+        is_restored = ctx.now_ns - ctx.restored_ns < RECENT_RESTORE_NS
         return is_restored and crl.number < lowest_number(ctx)
 
     async def after_rebuild() -> Response:

@@ -12,7 +12,7 @@ from conclave.engines.pki.issuance.roles import Role
 from conclave.engines.pki.issuance.rules import check_key
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import ISSUING, Catalog, Issuer, Key, editable_catalog
-from conclave.engines.pki.store.inventory import REVOCATIONS, require_readable
+from conclave.engines.pki.store.inventory import REVOCATIONS
 from conclave.sdk import MULTILINE, Context, Engine, InvalidRequest, MountContext, Response, Step, hints, operation
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.x509 import Certificate
@@ -84,7 +84,6 @@ async def _import(ctx: Context, text: str, field: str, *, accepts_keys: bool) ->
             "private keys found in the PEM bundle but not allowed by the path; use issuers/import/bundle"
         )
     for certificate in certificates:
-        require_readable(ctx, certificate)
         if not is_authority(certificate):
             raise InvalidRequest(f"Refusing to import non-CA certificate: {certificate.subject.rfc4514_string()}")
 

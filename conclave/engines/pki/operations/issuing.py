@@ -114,7 +114,6 @@ class IssuingOperations(Engine):
         catalog = catalog_of(ctx.storage)
         issuer = _issuer_for(ctx, catalog, issuer_ref or rules.issuer_ref, body)
         kind = _kind_to_generate(ctx, rules, body)
-        kind.require(ctx)
         draft, issuance = draft_leaf(ctx, issuer, rules, body), _Issuance(issuer, rules, body)
         wanted = KeySpec(kind, body.format, body.private_key_format)
         if catalog.external_ref(issuer):

@@ -32,7 +32,6 @@ from conclave.sdk import (
     MULTILINE,
     Context,
     Engine,
-    Feature,
     HeldLease,
     HolderFailed,
     InvalidRequest,
@@ -221,7 +220,7 @@ def record_revocation(ctx: Context, serial: int, not_after: int, authority: str,
     expires_at = max(not_after, revoked_at)  # never before the CRL store's cutoff
     position = CrlStore(ctx.storage, authority).append(expires_at, der.crl_entry(serial, revoked_at))
     revocation = Revocation(expires_at, authority, revoked_ns, position)
-    REVOCATIONS.put(ctx.storage, serial, revocation, is_dated=ctx.supports(Feature.DATED_CERTIFICATES))
+    REVOCATIONS.put(ctx.storage, serial, revocation)
     emit_certificate(ctx, "pki/revoke", serial, not_after)
     return revocation
 

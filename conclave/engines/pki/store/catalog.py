@@ -46,7 +46,7 @@ from conclave.engines.pki.encoding.name_constraints import Budget, Constraints, 
 from conclave.engines.pki.encoding.new_keys import SpareKeys
 from conclave.engines.pki.encoding.settings import Locations, cluster_of, urls_of
 from conclave.engines.pki.encoding.signing import LinkedKey, SigningKey
-from conclave.sdk import Context, Feature, InvalidRequest, Storage, common, normalized, one_of, refers_to
+from conclave.sdk import Context, InvalidRequest, Storage, common, normalized, one_of, refers_to
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.errors import InvalidReference
 from conclave.sdk.formats import NANOSECONDS
@@ -362,9 +362,7 @@ class Catalog(Struct, array_like=True):
         """Store a key, unless the mount has it, and link it to its issuers; return it, and whether it is new."""
         public = private.public_key()
         key = Key(key_id or new_uuid(ctx.random), name, kind_of(public).type, fingerprint(public))
-        kind_of(public).require(ctx)
         if isinstance(private, LinkedKey):
-            ctx.require(Feature.EXTERNAL_KEYS)
             key.external_ref, key.public_der = private.reference, public_der(public)
         for known in self.keys.values():
             if known.fingerprint == key.fingerprint:

@@ -17,9 +17,9 @@ from msgspec import Struct
 
 from conclave.engines.pki.encoding.formats import expiry_of, serial_number, serial_text
 from conclave.engines.pki.encoding.serials import expiry_in, first_serial
-from conclave.sdk import PIECE_NAMES, Context, Feature, Records, Storage
+from conclave.sdk import PIECE_NAMES, Context, Records, Storage
 from conclave.sdk.listing import sorted_pieces
-from conclave.sdk.x509 import ML_DSA_OIDS, Certificate, Request
+from conclave.sdk.x509 import Certificate
 
 _DATED_CHARACTERS: Final = len("40/6b/1f/c4/07/9a/")
 _CROWDED_NAMES: Final = 1024
@@ -128,9 +128,9 @@ class SerialStore(Generic[R]):
         """Return the record of a serial number."""
         return storage.get(self._path(serial), self._type) or self._others.get(storage, serial)
 
-    def put(self, storage: Storage, serial: int, record: R, *, is_dated: bool) -> None:
-        """Store a new record. Older members find no dated records, so they would report a revoked certificate as good."""
-        if is_dated and expiry_in(serial) == record.expires_at:
+    def put(self, storage: Storage, serial: int, record: R) -> None:
+        """Store a new record."""
+        if expiry_in(serial) == record.expires_at:
             storage.put(self._path(serial), record)
         else:
             self._others.put(storage, serial, record)
@@ -180,17 +180,8 @@ def find_certificate(storage: Storage, serial: str) -> StoredCertificate | None:
 
 def store_certificate(ctx: Context, certificate: Certificate, authority: str) -> None:
     """Store a certificate that an authority of this mount has signed."""
-    require_readable(ctx, certificate)
     record = StoredCertificate(expiry_of(certificate), authority, certificate.der)
-    CERTIFICATES.put(ctx.storage, certificate.serial_number, record, is_dated=ctx.supports(Feature.DATED_CERTIFICATES))
-
-
-def require_readable(ctx: Context, source: Certificate | Request) -> None:
-    """Before storing the content of a certificate or request, wait for members that cannot read it."""
-    if isinstance(source, Certificate) and source.view.public_key_algorithm_oid in ML_DSA_OIDS.values():
-        ctx.require(Feature.ML_DSA_CERTIFICATES)
-    if not source.is_strict:
-        ctx.require(Feature.VAULT_FIELDS, "a certificate or request that is not strict DER")
+    CERTIFICATES.put(ctx.storage, certificate.serial_number, record)
 
 
 def _dated_directory(serial: str) -> str:

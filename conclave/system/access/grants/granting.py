@@ -7,7 +7,6 @@ from typing import Any, Final
 
 from msgspec import structs
 
-from conclave.cluster.features import ONCE_UPGRADED
 from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.groups import EXTERNAL
 from conclave.core.policy.acl import Acl
@@ -119,9 +118,6 @@ class Change:
             known, cases = len(wider), await self._cases(subject, rules, [each.name for each in wider])
             whole, *wider = await self._with_repeats(grant, cases)
         await self._check(cases, whole.policy, {each.name: each.policy for each in wider})
-        for feature in (it for each in (whole, *wider) for it in each.policy.features):
-            if not self._ctx.supports(feature):  # The policy's route would refuse it only after the other writes.
-                raise refusal(f"{feature.subject} can be used {ONCE_UPGRADED}")
         self.writes = [*subject.assignment(self._ctx, [name]), *self._rewriting(wider)]
         self.writes += _writing(name, whole.text, stored, ttl_seconds)
         if approvers:

@@ -11,7 +11,6 @@ from conclave.core.identity.entities import Identities
 from conclave.core.identity.groups import EXTERNAL, Group
 from conclave.core.routing.mounts import Mount, normalize
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Feature
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.names import GRANT_GROUPS, METHODS_WITH_GROUPS
 from conclave.system.access.grants.documents import new_name
@@ -145,7 +144,6 @@ class Membership:
             if groups.lists_all(group) and len(members) <= ENTRIES_MAX:
                 groups.save(structs.replace(group, member_entity_ids=members))
             elif self._joins:
-                ctx.require(Feature.LARGE_GROUPS)
                 groups.check_entities(group.id, [own])
                 groups.add_entities(group.id, [own])
             else:

@@ -30,7 +30,6 @@ from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.errors import StorageError
 from conclave.system.backup.archive_settings import (
     ArchiveSettings,
-    Mark,
     has_been_paired,
     read_archives,
     read_pairings,
@@ -41,7 +40,6 @@ from conclave.system.backup.archiving.chain import Chain
 from conclave.system.backup.archiving.demotion import Demoter
 from conclave.system.backup.archiving.history import store_breaks
 from conclave.system.backup.archiving.locations import open_archive
-from conclave.system.backup.archiving.ownership import has_generations
 from conclave.system.backup.archiving.status import LOST, Status
 from conclave.system.backup.archiving.writer import Writer
 from conclave.system.backup.schedule import LOOK_SECONDS, failure_of
@@ -78,7 +76,6 @@ class Archiver:
         self._buffering = ENDED
         self._stored_breaks: dict[int, int] = {}
         self._known_checksums: dict[str, bytes] = {}
-        self._announced_marks: dict[str, Mark] = {}  # A leader of release 0.5.0 stores none.
         self._last_uploads: set[asyncio.Task[str]] = set()
         self._follow_metrics()
         if vault.is_sealed:
@@ -141,9 +138,9 @@ class Archiver:
         return archives, role, keyring, encrypt_keyrings(keyring, pairings), root_keys
 
     def _start_writer(self, name: str, settings: ArchiveSettings, *, is_final: bool) -> None:
-        status, announced = Status(settings), self._announced_marks.pop(name, Mark())
+        status = Status(settings)
         if not settings.may_be_empty:
-            status.mark = settings.mark if settings.mark.until_ns else announced
+            status.mark = settings.mark
         if settings.reports_loss:
             status.report_loss()
         is_inherited = settings.owner != self._vault.membership.cluster_id
@@ -324,7 +321,7 @@ class Archiver:
         settings = structs.replace(settings, reports_loss=status.faults.get("verification") == LOST)
         if status.mark:
             settings = structs.replace(settings, may_be_empty=False, mark=status.mark)
-        if status.head and has_generations(self._vault):  # The right to replace a claim ends with its use.
+        if status.head:  # The right to replace a claim ends with its use.
             generation = max(settings.generation, status.head.generation)
             settings = structs.replace(settings, generation=generation, replaced_claim=0)
         if status.head and self.buffer.continues(status.head.last):  # See `abandon_history`.
@@ -356,9 +353,6 @@ class Archiver:
             announced = next((peer.snapshots for peer in peers if peer.is_leader), SnapshotStatus())
             index, archives = announced.archived_index, announced.archives
             self._known_checksums |= {it.name: it.known_checksum for it in announced.archives if it.known_checksum}
-            self._announced_marks |= {
-                it.name: Mark(it.newest_seconds * NANOSECONDS) for it in archives if it.newest_seconds
-            }
         self.buffer.trim(index)
         gate.note_look(self._look(archives))
 

@@ -54,14 +54,13 @@ class Claim(Struct, frozen=True, kw_only=True):
         """Tell whether it would stop the writer of the newest segment."""
         return self.takes_over and (self.settings.is_behind or not self._is_own(newest))
 
-    def granted(self, newest: Header | None, *, has_generations: bool) -> ArchiveSettings:
+    def granted(self, newest: Header | None) -> ArchiveSettings:
         """Return the settings with this cluster as the owner."""
         settings = self.settings
         generation = max(settings.generation, newest.generation if newest else 0, 1)
         if not self._is_own(newest):
-            replaced_claim = self.head.claims[-1] if self.head and not has_generations else 0
-            settings = structs.replace(settings, generation=generation + 1, replaced_claim=replaced_claim)
-        elif has_generations and not settings.replaced_claim:
+            settings = structs.replace(settings, generation=generation + 1, replaced_claim=0)
+        elif not settings.replaced_claim:
             settings = structs.replace(settings, generation=generation)
         if settings.is_behind and (self.takes_over or not self.is_known):
             abandoned_ns = newest.last.time_ns if newest and self.takes_over and newest.owner == self.cluster_id else 0

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 from typing import Final
 
-from conclave.cluster.features import Feature
 from conclave.core.node.vault import Vault
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.archive.bundle import download
@@ -32,11 +31,6 @@ WORKING_PRIMARY: Final = (
 )
 
 
-def has_generations(vault: Vault) -> bool:
-    """Tell whether all members know generations. Until then, `replaced_claim` is stored, too."""
-    return vault.membership.cluster_version() >= Feature.ARCHIVE_GENERATIONS.version
-
-
 async def owned(
     vault: Vault, archive: Archive, settings: ArchiveSettings, *, takes_over: bool, is_forced: bool
 ) -> ArchiveSettings | None:
@@ -61,7 +55,7 @@ async def owned(
     needs_consent = newest and claim.displaces(newest) and not is_forced
     if newest and needs_consent and await _has_working_primary(vault, archive, settings, newest):
         raise InvalidRequest(WORKING_PRIMARY)
-    return claim.granted(newest, has_generations=has_generations(vault))
+    return claim.granted(newest)
 
 
 async def revoked_pairings(archive: Archive, pairings: dict[str, Pairing]) -> set[str]:

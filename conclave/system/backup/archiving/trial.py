@@ -7,18 +7,15 @@
 
 import asyncio
 import hashlib
-import os
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from msgspec import MsgspecError, Struct, convert, msgpack, structs
+from msgspec import MsgspecError, Struct, msgpack, structs
 
 from conclave.cluster.errors import ClusterError, NotLeader
-from conclave.cluster.features import Feature
 from conclave.cluster.replica import Peer
 from conclave.core.local_node import LocalNode
-from conclave.providers.aws.s3.settings import S3Settings, is_google
 from conclave.sdk.errors import InvalidRequest, RequestError
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.objects import STEP_SECONDS_MAX
@@ -55,10 +52,9 @@ class TrialResponse(Struct, frozen=True, array_like=True):
 class Trial:
     """The leader's part, for one request."""
 
-    def __init__(self, node: LocalNode, require: Callable[[Feature], None]) -> None:
+    def __init__(self, node: LocalNode) -> None:
         self.warnings: list[str] = []
         self._node = node
-        self._require = require
 
     async def run(self, archive: Archive, settings: ArchiveSettings) -> bool:
         """Return whether the store honours conditional writes. The settings of a new place have no `url`.
@@ -66,8 +62,6 @@ class Trial:
         Raises:
             InvalidRequest, ObjectStoreError: the place cannot be used.
         """
-        if settings.aws and settings.sync_interval_seconds and is_google(convert(settings.aws, S3Settings), os.environ):
-            self._require(Feature.GOOGLE_ARCHIVES)  # An older leader would overwrite segments there.
         async with probed(archive, is_append_only=settings.is_append_only) as found:
             self.warnings += found.warnings
             tried = structs.replace(settings, local_max_space=0, is_conditional=found.is_conditional)
@@ -106,8 +100,6 @@ def _obstacle(member: Peer) -> str:
     silent_seconds = member.last_contact_seconds
     if member.protocol is None or silent_seconds is None or silent_seconds > SILENT_SECONDS_MAX:
         return _UNREACHABLE
-    if member.protocol < Feature.APPEND_ONLY_ARCHIVES.version:
-        return "has an older version"
     return "is sealed" if member.is_sealed else ""
 
 

@@ -20,7 +20,7 @@ from conclave.core.leases.jobs import AREA_JOBS, Job
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import StateView
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Engine, Feature
+from conclave.sdk.engine import Engine
 from conclave.sdk.engine.restores import Loss
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.listing import all_paths
@@ -50,7 +50,6 @@ def check_method(ctx: RequestContext, past: StateView, mount: Mount, engine: Eng
         raise InvalidRequest(f'"{route}" is not the mount of an auth method, but the path of its settings')
     check_write(ctx, route, {it: described[it] for it in _ENABLING if described[it]})
     check_all_writes(ctx, path)
-    ctx.require(Feature.AUTH_RECOVERY)
     if not engine.recoverable:
         raise InvalidRequest(f"an auth method of type {mount.type} does not support recovery")
     if past.namespace.uuid != ctx.view.namespace.uuid:
@@ -90,7 +89,7 @@ def check_aliases(view: StateView, mount: Mount, checksum: bytes) -> None:
 
 def store_alias(ctx: RequestContext, past: PastAlias) -> None:
     """Give an alias back to its entity, or to its group unless that was deleted."""
-    identities, alias = Identities.of(ctx.view, ctx.cluster_version), past.alias
+    identities, alias = Identities.of(ctx.view), past.alias
     given = {"name", "mount_accessor", "custom_metadata", "external_id", "issuer"}
     fields = {name: value for name, value in structs.asdict(alias).items() if value and name in given}
     if not past.is_of_group:

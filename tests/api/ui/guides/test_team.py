@@ -9,7 +9,6 @@ from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
 from tests.api.ui.guides.conftest import token_of_approle
 from tests.clients import auth_of
 from tests.support.fakes import data_of
-from tests.support.grants import BEFORE_THE_FINISH
 from tests.support.pages import Inputs, signed_in, submit
 from tests.support.ui import text_of
 
@@ -136,18 +135,6 @@ def test_a_members_denial_stays(vault, root):
 
     assert "grant is refused" in text_of(page)
     assert state_of(vault) == before
-
-
-@pytest.mark.usefixtures("ada")
-def test_a_team_whose_grant_waits_for_an_upgrade_leaves_no_group(vault, root, monkeypatch):
-    data_of(vault.write("sys/access/grant", {"name": "ada", "level": "manage", "path": "secret/shop/"}))
-    monkeypatch.setattr(*BEFORE_THE_FINISH)
-    before = state_of(vault)
-
-    page = onboard(root, members="ada", folder="shop/prod", level="read")
-
-    assert (page.status_code, state_of(vault)) == (400, before)
-    assert "upgrade finish" in text_of(page)
 
 
 def test_another_team_with_the_name_is_not_changed(vault, root, ada):

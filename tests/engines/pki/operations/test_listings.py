@@ -3,6 +3,7 @@
 import msgspec
 import pytest
 
+from conclave.engines.pki.issuance import drafts
 from conclave.engines.pki.operations import listings
 from tests.clients import rejection
 from tests.engines.pki.world import HOUR, opened_records
@@ -56,7 +57,7 @@ def test_a_name_matches_the_common_name_and_all_hosts_but_not_the_issuer(mixed, 
 
 def test_certificates_with_random_serial_numbers_are_in_their_place(pki, monkeypatch):
     pki.issue(common_name="second", ttl="2h")
-    monkeypatch.setattr(pki.vault.fake.replica, "cluster_version", lambda: 0)
+    monkeypatch.setattr(drafts, "new_serial", lambda random, *_: 1 << 158 | int.from_bytes(random(20)) >> 2)
     pki.issue(common_name="third", ttl="3h")
     pki.issue(common_name="first", ttl="1h")
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from conclave.engines.pki.encoding.formats import serial_text
 from conclave.engines.pki.encoding.serials import new_serial
-from conclave.engines.pki.store.inventory import PAUSE, Expiring, IndexedSerialStore, Place, SerialStore
+from conclave.engines.pki.store.inventory import PAUSE, Expiring, Place, SerialStore
 from conclave.sdk.records import Records
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
@@ -93,27 +93,6 @@ def test_a_record_of_format_4_is_found_even_if_its_serial_number_looks_dated():
     assert STORE.expired(storage, NOW + 1, 5) == [serial]
     STORE.remove(storage, serial)
     assert storage.list() == []
-
-
-def test_older_members_find_the_records_that_are_stored_during_an_upgrade():
-    storage, serial = new_storage(), new_serial(bytes, NOW, 0)
-
-    STORE.put(storage, serial, Expiring(NOW, "authority"), is_dated=False)
-
-    assert (
-        IndexedSerialStore("certs", Expiring).get(storage, serial)
-        == STORE.get(storage, serial)
-        == Expiring(NOW, "authority")
-    )
-
-
-def test_the_certificates_of_an_upgrade_are_spread_over_directories(pki, monkeypatch):
-    monkeypatch.setattr(pki.vault.fake.replica, "cluster_version", lambda: 0)
-
-    serials = [pki.issue()["serial_number"] for _ in range(10)]
-
-    assert len({serial[:4] for serial in serials}) > 5
-    assert {len(serial) for serial in serials} == {len("40:") * 20 - 1}
 
 
 def test_a_serial_number_has_20_bytes_with_the_expiry_first():

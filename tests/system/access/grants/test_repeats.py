@@ -4,11 +4,8 @@ import asyncio
 
 import pytest
 
-from conclave.core.policy.language import REPEATED
-from conclave.sdk.errors import Unavailable
 from tests.support.fakes import data_of, on_loop, started_vault
 from tests.support.grants import (
-    BEFORE_THE_FINISH,
     READING,
     TRIES,
     WRITING,
@@ -35,32 +32,6 @@ def test_nested_grants_add_up_in_either_order_and_each_ends_by_itself(vault, ali
     assert (allowed(alice, "shop/prod/db"), allowed(bob, "shop/prod/db")) == (set(TRIES), READING)
     remove(vault, "alice", "secret/shop/")
     assert allowed(alice, "shop/prod/db") == READING
-
-
-@pytest.mark.parametrize("order", [1, -1])
-@pytest.mark.parametrize("dry_run", [False, True])
-def test_a_nested_grant_waits_for_the_finished_upgrade_and_writes_nothing(vault, alice, monkeypatch, order, dry_run):
-    join(vault, "staff", "alice")
-    first, second = [("alice", "manage", "secret/shop/"), ("@staff", "read", "secret/shop/prod/")][::order]
-    with monkeypatch.context() as older:
-        older.setattr(*BEFORE_THE_FINISH)
-        grant(vault, *first)
-
-        refused(vault, "above or below another .* upgrade finish", *second, dry_run=dry_run)
-
-    grant(vault, *second)
-    assert allowed(alice, "shop/prod/db") == set(TRIES)
-
-
-def test_a_written_repeat_waits_for_the_finished_upgrade(vault, monkeypatch):
-    monkeypatch.setattr(*BEFORE_THE_FINISH)
-    put_policy(vault, "p", rule("a/*", "read"))
-    before = records(vault)
-
-    with pytest.raises(Unavailable):
-        put_policy(vault, "p", rule("a/*", "read"), f'{REPEATED}"q".\n', rule("a/b", "read"))
-
-    assert records(vault) == before
 
 
 def test_a_repeat_takes_nothing_from_the_other_holders_of_its_grant(vault, alice, bob):

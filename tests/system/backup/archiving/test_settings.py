@@ -3,8 +3,8 @@
 import pytest
 
 from conclave.sdk.engine import Response
-from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable
-from tests.support.fakes import data_of, on_loop, on_real_loop, started_standby, started_vault
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
+from tests.support.fakes import data_of, on_loop, on_real_loop, started_vault
 from tests.system.backup.archiving.archived import CONFIG, STATUS, Archived, archived
 from tests.system.snapshot_files import restore, saved
 
@@ -111,14 +111,6 @@ async def test_each_route_needs_sudo_in_the_root_namespace(tmp_path):
         ):
             assert isinstance(await ask(path, token="most"), PermissionDenied)
             assert not isinstance(await ask(f"team/{path}"), Response)
-
-
-@on_loop
-async def test_an_archive_waits_until_all_members_are_upgraded(tmp_path):
-    async with started_vault() as fake, started_standby(fake) as standby:
-        standby.replica.protocol = 5
-
-        assert isinstance(await fake.write(CONFIG, Archived(fake, tmp_path).fields), Unavailable)
 
 
 @pytest.mark.servers

@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from conclave.sdk.errors import InvalidRequest, NotFound, RequestError
+from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.storage.archive import nfs
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.directory import DirectoryStore
@@ -133,15 +133,3 @@ async def test_the_store_warns_once_and_its_key_travels_encrypted(tmp_path, monk
     assert list(outcome.warnings) == ["versioning"]
     assert messages
     assert b"very-secret" not in b"".join(messages)
-
-
-@on_loop
-async def test_segments_at_google_wait_for_all_members_to_be_upgraded(tmp_path, monkeypatch):
-    monkeypatch.setattr(locations, "S3Store", lambda *_: DirectoryStore(tmp_path))
-    async with pair(tmp_path) as (leader, standby, _):
-        standby.replica.protocol = 6
-
-        outcome = await leader.write(CONFIG, BUCKET | KEY | {"aws_access_key_id": "GOOG" + "0" * 20})
-
-    assert isinstance(outcome, RequestError)
-    assert "upgraded" in str(outcome)

@@ -190,13 +190,6 @@ def test_an_interrupted_recovery_leaves_no_alias_and_can_be_repeated(vault, monk
     assert auth_of(log_in(vault)).entity_id == entity_id
 
 
-def test_it_waits_for_the_upgrade_of_all_members(vault):
-    past = deleted(vault, METHOD)
-    vault.add_member(6)
-
-    assert "upgraded" in rejection(vault.run(past.recover(METHOD)))
-
-
 def test_every_method_can_be_recovered(vault):
     for kind in sorted(set(REGISTRY) - {"token"}):
         data_of(vault.write(f"sys/auth/{kind}", {"type": kind}))

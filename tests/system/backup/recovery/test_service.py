@@ -127,22 +127,6 @@ async def test_a_read_is_wrapped_on_request() -> None:
 
 
 @on_loop
-async def test_a_standby_forwards_only_while_no_member_is_older(monkeypatch: pytest.MonkeyPatch) -> None:
-    async with started_vault() as fake:
-        await put(fake, "old", "secret/data/a")
-        snapshot_id = (await loaded(fake)).id
-        await put(fake, "new", "secret/data/a")
-        async with started_standby(fake) as standby:
-            past = Past(standby, snapshot_id)
-            assert value_in(await past.read("secret/data/a")) == "old"
-
-            monkeypatch.setattr(standby.replica, "cluster_version", lambda: 5)
-
-            assert "upgraded" in rejection(await past.read("secret/data/a"))
-            assert "upgraded" in rejection(await past.recover("secret/data/a"))
-
-
-@on_loop
 async def test_a_redirect_keeps_the_snapshot() -> None:
     async with started_vault() as fake, started_standby(fake) as standby:
         request = Past(standby, "a").request("PUT", "secret/data/b", recover_source_path="c")

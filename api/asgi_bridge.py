@@ -14,6 +14,7 @@ import re
 from collections.abc import Callable
 from typing import Final
 
+from httptools import HttpResponseParser
 from typing_extensions import override
 from uvicorn.config import Config
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
@@ -24,7 +25,6 @@ from conclave.api.listener_context import Address, Caller, ClientStream, Listene
 from conclave.api.protocol.body import Body
 from conclave.api.protocol.head import CHUNKED, Head
 from conclave.api.protocol.translate import MONITOR_PATH
-from conclave.formats.network.responses import FIELDS_BYTES_MAX, ResponseParser
 
 _DROPPED: Final = frozenset(
     {
@@ -71,11 +71,18 @@ class _UnchunkedTransport(_Transport):
 
     def __init__(self, stream: ClientStream, client: Address) -> None:
         super().__init__(stream, client)
-        self._sent = ResponseParser(FIELDS_BYTES_MAX)
+        self._parser = HttpResponseParser(self)
+        self._has_head = False
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        head = bytes(data).replace(b"transfer-encoding: chunked\r\n", b"") if self._sent.status is None else b""
-        super().write(head + self._sent.feed(bytes(data)))
+        if not self._has_head:  # uvicorn writes it in one piece.
+            self._has_head = True
+            super().write(bytes(data).replace(b"transfer-encoding: chunked\r\n", b""))
+        self._parser.feed_data(data)
+
+    def on_body(self, piece: bytes) -> None:
+        """Take a piece of the body from the parser."""
+        super().write(piece)
 
 
 class AsgiBridge(HttpToolsProtocol):

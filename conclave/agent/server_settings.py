@@ -19,7 +19,7 @@ class Upstreams:
     """The connections of the agent's parts.
 
     Args:
-        is_plugin: check the health of a single address too, and expect many small requests of the process itself.
+        is_plugin: check the health of a single address, too.
 
     Attributes:
         nodes: None if there is one address, and it is not watched.
@@ -30,7 +30,6 @@ class Upstreams:
     """
 
     def __init__(self, config: Config, options: Options, *, is_plugin: bool = False) -> None:
-        self._is_plugin = is_plugin
         self._proxies = {address: proxy_for(address, options.environment) for address in _addresses(config, options)}
         settings = _settings(config, options, next(iter(self._proxies)))
         if config.auto_auth and isinstance(method := config.auto_auth.method.config, TokenFile):
@@ -65,7 +64,7 @@ class Upstreams:
 
     def _each(self, trust: TlsContextCache, *, keeps_alive: bool) -> list[Upstream]:
         return [
-            Upstream(trust, keeps_alive=keeps_alive, proxy=proxy, address=address, is_lean=self._is_plugin)
+            Upstream(trust, keeps_alive=keeps_alive, proxy=proxy, address=address)
             for address, proxy in self._proxies.items()
         ]
 

@@ -97,7 +97,6 @@ class Upstream:
     Args:
         proxy: the URL of an HTTP proxy in front of it.
         address: replaces that of the settings.
-        is_lean: see `Transport`.
     """
 
     def __init__(
@@ -107,7 +106,6 @@ class Upstream:
         keeps_alive: bool = True,
         proxy: str = "",
         address: str = "",
-        is_lean: bool = False,
     ) -> None:
         self.trust = trust
         # Headers are sent as Latin-1, so that proxied ones keep their bytes; the server reads UTF-8.
@@ -115,7 +113,7 @@ class Upstream:
         self.settings = trust.settings._replace(address=address or trust.settings.address, namespace=namespace)
         self._keeps_alive = keeps_alive
         fallback = trust.fallback.context if trust.fallback else None
-        self._transport = Transport(self.settings, trust.context, fallback=fallback, proxy=proxy, is_lean=is_lean)
+        self._transport = Transport(self.settings, trust.context, fallback=fallback, proxy=proxy)
 
     def call(
         self,

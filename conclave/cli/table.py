@@ -4,6 +4,7 @@ Pure. Columns are as wide as their widest cell and separated by four spaces; an 
 followed by a line of dashes.
 """
 
+import textwrap
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
@@ -62,11 +63,7 @@ def data_width(names: Sequence[str]) -> int:
 
 def wrapped(text: str, indent: str) -> str:
     """Wrap text to the width of a terminal; every line starts with `indent`."""
-    lines, line = [], ""
-    for word in text.split():
-        if line and len(indent) + len(line) + 1 + len(word) > WRAP_COLUMNS:
-            lines.append(indent + line)
-            line = word
-        else:
-            line = f"{line} {word}" if line else word
-    return "\n".join([*lines, indent + line])
+    options: dict[str, Any] = {"break_long_words": False, "break_on_hyphens": False}  # Paths and flags stay whole.
+    return textwrap.fill(
+        " ".join(text.split()), WRAP_COLUMNS, initial_indent=indent, subsequent_indent=indent, **options
+    )

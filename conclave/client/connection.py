@@ -13,16 +13,13 @@ from base64 import b64encode
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import closing, suppress
-from typing import IO, TYPE_CHECKING, Final, NamedTuple
+from typing import IO, Final, NamedTuple
 from urllib.parse import SplitResult, unquote, urljoin, urlsplit
 
 from conclave.client.errors import NoResponse, ServerError, Unreachable
 from conclave.client.settings import Settings
 from conclave.formats.client_tls import NO_LOGIN_PROTOCOL
 from conclave.formats.text import printable
-
-if TYPE_CHECKING:
-    from conclave.client import wire
 
 RESPONSE_BYTES_MAX: Final = 64 << 20
 """The largest response that is read into memory: twice the largest request."""
@@ -76,7 +73,6 @@ class Transport:
         fallback: returns the context that is used instead if the server does not agree to `NO_LOGIN_PROTOCOL`.
         proxy: the URL of an HTTP proxy for HTTPS.
         header_encoding: the encoding of header values.
-        is_lean: let `request` save CPU time on reused connections; not for files, streams or HEAD requests.
     """
 
     def __init__(
@@ -87,9 +83,7 @@ class Transport:
         fallback: Callable[[], ssl.SSLContext] | None = None,
         proxy: str = "",
         header_encoding: str = "latin-1",
-        is_lean: bool = False,
     ) -> None:
-        self._is_lean = is_lean
         self._settings = settings
         self._context = context
         self._fallback = fallback
@@ -115,12 +109,8 @@ class Transport:
         def is_followed(head: Reply) -> bool:
             return head.status in redirects and self._settings.are_redirects_followed and bool(head.header("location"))
 
-        if keeps_alive and self._is_lean:
-            whole = self.fetch(sent, timeout_seconds=timeout_seconds)
-            reply = Reply(whole.status, tuple(whole.headers), bytes(whole.body))
-        else:
-            exchange = self.send(sent, keeps_alive=keeps_alive, timeout_seconds=timeout_seconds)
-            reply = exchange.reply(lambda head: not keeps_alive if is_followed(head) else is_stream(head))
+        exchange = self.send(sent, keeps_alive=keeps_alive, timeout_seconds=timeout_seconds)
+        reply = exchange.reply(lambda head: not keeps_alive if is_followed(head) else is_stream(head))
         if not is_followed(reply):
             return reply
         if reply.stream:  # the body of a redirect is only read to reuse the connection
@@ -162,32 +152,6 @@ class Transport:
             exchange.abort(error, is_sent=is_sent)
             raise
         return exchange
-
-    def fetch(self, request: HttpRequest, *, timeout_seconds: float = 0) -> "wire.Response":
-        """Send a request with bytes as its body on a reused connection, and read the whole response, with little CPU time.
-
-        Raises:
-            NoResponse, Unreachable, ValueError: see `send`.
-        """
-        from conclave.client import wire
-
-        assert request.body is None or isinstance(request.body, bytes), "files are for `send`"
-        data = wire.encoded(request.method, request.url, request.headers, request.body or b"")
-        connection = self._pool.take() or self._connect(request)
-        is_sent = False
-        try:
-            _limit(connection, timeout_seconds or self._settings.timeout_seconds)
-            connection.send(data)
-            is_sent = True
-            response = wire.Response(connection.sock, RESPONSE_BYTES_MAX)
-        except BaseException as error:
-            Exchange(request, self._unix_url or request.url, connection, None).abort(error, is_sent=is_sent)
-            raise
-        if response.keeps_alive:
-            self._pool.put(connection)
-        else:
-            connection.close()
-        return response
 
     def close(self) -> None:
         """Close the idle connections."""
@@ -379,7 +343,7 @@ def _early_response(sock: socket.socket, failure: OSError) -> http.client.HTTPRe
     try:
         sock.settimeout(REFUSAL_SECONDS_MAX)
         response.begin()
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         response.close()
         raise failure from None
     return response

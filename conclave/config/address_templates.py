@@ -16,15 +16,7 @@ from functools import partial
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import Any, Final, TypeAlias
 
-from conclave.config.interfaces import (
-    IFF_BROADCAST,
-    IFF_LOOPBACK,
-    IFF_MULTICAST,
-    IFF_POINTOPOINT,
-    IFF_UP,
-    InterfaceAddress,
-    interface_addresses,
-)
+from conclave.config.interfaces import InterfaceAddress, interface_addresses
 
 Found: TypeAlias = list[InterfaceAddress]
 Source: TypeAlias = Callable[[], Found]
@@ -63,12 +55,13 @@ _RFCS: Final = {
     "6890": _networks(_PRIVATE),
 }
 _FLAGS: Final = {
-    "broadcast": IFF_BROADCAST,
-    "loopback": IFF_LOOPBACK,
-    "multicast": IFF_MULTICAST,
-    "point-to-point": IFF_POINTOPOINT,
-    "up": IFF_UP,
+    "broadcast": "broadcast",
+    "loopback": "loopback",
+    "multicast": "multicast",
+    "point-to-point": "pointopoint",
+    "up": "up",
 }
+"""The names in templates, and psutil's."""
 
 
 class TemplateError(ValueError):
@@ -147,7 +140,7 @@ def _default_interfaces(every: Found) -> Found:
 
 def _forwarded(every: Found) -> Found:
     """Return the addresses that other machines may use, that of the default route first."""
-    usable = [each for each in every if each.flags & IFF_UP and not _is_in(each, _FORWARDING_BLACKLIST)]
+    usable = [each for each in every if "up" in each.flags and not _is_in(each, _FORWARDING_BLACKLIST)]
     return _sort("default,type,size", usable)
 
 
@@ -226,19 +219,19 @@ def _is_in(each: InterfaceAddress, networks: tuple[IPv4Network | IPv6Network, ..
 
 def _has_flag(each: InterfaceAddress, names: str) -> bool:
     """Tell whether an interface has all these flags, or its address all these properties."""
-    wanted = 0
+    wanted = set()
     for name in names.lower().split("|"):
         if name == "forwardable":
             if _is_in(each, _FORWARDING_BLACKLIST):
                 return False
         elif name == "down":
-            if each.flags & IFF_UP:
+            if "up" in each.flags:
                 return False
         elif name in _FLAGS:
-            wanted |= _FLAGS[name]
+            wanted.add(_FLAGS[name])
         else:
             raise TemplateError(f"{name!r} is not one of forwardable, down, {', '.join(_FLAGS)}")
-    return each.flags & wanted == wanted
+    return wanted <= each.flags
 
 
 def _is_of_type(each: InterfaceAddress, names: str) -> bool:

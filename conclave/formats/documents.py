@@ -1,12 +1,11 @@
-"""Values as text: JSON and YAML documents, and the short form in table cells.
+"""Values as text: JSON documents, and the short form in table cells.
 
 Pure. The output matches Go's, because scripts compare it: JSON is indented by two spaces, keys of maps are sorted, "<", ">"
-and "&" are escaped; numbers keep the server's literal; YAML matches gopkg.in/yaml.v2.
+and "&" are escaped; numbers keep the server's literal.
 """
 
 import json
-import re
-from typing import Any, Final, Self
+from typing import Any, Self
 
 
 class Literal(float):
@@ -91,87 +90,3 @@ def cell(value: Any) -> str:
 def quoted_list(values: Any) -> str:
     """Write names as Go's `%q` does: ["a" "b"]; [] for none."""
     return "[" + " ".join(json.dumps(str(value), ensure_ascii=False) for value in values or []) + "]"
-
-
-# --- YAML ---
-
-
-def yaml_document(value: Any) -> str:
-    """Write a block-style document without a newline at its end; keys sorted."""
-    return "\n".join(_yaml_lines(value))
-
-
-def _yaml_lines(value: Any) -> list[str]:
-    """The lines of a top-level value, without indentation."""
-    if isinstance(value, dict) and value:
-        lines: list[str] = []
-        for key in sorted(value):
-            inner, head = _yaml_lines(value[key]), _yaml_text(str(key)) + ":"
-            if isinstance(value[key], dict) and value[key]:
-                lines += [head, *("  " + line for line in inner)]
-            elif isinstance(value[key], list | tuple) and value[key]:
-                lines += [head, *inner]
-            else:
-                lines += [f"{head} {inner[0]}", *("  " + line if line else "" for line in inner[1:])]
-        return lines
-    if isinstance(value, list | tuple) and value:
-        lines = []
-        for item in value:
-            first, *rest = _yaml_lines(item)
-            lines += ["- " + first, *("  " + line if line else "" for line in rest)]
-        return lines
-    if isinstance(value, dict | list | tuple):
-        return ["{}" if isinstance(value, dict) else "[]"]
-    if not isinstance(value, str):
-        return [scalar(value, none="null")]
-    return _yaml_block(value) if _is_block(value) else [_yaml_text(value)]
-
-
-def _is_block(text: str) -> bool:
-    """Several lines of printable text, none of which starts with a space that would look like indentation."""
-    return "\n" in text and text.strip("\n") != "" and not text.startswith((" ", "\n", "\t")) and _is_printable(text)
-
-
-def _yaml_block(text: str) -> list[str]:
-    body = text.rstrip("\n")
-    ends = len(text) - len(body)
-    mark = {0: "|-", 1: "|"}.get(ends, "|+")
-    return [mark, *body.split("\n"), *([""] * (ends - 1))]
-
-
-# Unquoted strings that YAML 1.1 would read as another type: its words, numbers and times.
-_RESOLVES: Final = re.compile(
-    r"""(~|null|Null|NULL|y|Y|yes|Yes|YES|n|N|no|No|NO|true|True|TRUE|false|False|FALSE|on|On|ON|off|Off|OFF|<<
-    |[-+]?(0b[01_]+|0o?[0-7_]+|0x[0-9a-fA-F_]+|[0-9][0-9_]*(:[0-5]?[0-9])*(\.[0-9_]*)?|[0-9][0-9_]*)
-    |[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?
-    |[-+]?\.(inf|Inf|INF)|\.(nan|NaN|NAN)
-    |\d{4}-\d\d?-\d\d?([Tt\ ].*)?)?""",
-    re.VERBOSE,
-)
-_SPECIAL_START: Final = re.compile(r"""[#,\[\]{}&*!|>'"%@`]|[-?:](\s|$)|---|\.\.\.""")
-_SPECIAL_INSIDE: Final = re.compile(r":(\s|$)|\s#")
-
-
-def _is_printable(text: str) -> bool:
-    return all(character == "\n" or (character.isprintable() and character != "\ufeff") for character in text)
-
-
-def _yaml_text(text: str) -> str:
-    if _RESOLVES.fullmatch(text) or not _is_printable(text) or "\n" in text:
-        return '"' + "".join(map(_yaml_character, text)) + '"'
-    if text != text.strip(" ") or _SPECIAL_START.match(text) or _SPECIAL_INSIDE.search(text):
-        return "'" + text.replace("'", "''") + "'"
-    return text
-
-
-_YAML_ESCAPES: Final = {'"': '\\"', "\\": "\\\\", "\n": "\\n", "\t": "\\t", "\r": "\\r", "\0": "\\0", "\b": "\\b"}
-
-
-def _yaml_character(character: str) -> str:
-    """One character between double quotes."""
-    if character in _YAML_ESCAPES:
-        return _YAML_ESCAPES[character]
-    if character.isprintable() and character != "\ufeff":
-        return character
-    number = ord(character)
-    return f"\\x{number:02X}" if number < 0x100 else f"\\u{number:04X}" if number < 0x10000 else f"\\U{number:08X}"

@@ -157,10 +157,7 @@ def _first(content: bytes, source: str, kind: str, command: str) -> str:
 
 def _blocks(content: bytes, source: str) -> Iterator[tuple[str, str]]:
     """Yield the label and body of each object."""
-    try:
-        text = decode_text(content, source)
-    except TextError:
-        text = content.decode("latin-1")  # comments may have any encoding; the relevant parts are ASCII
+    text = decode_text(content, source)
     for begin, end in pairwise(_MARKER.finditer(text)):
         if (begin[1], end[1], begin[2]) == ("BEGIN", "END", end[2]):
             yield begin[2], text[begin.end() : end.start()]
@@ -175,7 +172,7 @@ def _written(label: str, body: str, source: str) -> str:
     base64 = "".join(body.replace("\\r", " ").replace("\\n", " ").split())
     try:
         binascii.a2b_base64(base64, strict_mode=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise TextError(source, f"the text of the {label.lower()} is corrupt: it is not base64") from None
     return enclosed(label, base64) + "\n"
 

@@ -2,7 +2,7 @@ r"""Reads text that people save, paste and type: files, standard input, environm
 
 Text that was altered by an editor, a shell or a spreadsheet gives the same result as clean text: a byte-order mark, UTF-16,
 line ends of Windows or old Macs, surrounding spaces, a comma after the last entry. Unreadable text raises a `TextError`: one
-sentence with the source, the position and the cause, but never the text itself, which may be secret.
+sentence with the source and the cause, but never the text itself, which may be secret.
 
     content = read_file(Path("server.hcl"), bytes_max=FILE_BYTES_MAX)    bytes, or an error with the file's name
     text = plain_lines(decode_text(content, "server.hcl"))               for documents: configuration, policies, JSON
@@ -16,8 +16,11 @@ sentence with the source, the position and the cause, but never the text itself,
 """
 
 import codecs
+import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -26,22 +29,6 @@ if TYPE_CHECKING:
 FILE_BYTES_MAX: Final = 1 << 20
 """The largest text file: 1 MiB, far more than any configuration, policy or bundle of certificates."""
 
-_MARKS: Final = (
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),  # before UTF-16, because its mark starts with that of UTF-16
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
-_UNMARKED: Final = (
-    (re.compile(rb"[^\0]\0{3}"), "utf-32-le"),
-    (re.compile(rb"\0{3}[^\0]"), "utf-32-be"),
-    (re.compile(rb"[^\0]\0[^\0]\0|[^\0]\0\Z"), "utf-16-le"),
-    (re.compile(rb"\0[^\0]\0[^\0]|\0[^\0]\Z"), "utf-16-be"),
-)
-"""Encodings by the zero bytes in the first characters, which are ASCII in every supported language."""
-_BINARY: Final = re.compile(rb"[\x00-\x06\x0e-\x1a\x1c-\x1f]")
-"""Control characters that no text contains in any encoding."""
 _INVISIBLE: Final = "\ufeff\u200b\u200c\u200d\u200e\u200f\u2060"
 """Marks and characters without width, which web pages and editors add to copied text."""
 _AROUND: Final = (
@@ -89,44 +76,21 @@ def read_file(file: "Path", bytes_max: int = FILE_BYTES_MAX) -> bytes:
 
 
 def decode_text(content: bytes, source: str) -> str:
-    """Decode text in UTF-8, or in UTF-16 or UTF-32 with or without a byte-order mark, which is removed.
-
-    Line ends stay unchanged (`plain_lines`).
+    """Decode text in UTF-8, UTF-16 or UTF-32. A byte-order mark is removed, and line ends stay (`plain_lines`).
 
     Raises:
-        TextError: the bytes have another encoding.
+        TextError: the bytes have another encoding, or are no text.
     """
-    return _decoded(content, *encoding_of(content), source)
+    with _decoding(source):
+        return _checked(content.decode(json.detect_encoding(content)), source)
 
 
 def decode_pieces(pieces: Iterator[bytes], source: str) -> Iterator[str]:
-    """Decode like `decode_text`, but piece by piece. The first piece must be long enough to show the encoding."""
-    piece = next(pieces, b"")
-    encoding = encoding_of(piece)[1]
-    decoder = codecs.getincrementaldecoder(encoding)()
-    line, is_first = 1, True
-    while True:
-        try:
-            text = decoder.decode(piece, final=not piece)
-        except UnicodeDecodeError as error:
-            line += error.object[: error.start].decode(encoding).count("\n")
-            raise TextError(source, f"line {line} is not valid {encoding[:6].upper()}; save it as UTF-8") from None
-        if "\0" in text:
-            raise TextError(
-                source, f"this is a binary file, not text (line {line + text.count(chr(10), 0, text.index(chr(0)))})"
-            )
-        if not piece:
-            return
-        yield text.lstrip("\ufeff") if is_first else text
-        line, is_first, piece = line + text.count("\n"), False, next(pieces, b"")
-
-
-def encoding_of(content: bytes) -> tuple[int, str]:
-    """Return the length of the byte-order mark, and the encoding."""
-    for mark, encoding in _MARKS:
-        if content.startswith(mark):
-            return len(mark), encoding
-    return 0, next((encoding for pattern, encoding in _UNMARKED if pattern.match(content)), "utf-8")
+    """Decode like `decode_text`, but piece by piece. The first piece must have four bytes, to show the encoding."""
+    first = next(pieces, b"")
+    with _decoding(source):
+        for text in codecs.iterdecode(chain([first], pieces), json.detect_encoding(first)):
+            yield _checked(text, source)
 
 
 def decode_exactly(content: bytes, source: str) -> str:
@@ -135,13 +99,22 @@ def decode_exactly(content: bytes, source: str) -> str:
     Raises:
         TextError: the bytes are not UTF-8, so JSON cannot contain them.
     """
-    try:
+    with _decoding(source):
         return content.decode()
-    except UnicodeDecodeError as error:
-        start, encoding = encoding_of(content)
-        if start and encoding != "utf-8":
-            raise TextError(source, f"it is {encoding[:6].upper()}; save it as UTF-8") from None
-        raise TextError(source, _cause(content, error.start, "utf-8")) from None
+
+
+@contextmanager
+def _decoding(source: str) -> Iterator[None]:
+    try:
+        yield
+    except UnicodeDecodeError as error:  # Its own message quotes a byte.
+        raise TextError(source, f"it is not valid {error.encoding[:6].upper()}; save it as UTF-8") from None
+
+
+def _checked(text: str, source: str) -> str:
+    if "\0" in text:
+        raise TextError(source, "this is a binary file, not text")
+    return text
 
 
 def plain_lines(text: str) -> str:
@@ -222,24 +195,3 @@ def variable(environment: Mapping[str, str], *names: str) -> tuple[str, str]:
 
 def _is_unicode(text: str) -> bool:
     return text.isascii() or not any("\ud800" <= character <= "\udfff" for character in text)
-
-
-def _decoded(content: bytes, start: int, encoding: str, source: str) -> str:
-    try:
-        text = content[start:].decode(encoding)
-    except UnicodeDecodeError as error:
-        raise TextError(source, _cause(content, start + error.start, encoding)) from None
-    zero = text.find("\0")
-    if zero >= 0:
-        raise TextError(source, f"this is a binary file, not text (line {text.count(chr(10), 0, zero) + 1})")
-    return text.lstrip("\ufeff")
-
-
-def _cause(content: bytes, position: int, encoding: str) -> str:
-    """Describe why bytes are not text."""
-    if encoding != "utf-8":
-        return f"not valid {encoding[:6].upper()} at byte {position}; save it as UTF-8"
-    if _BINARY.search(content):
-        return f"this is a binary file, not text (byte {position})"
-    line = len(re.findall(rb"\r\n?|\n", content[:position])) + 1
-    return f"not UTF-8 at byte {position}, line {line}; save it as UTF-8, not in a code page such as Windows-1252"

@@ -5,15 +5,15 @@ from ipaddress import ip_interface
 import pytest
 
 from conclave.config.address_templates import TemplateError, resolve
-from conclave.config.interfaces import IFF_LOOPBACK, IFF_UP, InterfaceAddress, interface_addresses, own_address
+from conclave.config.interfaces import InterfaceAddress, interface_addresses, own_address
 
 MACHINE = [
-    InterfaceAddress("lo", ip_interface("127.0.0.1/8"), IFF_UP | IFF_LOOPBACK),
-    InterfaceAddress("eth0", ip_interface("fd00::5/64"), IFF_UP, is_default=True),
-    InterfaceAddress("eth1", ip_interface("172.17.0.1/16"), IFF_UP),
-    InterfaceAddress("eth0", ip_interface("10.1.2.3/24"), IFF_UP, is_default=True),
-    InterfaceAddress("eth0", ip_interface("fe80::1/64"), IFF_UP, is_default=True),
-    InterfaceAddress("eth2", ip_interface("8.8.4.4/24"), IFF_UP),
+    InterfaceAddress("lo", ip_interface("127.0.0.1/8"), frozenset({"up", "loopback"})),
+    InterfaceAddress("eth0", ip_interface("fd00::5/64"), is_default=True),
+    InterfaceAddress("eth1", ip_interface("172.17.0.1/16")),
+    InterfaceAddress("eth0", ip_interface("10.1.2.3/24"), is_default=True),
+    InterfaceAddress("eth0", ip_interface("fe80::1/64"), is_default=True),
+    InterfaceAddress("eth2", ip_interface("8.8.4.4/24")),
     InterfaceAddress("eth3", ip_interface("10.9.9.9/8"), 0),
 ]
 

@@ -51,7 +51,6 @@ from conclave.engines.ssh import rules as ssh_rules
 from conclave.engines.transit import batches, keyset
 from conclave.engines.transit import external as transit_external
 from conclave.formats.gotemplate.budget import AGENT_BUDGET, SERVER_BUDGET
-from conclave.formats.network import responses
 from conclave.formats.text import FILE_BYTES_MAX
 from conclave.kubernetes.injector.containers import CONFIG_BYTES_MAX
 from conclave.kubernetes.injector.pods import CONTAINERS_MAX
@@ -94,7 +93,6 @@ FIGURES: dict[str, list[float]] = {
     "duration of a request": [REQUEST_SECONDS_MAX],
     "response of an external system": [
         HEADER_BYTES_MAX,
-        responses.FIELDS_BYTES_MAX,
         body_check.FOREIGN_DEPTH_MAX,
         REDIRECTS_MAX,
     ],

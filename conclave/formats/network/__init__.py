@@ -1,1 +1,1 @@
-"""Outgoing connections: allowed addresses, proxies, HTTP responses, and libpq's strings. Start with `address_rules.py`."""
+"""Outgoing connections: allowed addresses, proxies, and libpq's strings. Start with `address_rules.py`."""

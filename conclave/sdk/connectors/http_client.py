@@ -10,7 +10,6 @@ Rules it enforces:
 * Certificates are checked, against the given authorities or the system's.
 * Redirects are not followed: credentials would go to an address that nobody configured.
 * A request is sent once, with its path as it was given. `with_retries` repeats it.
-* Responses are accepted as by Go's client (`formats/network/responses.py`).
 * Cookies are not kept: the calls of one client are made for different users.
 * Proxies of the environment are used as Go's programs do it (`formats/network/proxies.py`).
 * Messages name address, proxy and cause, and never what was sent, or the login and the query of the address.
@@ -67,6 +66,7 @@ _CUT_LOGIN: Final = re.compile(r"//[^\[:]*:(?!\d+\Z)[^@]*\Z")
 _INVALID_ADDRESS: Final = "the address is not valid; percent-encode special characters in a password"
 _METHODS: Final = frozenset({"DELETE", "GET", "HEAD", "PATCH", "POST", "PUT"})
 _NOT_HTTP: Final = "the connection has ended without a valid HTTP response"
+_MALFORMED: Final = "its response is malformed HTTP"
 _USUAL_HEADERS: Final = {
     "Accept": "*/*",
     "Accept-Encoding": "identity",
@@ -141,7 +141,7 @@ class Reply(Struct, frozen=True):
         self._check_size()
         try:
             return msgspec.json.decode(self.body) if self.body else None
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             raise Unavailable(f"the external system returned {self.status} with a body that is not JSON") from None
 
     def read(self, as_type: type[T]) -> T:
@@ -153,7 +153,7 @@ class Reply(Struct, frozen=True):
         self._check_size()
         try:
             return msgspec.json.decode(self.body, type=as_type)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             raise Unavailable(f"the external system returned {self.status} with an unexpected body") from None
 
     def _check_size(self) -> None:
@@ -273,7 +273,8 @@ class HttpClient:
             for each in causes
             if isinstance(each, OSError | zlib.error) and not isinstance(each, aiohttp.ClientError)
         ]
-        reason = (known and cause_of(known[0])) or _NOT_HTTP
+        is_malformed = any(isinstance(each, aiohttp.http.HttpProcessingError) for each in causes)
+        reason = (known and cause_of(known[0])) or (_MALFORMED if is_malformed else _NOT_HTTP)
         is_cut = any(isinstance(each, _CUT) for each in causes)
         if not isinstance(error, NotConnected):
             is_lasting = not is_cut and any(isinstance(each, ssl.SSLError | zlib.error) for each in causes)

@@ -1,8 +1,7 @@
 """The connections of one `HttpClient`: a session of aiohttp, without those of its habits that are unsafe here.
 
 The library would follow redirects, keep cookies, decompress without a limit, normalize paths, and repeat a PUT or DELETE
-whose connection breaks. Its messages quote addresses and responses. Its parser is stricter than Go's, so it is replaced.
-It is slow to import, so do that in a thread.
+whose connection breaks. Its messages quote addresses and responses. It is slow to import, so do that in a thread.
 """
 
 import asyncio
@@ -16,7 +15,7 @@ import socket
 import ssl
 import weakref
 import zlib
-from collections.abc import AsyncIterable, AsyncIterator, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from typing import Any, Final
@@ -24,14 +23,10 @@ from urllib.parse import quote
 
 import aiohttp
 from aiohttp.abc import ResolveResult
-from aiohttp.client_proto import ResponseHandler
-from aiohttp.http import RawResponseMessage
-from multidict import CIMultiDict, CIMultiDictProxy
 from typing_extensions import override
 from yarl import URL
 
 from conclave.formats.network.proxies import with_quoted_login
-from conclave.formats.network.responses import InvalidResponse, ResponseParser
 
 SPARE_SECONDS: Final = 55.0
 """An idle connection is closed after this time. Many servers close theirs after 60 s, and a request sent just then fails."""
@@ -121,13 +116,14 @@ class ConnectionPool:
         self._proxy = proxy and proxy.origin()
         login = proxy and basic_login(proxy.user, proxy.password)
         self._proxy_headers = {"Proxy-Authorization": login} if login else {}
-        self._connector = kind(proxy_tls, **options)
         self._replies: weakref.WeakSet[aiohttp.ClientResponse] = weakref.WeakSet()
+        self._connector = kind(proxy_tls, self._replies, **options)
         self._session = aiohttp.ClientSession(
             connector=self._connector,
             timeout=aiohttp.ClientTimeout(connect=connect_seconds, ceil_threshold=math.inf),
             cookie_jar=aiohttp.DummyCookieJar(),
             auto_decompress=False,
+            max_field_size=HEADER_BYTES_MAX,
             response_class=StreamedReply,
             skip_auto_headers=["Content-Type"],
             middlewares=[partial(_send_once, self._replies)],
@@ -173,12 +169,14 @@ async def _send_once(
 
 
 class _Connector(aiohttp.TCPConnector):
-    """This and `_Handler` use private names of the library. tests/sdk/connectors/test_http_wire.py covers them."""
+    """Two of the overridden methods are private to the library. tests/sdk/connectors/test_http_wire.py covers them."""
 
-    def __init__(self, proxy_tls: ssl.SSLContext | None, **options: Any) -> None:
+    def __init__(
+        self, proxy_tls: ssl.SSLContext | None, replies: Iterable[aiohttp.ClientResponse], **options: Any
+    ) -> None:
         super().__init__(resolver=_Resolver(), **options)
-        self._factory: Any = partial(_Handler, asyncio.get_running_loop())
         self._proxy_tls = proxy_tls
+        self._replies = replies
         self.protocols: weakref.WeakSet[Any] = weakref.WeakSet()
 
     @override
@@ -188,20 +186,15 @@ class _Connector(aiohttp.TCPConnector):
                 connection = await super().connect(*more, **named)
             except Exception as error:  # The libraries for SOCKS and TLS have their own types.
                 raise NotConnected from error
-            if connection.protocol not in self.protocols or _is_quiet(connection):
+            if connection.protocol not in self.protocols:
                 self.protocols.add(connection.protocol)
+                _enable_probes(connection)
+                if connection.protocol is not None and (closed := connection.protocol.closed) is not None:
+                    closed.add_done_callback(partial(_fail_unread_body, self._replies, connection.protocol))
+                return connection
+            if _is_quiet(connection):
                 return connection
             connection.close()
-
-    @override
-    async def _create_connection(self, *more: Any, **named: Any) -> ResponseHandler:
-        protocol = await super()._create_connection(*more, **named)
-        if protocol.transport is not None and (sock := protocol.transport.get_extra_info("socket")) is not None:
-            with suppress(OSError):  # It may have ended already.
-                sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-                for name in KEEPALIVE.keys() & vars(socket):
-                    sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), KEEPALIVE[name])
-        return protocol if isinstance(protocol, _Handler) else _Handler(asyncio.get_running_loop(), protocol)
 
     @override
     def _get_ssl_context(self, req: aiohttp.ClientRequest) -> ssl.SSLContext | None:
@@ -227,61 +220,21 @@ class _Resolver(aiohttp.ThreadedResolver):
         ]
 
 
-class _Handler(ResponseHandler):
-    """A connection's protocol. The library for SOCKS makes its own, which is `replaced`."""
-
-    def __init__(self, loop: asyncio.AbstractEventLoop, replaced: ResponseHandler | None = None) -> None:
-        super().__init__(loop)
-        self._replaced = replaced  # It closes the connection when it is freed.
-        if replaced is not None and replaced.transport is not None:
-            replaced.transport.set_protocol(self)
-            self.connection_made(replaced.transport)
-
-    @override
-    def set_response_params(self, *, skip_payload: bool = False, **options: Any) -> None:
-        early, self._tail = self._tail, b""  # A server may respond before it has the request.
-        super().set_response_params(skip_payload=skip_payload, **options)
-        self._parser = _Parser(self, is_head=skip_payload)  # type: ignore[assignment]  # It has what is called.
-        self.data_received(early)
+def _fail_unread_body(replies: Iterable[aiohttp.ClientResponse], protocol: Any, closed: asyncio.Future[None]) -> None:
+    """After a malformed chunk, the library closes the connection, but lets the reader of the body wait."""
+    if not closed.cancelled():
+        closed.exception()  # Otherwise, asyncio would log it.
+    for reply in replies:
+        if reply.connection is not None and reply.connection.protocol is protocol and not reply.content.exception():
+            reply.content.set_exception(aiohttp.ClientPayloadError(), aiohttp.http.HttpProcessingError())
 
 
-class _Parser:
-    """`ResponseParser` with the interface of the library's parser."""
-
-    def __init__(self, protocol: ResponseHandler, *, is_head: bool) -> None:
-        self._protocol = protocol
-        self._response = ResponseParser(HEADER_BYTES_MAX, is_head=is_head)
-        self._body = aiohttp.StreamReader(protocol, PIECE_BYTES, loop=asyncio.get_running_loop())
-
-    def feed_data(self, data: bytes) -> tuple[list[tuple[RawResponseMessage, aiohttp.StreamReader]], bool, bytes]:
-        """Return the response if its head has just arrived; no protocol is upgraded."""
-        response, had_head = self._response, self._response.status is not None
-        try:
-            piece = response.feed(data)
-        except InvalidResponse:
-            if not response.is_complete:
-                self._body.set_exception(aiohttp.ClientPayloadError())
-            raise
-        if piece:
-            self._body.feed_data(piece)
-        if data and response.is_complete:
-            if not response.keeps_alive:
-                self._protocol.force_close()
-            self._body.feed_eof()  # This releases the connection.
-        if had_head or response.status is None:
-            return [], False, b""
-        fields = CIMultiDict((name.decode("latin-1"), text.decode(errors="replace")) for name, text in response.fields)
-        version, reason = aiohttp.HttpVersion(*map(int, response.version.split(b"."))), response.reason.strip()
-        head = version, response.status, reason.decode(errors="replace"), CIMultiDictProxy(fields), (*response.fields,)
-        return [(RawResponseMessage(*head, False, None, False, False), self._body)], False, b""
-
-    def feed_eof(self) -> None:
-        if self._response.status is not None:  # Otherwise the library would fail the body of the previous response.
-            self._response.end()
-            self._body.feed_eof()
-
-    def pause_reading(self) -> None:
-        """Do nothing: without decompression, it is enough that the transport pauses."""
+def _enable_probes(connection: aiohttp.connector.Connection) -> None:
+    if connection.transport is not None and (sock := connection.transport.get_extra_info("socket")) is not None:
+        with suppress(OSError):  # It may have ended already.
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            for name in KEEPALIVE.keys() & vars(socket):
+                sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), KEEPALIVE[name])
 
 
 def _is_quiet(connection: aiohttp.connector.Connection) -> bool:

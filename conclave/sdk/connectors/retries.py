@@ -142,5 +142,5 @@ def _epoch_seconds(date: str) -> float:
     try:
         parts = parsedate_tz(date)
         return float(mktime_tz(parts)) if parts else 0.0
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0.0

@@ -28,7 +28,7 @@ def stand(tmp_path):
     (tmp_path / "role").write_text("role")
     with ExitStack() as stack:
         active, standby = stubs = [stack.enter_context(outside_server(lambda _: DONE)) for _ in range(2)]
-        upstreams = {stub.address: Upstream(TlsContextCache(Settings(stub.address)), is_lean=True) for stub in stubs}
+        upstreams = {stub.address: Upstream(TlsContextCache(Settings(stub.address))) for stub in stubs}
         nodes = Nodes(list(upstreams.values()))
         for member, state in zip(nodes.members, (State.ACTIVE, State.STANDBY), strict=True):
             nodes.record(member, state, "")

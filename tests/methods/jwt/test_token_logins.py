@@ -186,17 +186,6 @@ def remote(request: pytest.FixtureRequest, world: World) -> World:
     return world
 
 
-def test_a_key_set_may_have_its_length_twice(world: World) -> None:
-    def respond(asked: Asked) -> HttpResponse:
-        body = json.dumps(world.idp.respond(asked)[1]).encode()
-        return 200, body, {"Content-Length": str(len(body))}
-
-    world.server.respond = respond
-
-    assert is_done(world.configure(jwks_url=f"{world.idp.address}/keys"))
-    assert auth_of(world.login())
-
-
 @pytest.mark.parametrize("status", [301, 302, 303, 307, 308])
 def test_a_providers_public_documents_may_redirect(world: World, status: int) -> None:
     def redirect(asked: Asked) -> HttpResponse:

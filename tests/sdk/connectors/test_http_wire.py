@@ -13,7 +13,6 @@ import uvloop
 from cryptography import x509
 
 from conclave.formats import pem
-from conclave.formats.network.responses import ResponseParser
 from conclave.sdk.connectors import http_client, http_pool
 from conclave.sdk.connectors.http_client import ConnectionLost, HttpClient, HttpSettings, NotSent
 from conclave.sdk.errors import Unavailable
@@ -125,47 +124,29 @@ def test_a_connection_is_reused_only_after_exactly_one_response(run, method, res
     ids=["other protocol", "long header", "trailers"],
 )
 def test_an_invalid_or_endless_head_ends_the_connection(run, response):
-    with pytest.raises(ConnectionLost, match=r"\d: the connection has ended without a valid HTTP response$"):
+    with pytest.raises(ConnectionLost, match=r"\d: its response is malformed HTTP$"):
         run(twice(response))
 
 
-# The expected results of these two tables are those of Go 1.26's client.
 ACCEPTED = {
-    "204 with a body": ("GET", OK.replace(b"200", b"204"), 204, b"", 2),
-    "204 with chunks": ("GET", CHUNKED.replace(b"200", b"204"), 204, b"", 2),
-    "204 with a body but no length": ("GET", b"HTTP/1.1 204 No Content\r\n\r\nok", 204, b"", 2),
-    "204 whose body is still to come": ("GET", OK.replace(b"200", b"204")[:-2], 204, b"", 2),
     "204 with the length 0": ("GET", b"HTTP/1.1 204 No Content\r\nContent-Length: 0\r\n\r\n", 204, b"", 1),
-    "304 with a body": ("GET", OK.replace(b"200", b"304"), 304, b"", 2),
-    "101": ("GET", b"HTTP/1.1 101 Switching Protocols\r\n\r\n", 101, b"", 2),
-    "HEAD with a body": ("HEAD", OK, 200, b"", 2),
-    "HEAD with chunks": ("HEAD", CHUNKED, 200, b"", 2),
-    "bytes after the body": ("GET", OK + b"junk", 200, b"ok", 2),
-    "a line end after the body": ("GET", OK + b"\r\n", 200, b"ok", 2),
-    "the start of a response after the chunks": ("GET", CHUNKED + b"HTTP/1.1 2", 200, b"ok", 2),
-    "a repeated length": ("GET", with_header(b"content-length:2 "), 200, b"ok", 2),
     "a padded length": ("GET", OK.replace(b": 2", b":\t002 "), 200, b"ok", 1),
-    "a length beside chunks": ("GET", with_header(b"Content-Length: 99", CHUNKED), 200, b"ok", 2),
-    "a padded coding": ("GET", CHUNKED.replace(b"chunked", b"Chunked\t"), 200, b"ok", 1),
-    "HTTP/1.0 with a coding": ("GET", with_header(b"Transfer-Encoding: chunked", OLD), 200, b"ok", 2),
     "HTTP/1.0 with keep-alive": ("GET", with_header(b"Connection: Keep-Alive", OLD), 200, b"ok", 1),
-    "HTTP/1.2": ("GET", OK.replace(b"1.1", b"1.2"), 200, b"ok", 1),
     "no reason": ("GET", OK.replace(b" OK", b""), 200, b"ok", 1),
-    "spaces around the status": ("GET", OK.replace(b" 200 ", b"  200  "), 200, b"ok", 1),
-    "a long and odd reason": ("GET", OK.replace(b"OK", b"\xe4\0" * 9000), 200, b"ok", 1),
-    "many headers": ("GET", with_header(b"\r\n".join(b"X-%d: v" % n for n in range(2000))), 200, b"ok", 1),
     "a long header": ("GET", with_header(b"X: " + b"x" * 60_000), 200, b"ok", 1),
     "a folded length": ("GET", OK.replace(b": 2", b":\r\n\t2"), 200, b"ok", 1),
-    "spaces in a name": ("GET", with_header(b"X Y : z"), 200, b"ok", 2),
-    "another length with a space": ("GET", with_header(b"Content-Length : 5"), 200, b"ok", 2),
-    "odd values": ("GET", with_header(b"X:\r\nY: \xe4\xff\r\nSec-WebSocket-Key1: a"), 200, b"ok", 1),
     "unknown encodings": ("GET", with_header(b"Content-Encoding: UTF-8, identity"), 200, b"ok", 1),
     "interim responses": ("GET", b"HTTP/1.1 103 Hints\r\nContent-Length: 2\r\n\r\n" * 9 + OK, 200, b"ok", 1),
-    "chunk extensions": ("GET", CHUNKED.replace(b"\n2", b"\n2; a = \xe4@;"), 200, b"ok", 1),
     "padded chunks": ("GET", CHUNKED.replace(b"\n2", b"\n0002 \t"), 200, b"ok", 1),
-    "odd trailers": ("GET", CHUNKED[:-2] + b"Content-Length: 5\r\nX Y: z\r\n z\r\n" * 99 + b"\r\n", 200, b"ok", 1),
 }
 REJECTED = {
+    "204 with a body": OK.replace(b"200", b"204"),
+    "304 with a body": OK.replace(b"200", b"304"),
+    "bytes after the body": OK + b"junk",
+    "a repeated length": with_header(b"content-length:2 "),
+    "a length beside chunks": with_header(b"Content-Length: 99", CHUNKED),
+    "spaces in a name": with_header(b"X Y : z"),
+    "many headers": with_header(b"\r\n".join(b"X-%d: v" % n for n in range(2000))),
     "a greeting": b"SSH-2.0-canary\r\n",
     "a short status": OK.replace(b"200", b"20"),
     "a line without a colon": b"HTTP/1.1 200 OK\r\ncanary\r\n",
@@ -179,52 +160,25 @@ REJECTED = {
     "a huge length": OK.replace(b": 2", b": " + b"9" * 20),
     "an invalid length beside chunks": with_header(b"Content-Length: x", CHUNKED),
     "another coding beside a length": with_header(b"Transfer-Encoding: identity"),
-    "a compressing coding": CHUNKED.replace(b"chunked", b"gzip, chunked"),
     "a size that is no number": CHUNKED.replace(b"\n2", b"\n0x2"),
     "a huge size": CHUNKED.replace(b"\n2", b"\n" + b"f" * 17),
     "a size with a lone LF": CHUNKED.replace(b"\n2\r", b"\n2"),
-    "a chunk that is too short": CHUNKED.replace(b"\n2", b"\n3"),
     "a chunk that is too long": CHUNKED.partition(b"ok")[0] + b"okay",
     "a trailer without a colon": CHUNKED[:-2] + b"canary\r\n\r\n",
 }
 
 
 @pytest.mark.parametrize(("method", "response", "status", "body", "connections"), ACCEPTED.values(), ids=ACCEPTED)
-def test_a_response_that_go_accepts_is_accepted(run, method, response, status, body, connections):
+def test_an_unusual_but_valid_response_is_accepted(run, method, response, status, body, connections):
     reply, heads = run(twice(response, method))
 
     assert (reply.status, reply.body, len(heads)) == (status, body, connections)
 
 
-@pytest.mark.parametrize(("method", "response", "status", "body", "_"), ACCEPTED.values(), ids=ACCEPTED)
-def test_a_response_may_arrive_byte_by_byte(method, response, status, body, _):
-    parser = ResponseParser(http_pool.HEADER_BYTES_MAX, is_head=method == "HEAD")
-
-    pieces = [parser.feed(bytes([byte])) for byte in response if not parser.is_complete]
-
-    assert (parser.status, b"".join(pieces), parser.is_complete) == (status, body, True)
-
-
 @pytest.mark.parametrize("response", REJECTED.values(), ids=REJECTED)
-def test_a_response_that_go_rejects_fails_while_the_connection_is_open(run, response):
-    with pytest.raises(ConnectionLost, match=r"\d: the connection has ended without a valid HTTP response$"):
+def test_a_malformed_response_fails_while_the_connection_is_open(run, response):
+    with pytest.raises(ConnectionLost, match=r"\d: its response is malformed HTTP$"):
         run(twice(response))
-
-
-@pytest.mark.parametrize(
-    "response",
-    [
-        b"\r\n" + OK,
-        with_header(b"X: \1"),
-        with_header(b"Transfer-Encoding: chunked", CHUNKED),
-        OK.replace(b"Length:", b"Length :"),
-        CHUNKED.replace(b"1.1", b"1.0"),
-        CHUNKED.replace(b"\n2", b"\n2 ;a"),
-        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: identity\r\n\r\nok",
-    ],
-)
-def test_a_clear_response_that_releases_accept_is_accepted_although_go_differs(run, response):
-    assert run(twice(response, closes=True))[0].body == b"ok"
 
 
 def test_a_body_without_a_length_ends_with_the_connection(run):
@@ -243,7 +197,7 @@ def test_a_malformed_chunk_in_a_later_packet_fails_the_call(run):
 
     async def main():
         async with serving(handle) as address, aclosing(HttpClient(HttpSettings(address))) as client:
-            with pytest.raises(ConnectionLost, match=r"without a valid HTTP response$"):  # noqa: PT012  # at its exit
+            with pytest.raises(ConnectionLost, match=r"malformed HTTP$"):  # noqa: PT012  # at its exit
                 async with client.stream("GET", "/", b"", {}) as response:
                     has_head.set()
                     await response.read()
@@ -251,17 +205,14 @@ def test_a_malformed_chunk_in_a_later_packet_fails_the_call(run):
     run(main())
 
 
-@pytest.mark.parametrize("is_cut", [False, True], ids=["late bytes", "the next response is cut"])
-def test_a_fault_after_a_response_spares_its_unread_body(run, is_cut):
-    has_head, ended = asyncio.Event(), asyncio.Event()
+def test_a_cut_response_spares_the_unread_body_of_the_previous_one(run):
+    ended = asyncio.Event()
 
     async def handle(reader, writer):
         await reader.readuntil(b"\r\n\r\n")
         writer.write(OK)
-        await (reader.readuntil(b"\r\n\r\n") if is_cut else has_head.wait())
+        await reader.readuntil(b"\r\n\r\n")
         writer.write(b"HTTP/1.1 2")
-        if not is_cut:
-            await reader.read()
         ended.set()
 
     async def main():
@@ -270,10 +221,8 @@ def test_a_fault_after_a_response_spares_its_unread_body(run, is_cut):
             aclosing(HttpClient(HttpSettings(address))) as client,
             client.stream("GET", "/", b"", {}) as response,
         ):
-            has_head.set()
-            if is_cut:
-                with pytest.raises(ConnectionLost):
-                    await client.call("GET", "/")
+            with pytest.raises(ConnectionLost):
+                await client.call("GET", "/")
             await ended.wait()
             return await response.content.read()
 
@@ -282,7 +231,7 @@ def test_a_fault_after_a_response_spares_its_unread_body(run, is_cut):
 
 def test_a_server_may_respond_before_it_has_the_request(run, monkeypatch):
     async def handle(reader, writer):
-        writer.write(OK + b"junk")
+        writer.write(OK)
         await reader.read()
 
     async def connect_late(self, *more, **named):
@@ -299,11 +248,6 @@ def test_a_server_may_respond_before_it_has_the_request(run, monkeypatch):
     monkeypatch.setattr(http_pool._Connector, "connect", connect_late)
 
     assert run(main()).body == b"ok"
-
-
-def test_endless_interim_responses_end_the_connection(run):
-    with pytest.raises(ConnectionLost):
-        run(twice(b"HTTP/1.1 100 Continue\r\n\r\n" * 20_000))
 
 
 def test_a_chunked_body_without_its_end_is_no_response(run):
@@ -453,7 +397,7 @@ def test_a_cancelled_upload_does_not_wait_for_the_server(run):
 
 
 @pytest.mark.parametrize(("coding", "body"), [(b"identity", b"ok"), (b"gzip", gzip.compress(b"ok", mtime=0))])
-def test_a_streamed_response_has_the_members_of_all_releases(run, coding, body):
+def test_a_streamed_response_has_the_members_that_the_manual_shows(run, coding, body):
     sent = b"HTTP/1.1 200 OK\r\nContent-Encoding: %b\r\n\r\n%b" % (coding, body)
 
     async def main():

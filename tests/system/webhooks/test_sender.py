@@ -40,15 +40,6 @@ def test_selected_events_arrive_signed_in_order_and_without_values(stand):
     stand.until(lambda: stand.status()["last_delivered_id"] == stand.receiver.requests[-1].id)
 
 
-def test_a_204_with_a_body_confirms_a_delivery(stand):
-    stand.receiver.response = response(204, body=b"thanks")
-    stand.create()
-
-    stand.put("a", "b", "c")
-
-    assert stand.names_up_to("c") == ["a", "b", "c"]
-
-
 def test_a_request_for_approval_arrives_with_its_accessor_and_without_values(stand):
     factor = 'factor "f" { controlled_capabilities = ["create"] identity { group_names = ["g"] approvals = 1 } }'
     policy = f'path "secret/*" {{ capabilities = ["create"] control_group {{ {factor} }} }}'

@@ -1,4 +1,4 @@
-"""YAML with the quoting and key order of Go's yaml.v2. Both it and PyYAML lay out their lines as libyaml does."""
+"""YAML with the key order and the numbers of Go's yaml.v2."""
 
 import re
 from collections.abc import Iterator
@@ -6,8 +6,8 @@ from typing import Any
 
 import yaml
 
-from conclave.formats.documents import yaml_document
 from conclave.formats.gotemplate.values import Number, Record, printed
+from conclave.formats.yaml_text import yaml_document
 
 
 def parsed(text: str) -> Any:
@@ -18,46 +18,25 @@ def parsed(text: str) -> Any:
     """
     try:
         return yaml.safe_load(text)
-    except (yaml.YAMLError, ValueError):  # their messages quote the text
+    except yaml.YAMLError, ValueError:  # their messages quote the text
         raise ValueError("the string is not valid YAML") from None
 
 
 def written(value: Any) -> str:
     """Return a document without surrounding white space."""
-    events = [
-        yaml.StreamStartEvent(),
-        yaml.DocumentStartEvent(),
-        *_events(value),
-        yaml.DocumentEndEvent(),
-        yaml.StreamEndEvent(),
-    ]
-    text: str = yaml.emit(events, Dumper=getattr(yaml, "CSafeDumper", yaml.SafeDumper), allow_unicode=True)
-    return text.removesuffix("\n...\n").strip()
+    return yaml_document(value, entries=_entries, leaf=_leaf, columns_max=80).strip()
 
 
-def _events(value: Any) -> Iterator[object]:
-    if isinstance(value, dict):
-        yield yaml.MappingStartEvent(None, None, implicit=True)
-        for key in value if isinstance(value, Record) else sorted(value, key=_natural):
-            yield _scalar(key.lower() if isinstance(value, Record) else key)
-            yield from _events(value[key])
-        yield yaml.MappingEndEvent()
-    elif isinstance(value, list):
-        yield yaml.SequenceStartEvent(None, None, implicit=True)
-        for each in value:
-            yield from _events(each)
-        yield yaml.SequenceEndEvent()
-    else:
-        yield _scalar(value)
+def _entries(mapping: dict[Any, Any]) -> Iterator[tuple[Any, Any]]:
+    if isinstance(mapping, Record):
+        return ((key.lower(), value) for key, value in mapping.items())
+    return ((key, mapping[key]) for key in sorted(mapping, key=_natural))
 
 
-def _scalar(value: Any) -> object:
-    style = None
+def _leaf(value: Any) -> str:
     if isinstance(value, Number):
         value = int(value) if value.lstrip("-").isdecimal() else float(value)
-    elif isinstance(value, str):
-        style = "|" if "\n" in value else '"' if yaml_document(value).startswith('"') else None
-    return yaml.ScalarEvent(None, None, (True, True), "null" if value is None else printed(value), style=style)
+    return "null" if value is None else printed(value)
 
 
 def _natural(key: object) -> list[tuple[int, int]]:

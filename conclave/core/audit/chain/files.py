@@ -1,31 +1,35 @@
-"""Reads the lines of an audit log from a file or pipe, plain or gzip, and undoes what an editor may have converted."""
+"""Reads the lines of an audit log from a file or pipe, plain, gzip or zstd, and undoes what an editor may have converted."""
 
 import codecs
 import gzip
 import io
+import json
 import os
 import stat
 import zlib
 from collections.abc import Iterator
+from compression import zstd
 from typing import IO, Final
 
 from typing_extensions import Buffer, override
 
-from conclave.formats.text import TextError, encoding_of
+from conclave.formats.text import TextError
 
 LINE_BYTES_MAX: Final = 256 << 20
 """Limit of a line: far above the record of the largest request."""
 _PIECE_BYTES: Final = 1 << 16
 _BLOCK_BYTES: Final = 1 << 18
 _HEAD_BYTES: Final = 4
+_MARK: Final = "a byte-order mark"
 _GZIP: Final = b"\x1f\x8b"
-_OTHER_COMPRESSIONS: Final = {b"BZh": "bzip2", b"\xfd7zX": "xz", b"\x28\xb5\x2f\xfd": "zstd", b"PK\x03\x04": "zip"}
+_ZSTD: Final = b"\x28\xb5\x2f\xfd"
+_OTHER_COMPRESSIONS: Final = {b"BZh": "bzip2", b"\xfd7zX": "xz", b"PK\x03\x04": "zip"}
 
 
 class _Peeked(io.RawIOBase):
     """A stream whose first bytes are known, with an optional limit."""
 
-    def __init__(self, stream: IO[bytes] | gzip.GzipFile, bytes_max: int | None = None) -> None:
+    def __init__(self, stream: IO[bytes] | io.BufferedIOBase, bytes_max: int | None = None) -> None:
         self.head = self._unread = stream.read(_HEAD_BYTES)
         self._stream = stream
         self._left = None if bytes_max is None else max(0, bytes_max - len(self.head))
@@ -77,29 +81,25 @@ class LogFile:
     def _checked(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
         try:
             yield from pieces
-        except (EOFError, zlib.error, gzip.BadGzipFile) as error:
-            raise TextError(self.name, f"the gzip data is damaged or incomplete: {error}") from None
+        except (EOFError, zlib.error, gzip.BadGzipFile, zstd.ZstdError) as error:
+            raise TextError(self.name, f"the compressed data is damaged or incomplete: {error}") from None
         except OSError as error:
             raise TextError(self.name, error.strerror or str(error)) from None
 
     def _lines(self) -> Iterator[bytes]:
         source = self._decompressed()
-        encoding = encoding_of(source.head)[1]
-        is_utf8 = encoding == "utf-8"
-        if not is_utf8:
-            self.conversions[f"the encoding {encoding[:6].upper()}"] = 1
-        # Latin-1 maps each byte to itself, so bytes that are not UTF-8 reach the hash unchanged.
-        text = io.TextIOWrapper(
-            io.BufferedReader(source, _PIECE_BYTES), "latin-1" if is_utf8 else encoding, "replace", newline=""
-        )
+        encoding = json.detect_encoding(source.head)
+        if encoding != "utf-8":
+            self.conversions[_MARK if encoding == "utf-8-sig" else f"the encoding {encoding[:6].upper()}"] = 1
+        errors = "surrogateescape" if encoding == "utf-8" else "replace"  # Invalid bytes reach the hash unchanged.
+        text = io.TextIOWrapper(io.BufferedReader(source, _PIECE_BYTES), encoding, errors, newline="")
         for number, read in enumerate(iter(lambda: text.readline(LINE_BYTES_MAX), ""), 1):
             if len(read) == LINE_BYTES_MAX:
                 raise TextError(self.name, f"line {number} is longer than {LINE_BYTES_MAX >> 20} MiB")
-            line = read.encode("latin-1" if is_utf8 else "utf-8")
-            if line.startswith(codecs.BOM_UTF8):
+            line = read.encode(errors="surrogateescape")
+            if line.startswith(codecs.BOM_UTF8):  # where files were joined
                 line = line.removeprefix(codecs.BOM_UTF8)
-                if is_utf8:
-                    self.conversions.setdefault("a byte-order mark", number)
+                self.conversions.setdefault(_MARK, number)
             if line.endswith((b"}\r\n", b"}\r")):
                 self.conversions.setdefault("CRLF line endings" if line.endswith(b"\n") else "CR line endings", number)
                 line = line.rstrip(b"\r\n") + b"\n"
@@ -108,7 +108,7 @@ class LogFile:
 
     def _blocks(self) -> Iterator[bytes]:
         source = self._decompressed()
-        encoding = encoding_of(source.head)[1]
+        encoding = json.detect_encoding(source.head)
         pieces: Iterator[bytes] = iter(lambda: source.take(_BLOCK_BYTES), b"")
         if encoding != "utf-8":
             pieces = (text.encode() for text in codecs.iterdecode(pieces, encoding, "replace"))
@@ -131,6 +131,8 @@ class LogFile:
                 raise TextError(self.name, f'it is compressed with {name}; decompress it into a pipe, and read "-"')
         if source.head.startswith(_GZIP):
             return _Peeked(gzip.GzipFile(fileobj=io.BufferedReader(source, _PIECE_BYTES)))
+        if source.head.startswith(_ZSTD):
+            return _Peeked(zstd.ZstdFile(io.BufferedReader(source, _PIECE_BYTES)))
         return source
 
 

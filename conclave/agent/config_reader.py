@@ -18,6 +18,7 @@ from conclave.agent.errors import AgentError
 from conclave.client.cloud_logins import CLOUDS, CloudLogin, login_type
 from conclave.config.address_templates import TemplateError, resolve
 from conclave.config.values import WrongValue, convert, is_empty
+from conclave.formats.annotations import unaliased
 from conclave.formats.hcl import HclError, Item, Object, parse
 from conclave.formats.text import TextError, clean_value, decode_text, read_file
 
@@ -104,7 +105,8 @@ class _Reader:
                     raise HclError(str(error), item.line, self._source) from error
 
     def _take(self, field: structs.FieldInfo, item: Item, values: dict[str, Any]) -> None:
-        kind = next(iter(get_args(field.type)), field.type)  # of a list's elements, or without None
+        declared = unaliased(field.type)
+        kind = next(iter(get_args(declared)), declared)  # of a list's elements, or without None
         if kind is Struct:
             values["type"] = values.get("type", "").lower()
             kind = _method_config(values["type"])
@@ -117,7 +119,7 @@ class _Reader:
                 raise WrongValue(f"{item.key}: {error}") from error
         elif not (isinstance(kind, type) and issubclass(kind, Struct)):
             values[field.name] = convert(field, item.value)
-        elif get_origin(field.type) is tuple:
+        elif get_origin(declared) is tuple:
             values[field.name] = (*values.get(field.name, ()), *self._blocks(kind, item))
         else:
             for block in self._blocks(kind, item):

@@ -15,6 +15,7 @@ from msgspec import Meta, structs
 from conclave.config.address_templates import TemplateError, resolve
 from conclave.config.limits import limited
 from conclave.config.schema import WORKERS_MAX, HeaderTable
+from conclave.formats.annotations import unaliased
 from conclave.formats.durations import NANOSECONDS, format_duration, parse_duration_ns
 from conclave.formats.network.address_rules import AddressRules
 from conclave.formats.redaction import redacted
@@ -83,7 +84,9 @@ def convert(field: structs.FieldInfo, value: Any, warn: Callable[[str], None] | 
 
 def plain_type(field: structs.FieldInfo) -> Any:
     """Return the type of a field without its description, and without None."""
-    kind = get_args(field.type)[0] if get_origin(field.type) is Annotated else field.type
+    kind = unaliased(field.type)
+    if get_origin(kind) is Annotated:
+        kind = get_args(kind)[0]
     if isinstance(kind, UnionType) and type(None) in get_args(kind):
         return next(each for each in get_args(kind) if each is not type(None))
     return kind
@@ -91,7 +94,7 @@ def plain_type(field: structs.FieldInfo) -> Any:
 
 def meta_of(field: structs.FieldInfo) -> Meta:
     """Return the limits and the description of a field."""
-    return next((meta for meta in getattr(field.type, "__metadata__", ()) if isinstance(meta, Meta)), Meta())
+    return next((meta for meta in getattr(unaliased(field.type), "__metadata__", ()) if isinstance(meta, Meta)), Meta())
 
 
 def options(value: Any) -> dict[str, str]:

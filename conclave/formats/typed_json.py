@@ -12,6 +12,8 @@ from datetime import datetime
 from types import UnionType
 from typing import Any, Final, NoReturn, TypeAlias, TypeVar, cast, get_args, get_origin
 
+from conclave.formats.annotations import unaliased
+
 T = TypeVar("T")
 
 Raw: TypeAlias = bytes
@@ -40,7 +42,7 @@ def decode(text: str | bytes, as_type: type[T], *, is_strict: bool = False) -> T
         RecursionError: it is nested too deeply.
     """
     reader = _Reader(text if isinstance(text, str) else text.decode(), is_strict=is_strict)
-    value = reader.read(as_type, "the value")
+    value = reader.read(unaliased(as_type), "the value")
     if reader.peek():
         _reject()
     return cast("T", value)
@@ -128,7 +130,7 @@ class _Reader:
         declared, values = {_name(field): field for field in fields(kind)}, {}
         for _ in self._items("{}", name):
             if (key := self._key()) in declared:
-                values[declared[key].name] = self.read(declared[key].type, f'"{key}"')
+                values[declared[key].name] = self.read(unaliased(declared[key].type), f'"{key}"')
             elif self._is_strict:
                 raise Mismatch(f"{name} has an unknown field")
             else:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 from msgspec import Meta
 
 from conclave.formats import base64_text, hcl, pem
+from conclave.formats.annotations import unaliased
 from conclave.formats.duration_fields import SECONDS_KIND, Seconds, SignedSeconds
 from conclave.formats.durations import NANOSECONDS, format_duration, parse_duration_ns, parse_seconds
 from conclave.formats.globs import matches_glob
@@ -66,5 +67,6 @@ __all__ = [
     "read_file",
     "rfc3339",
     "shown_address",
+    "unaliased",
     "variable",
 ]

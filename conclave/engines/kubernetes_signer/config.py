@@ -5,7 +5,7 @@ from typing import Annotated, Any, Final, Literal, TypeAlias, get_args
 from msgspec import Meta, Struct, structs
 
 from conclave.sdk import InvalidRequest, Storage, keeps_omitted
-from conclave.sdk.formats import SECONDS_KIND, clean_value
+from conclave.sdk.formats import SECONDS_KIND, clean_value, unaliased
 
 CONFIG: Final = "config"
 TOKEN_SECONDS_MIN: Final = 600
@@ -19,7 +19,7 @@ _REFRESHES_BEFORE_USE: Final = 4
 
 Duration: TypeAlias = Annotated[int, Meta(le=SECONDS_MAX, extra={"kind": SECONDS_KIND})]
 Algorithm: TypeAlias = Literal["ES256", "ES384", "ES512", "RS256"]
-ALGORITHMS: Final[tuple[str, ...]] = get_args(Algorithm)
+ALGORITHMS: Final[tuple[str, ...]] = get_args(unaliased(Algorithm))
 """Those that kube-apiserver accepts."""
 Issuer: TypeAlias = Annotated[str, Meta(max_length=1024)]
 

@@ -13,6 +13,7 @@ from types import CodeType
 from typing import Any, Final, NamedTuple, get_origin
 from urllib.parse import quote_plus
 
+from conclave.formats.annotations import unaliased
 from conclave.formats.gotemplate.budget import reserve
 from conclave.formats.gotemplate.formatting import sprint, sprintf
 from conclave.formats.gotemplate.values import (
@@ -77,7 +78,8 @@ def _inspected(function: Callable[..., Any]) -> Declared:
     rest = None
     required = 0
     for parameter in inspect.signature(function, eval_str=True).parameters.values():
-        annotated = get_origin(parameter.annotation) or parameter.annotation
+        annotation = unaliased(parameter.annotation)
+        annotated = get_origin(annotation) or annotation
         kind = annotated if annotated in _GO_TYPES else Any
         if parameter.kind is parameter.VAR_POSITIONAL:
             rest = kind

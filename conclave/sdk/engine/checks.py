@@ -8,12 +8,13 @@ import inspect
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from functools import cache
-from types import NoneType, UnionType
+from types import NoneType
 from typing import Annotated, Any, Final, Union, get_origin, get_type_hints
 
 from msgspec import Struct, msgpack, structs
 from msgspec import inspect as kinds
 
+from conclave.formats.annotations import unaliased
 from conclave.sdk.messages import Operation
 
 _JSON_TYPES: Final = (dict, list, str, int, float, bool)
@@ -92,7 +93,7 @@ def _check_body_parameter(where: str, handler: Callable[..., Any], annotation: o
     """Reject a handler that was written for another Struct, and reads a field that the declared one lacks."""
     if annotation is fields or not inspect.isfunction(function := inspect.unwrap(handler)):
         return
-    expected = function.__globals__.get(annotation) if isinstance(annotation, str) else annotation
+    expected = function.__globals__.get(annotation) if isinstance(annotation, str) else unaliased(annotation)
     if isinstance(expected, type) and issubclass(expected, Struct) and not issubclass(expected, fields):
         for name in expected.__struct_fields__:
             if name in function.__code__.co_names and not hasattr(fields, name):
@@ -108,10 +109,11 @@ def _problem_of(fields: type[Struct], *, is_query: bool) -> str:
         raise _Unresolved(error) from None
     for name in fields.__struct_fields__:
         try:
-            if _is_plain(hints[name]):
-                msgpack.Decoder(hints[name])  # It checks the constraints, many times faster than `type_info`.
+            hint = unaliased(hints[name])
+            if _is_plain(hint):
+                msgpack.Decoder(hint)  # It checks the constraints, many times faster than `type_info`.
                 continue
-            kind = kinds.type_info(hints[name])
+            kind = kinds.type_info(hint)
             problem = next(_unconvertible(kind, [], is_whole_field=True), "")
             # An optional one may be meant for a write that shares the Struct.
             if is_query and _has_no_text(kind) and any(it.required for it in structs.fields(fields) if it.name == name):
@@ -129,7 +131,7 @@ def _is_plain(hint: Any) -> bool:
     """Tell whether a type has only strings, numbers, booleans and lists, as most have."""
     if isinstance(hint, type):
         return hint in _JSON_TYPES or hint is NoneType
-    is_composite = isinstance(hint, UnionType) or get_origin(hint) in (Annotated, Union, list)
+    is_composite = get_origin(hint) in (Annotated, Union, list)
     return is_composite and all(map(_is_plain, getattr(hint, "__args__", ())))  # These lack the marks.
 
 

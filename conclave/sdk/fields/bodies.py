@@ -17,6 +17,7 @@ from typing import Any, Final, TypeVar, get_type_hints
 import msgspec
 from msgspec import Raw, Struct
 
+from conclave.formats.annotations import unaliased
 from conclave.formats.duration_fields import SECONDS_KIND, SIGNED_SECONDS_KIND
 from conclave.formats.durations import parse_seconds
 from conclave.sdk.body_check import VALUES_MAX, decode_json, no_object
@@ -167,7 +168,7 @@ def reject_long(body: bytes, struct_type: type[Struct]) -> None:
 
 def _takes_data(struct_type: type[Struct]) -> bool:
     hints = get_type_hints(struct_type, include_extras=True).values()
-    kinds = [msgspec.inspect.type_info(hint) for hint in hints]
+    kinds = [msgspec.inspect.type_info(unaliased(hint)) for hint in hints]
     return any(isinstance(_bare(kind), msgspec.inspect.RawType) or _special_kind(kind) == DATA_KIND for kind in kinds)
 
 
@@ -227,7 +228,7 @@ def _describe(struct_type: type[Struct]) -> tuple[dict[str, _Field], list[_Field
     hints = get_type_hints(struct_type, include_extras=True)
     described = {}
     for field in msgspec.structs.fields(struct_type):
-        hint = hints[field.name]
+        hint = unaliased(hints[field.name])
         kind = msgspec.inspect.type_info(hint)
         described[field.encode_name] = _Field(
             field.name,

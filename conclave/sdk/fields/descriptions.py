@@ -8,6 +8,7 @@ from typing import Annotated, Any, Final, get_args, get_origin
 import msgspec
 from msgspec import Meta, Struct, inspect, structs
 
+from conclave.formats.annotations import unaliased
 from conclave.formats.duration_fields import SECONDS_KIND
 from conclave.sdk.fields.marks import COMMON_NAMES, FORM, IGNORED, KEEPS_OMITTED, Reference
 
@@ -93,9 +94,10 @@ def as_sent(field: Field) -> Field:
 
 def _describe(described: type[Struct], field: structs.FieldInfo) -> Field:
     owner = next(each for each in described.__mro__ if field.name in get_annotations(each))
-    metadata = list(_metadata(field.type))
+    annotation = unaliased(field.type)
+    metadata = list(_metadata(annotation))
     marks = {name: value for each in metadata for name, value in (each.extra or {}).items()}
-    info = _bare(inspect.type_info(field.type))
+    info = _bare(inspect.type_info(annotation))
     return Field(
         name=field.encode_name,
         kind=_KINDS.get(type(info), "object"),

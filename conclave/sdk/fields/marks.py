@@ -24,11 +24,12 @@ The other marks only shape the forms of the web interface and the descriptions, 
 
 from collections.abc import Callable, Mapping
 from functools import cache
-from typing import Annotated, Any, Final, TypeVar, get_args, get_origin
+from typing import Any, Final, TypeVar
 
 from msgspec import NODEFAULT, Meta, Struct, structs
 
 from conclave.cluster.features import ONCE_UPGRADED
+from conclave.formats.annotations import unaliased
 from conclave.formats.durations import parse_seconds
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Context, Feature
@@ -296,8 +297,7 @@ def marked_fields(declared: type[Struct], *kinds: str) -> tuple[tuple[structs.Fi
     return tuple(
         (field, mark)
         for field in structs.fields(declared)
-        if get_origin(field.type) is Annotated
-        for each in get_args(field.type)[1:]
+        for each in getattr(unaliased(field.type), "__metadata__", ())
         if isinstance(each, Meta)
         for kind, mark in (each.extra or {}).items()
         if kind in kinds

@@ -1,0 +1,31 @@
+"""Looks inside `type` aliases, for code that inspects annotations. Pure.
+
+`typing.get_origin` and `get_args` do not. So without this, a field of the type `type Owner = Annotated[str, needs(…)]`
+would silently lose its mark.
+"""
+
+from typing import Annotated, Any, Literal, TypeAliasType, get_args, get_origin
+
+
+def unaliased(annotation: Any, _enclosing: frozenset[TypeAliasType] = frozenset()) -> Any:
+    """Return an annotation as if each of its aliases were written out. An alias within itself stays as it is."""
+    origin, arguments = get_origin(annotation), get_args(annotation)
+    alias = origin or annotation
+    if isinstance(alias, TypeAliasType):
+        if alias in _enclosing:
+            return annotation
+        return unaliased(_value_of(alias, arguments), _enclosing | {alias})
+    if origin is Annotated:
+        return Annotated[unaliased(arguments[0], _enclosing), *arguments[1:]]
+    if origin is None or origin is Literal:
+        return annotation
+    inner = tuple(unaliased(each, _enclosing) for each in arguments)
+    return annotation if inner == arguments else origin[inner]
+
+
+def _value_of(alias: TypeAliasType, arguments: tuple[Any, ...]) -> Any:
+    """Return the value of an alias, with the arguments of a generic one filled in."""
+    given, value = dict(zip(alias.__type_params__, arguments, strict=False)), alias.__value__
+    if given and (parameters := getattr(value, "__parameters__", ())):
+        return value[tuple(given[each] for each in parameters)]
+    return next((argument for parameter, argument in given.items() if parameter is value), value)

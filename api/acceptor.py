@@ -18,10 +18,9 @@ import ssl
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, cast
+from typing import Final, cast, override
 
 from msgspec import Struct
-from typing_extensions import override
 
 from conclave.api.connection import Connection
 from conclave.api.listener_context import Address, ListenerContext
@@ -110,7 +109,7 @@ class Acceptor:
         arrival = _Arrival(self, peer[:2] if isinstance(peer, tuple) else ("", 0))
         self._opening[arrival] = asyncio.Task(self._open(accepted, arrival), loop=self._loop)
 
-    async def _open(self, accepted: socket.socket, arrival: "_Arrival") -> None:
+    async def _open(self, accepted: socket.socket, arrival: _Arrival) -> None:
         """Get a transport, which waits for no client. The loop's own servers need no task, but cannot pause accepting."""
         try:
             accepted.setblocking(False)

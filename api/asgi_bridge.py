@@ -12,10 +12,9 @@ A node imports this module, and with it uvicorn and Starlette, at its first such
 import asyncio
 import re
 from collections.abc import Callable
-from typing import Final
+from typing import Final, override
 
 from httptools import HttpResponseParser
-from typing_extensions import override
 from uvicorn.config import Config
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState

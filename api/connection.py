@@ -25,10 +25,9 @@ import time
 from contextlib import suppress
 from enum import Enum
 from functools import partial
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final, cast, override
 
 from msgspec import Struct, structs
-from typing_extensions import override
 
 from conclave.api.handler import new_request_id, too_late
 from conclave.api.listener_context import Address, Caller, ClientStream, ListenerContext, OpenConnection

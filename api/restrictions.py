@@ -9,10 +9,9 @@ The requests of a listener without restrictions go directly to the core.
 """
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, override
 
 from msgspec import Struct
-from typing_extensions import override
 
 from conclave.api.handler import Handler
 from conclave.core.request.outcomes import Outcome

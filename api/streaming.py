@@ -9,10 +9,9 @@ import logging
 import socket
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, override
 
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.api.protocol import envelope
 from conclave.api.protocol.envelope import HttpResponse

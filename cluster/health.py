@@ -26,7 +26,7 @@ class Condition(Struct, array_like=True, frozen=True):
     message: str
 
     @classmethod
-    def of(cls, check: Check, message: str) -> "Condition":
+    def of(cls, check: Check, message: str) -> Condition:
         return cls(check.label, check.severity, message)
 
     def document(self) -> dict[str, str]:

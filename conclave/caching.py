@@ -10,10 +10,8 @@ import threading
 from collections.abc import Callable
 from operator import attrgetter
 from random import random, randrange
-from typing import Final, TypeVar
+from typing import Final, TypeVar, override
 from weakref import WeakValueDictionary
-
-from typing_extensions import override
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -52,7 +50,7 @@ class Budget:
         self._caches: WeakValueDictionary[int, Cache[object, object]] = WeakValueDictionary()
         self.lock = threading.RLock()
 
-    def add(self, cache: "Cache[K, V]") -> None:
+    def add(self, cache: Cache[K, V]) -> None:
         """Count a cache for as long as it exists."""
         with self.lock:
             self._caches[id(cache)] = cache  # type: ignore[assignment]  # Entries are only removed here.

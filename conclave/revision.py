@@ -55,6 +55,6 @@ def _from_git() -> str:
     command = ["git", "-C", root, "log", "-1", "--no-show-signature", "--format=%H %ct"]
     try:
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=GIT_SECONDS_MAX)  # noqa: S603
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ""
     return done.stdout.strip()

@@ -288,7 +288,7 @@ def request(node: int, method: str, path: str, body: Any = None, token: str = ""
         response = connection.getresponse()
         text = response.read()
         return response.status, json.loads(text) if text else None
-    except (OSError, http.client.HTTPException, ValueError):
+    except OSError, http.client.HTTPException, ValueError:
         return 0, None
     finally:
         connection.close()

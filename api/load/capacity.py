@@ -191,7 +191,7 @@ class Intake:
                     self._wait(RETRY_SECONDS)
                     return
                 self._take()
-        except (BlockingIOError, ConnectionError):
+        except BlockingIOError, ConnectionError:
             return
         except OSError as error:  # There is no descriptor, or no memory. The socket stays readable.
             log.debug("cannot accept a connection", extra={"reason": str(error)})

@@ -467,7 +467,7 @@ def _check_index(header: bytes) -> None:
     """Reject an index that no server has issued. A valid one needs no action, because every read is up to date."""
     try:
         msgspec.json.decode(base64.b64decode(header, validate=True), type=_Index)
-    except (binascii.Error, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except binascii.Error, msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise InvalidRequest('failed to decode "X-Vault-Index"') from None
 
 

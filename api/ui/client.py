@@ -162,19 +162,19 @@ class ApiClient:
         self.withheld: dict[str, Guarded] = {}  # the page's guarded reads by their paths; the layout names them
         self.find_offer: Callable[[ApiCall], Awaitable[Offer]] | None = None  # for each of those
 
-    def masked(self) -> "ApiClient":
+    def masked(self) -> ApiClient:
         """Return a client for reads whose values the page does not show. Reports do not count them as uses."""
         client = self.in_snapshot(self._snapshot_id)
         client._is_masked = True  # noqa: SLF001  (of this class)
         return client
 
-    def in_snapshot(self, snapshot_id: str) -> "ApiClient":
+    def in_snapshot(self, snapshot_id: str) -> ApiClient:
         """Return a client that reads and lists a loaded snapshot."""
         client = self.using()
         client._snapshot_id = snapshot_id  # noqa: SLF001  (of this class)
         return client
 
-    def using(self, *, token: str | None = None, namespace: str | None = None) -> "ApiClient":
+    def using(self, *, token: str | None = None, namespace: str | None = None) -> ApiClient:
         """Return a client with another token or namespace. Paths about nodes need the root namespace, which is ""."""
         token, home = (self.token, self._home) if token is None else (token, None)
         client = ApiClient(
@@ -191,7 +191,7 @@ class ApiClient:
         """Return the data of a GET; None if there is no such record, or the token may not read it."""
         try:
             return await self.read(path, **query)
-        except (NotFound, PermissionDenied):
+        except NotFound, PermissionDenied:
             return None
 
     async def write(self, path: str, body: Mapping[str, Any] | None = None, *, wrap_ttl_seconds: int = 0) -> Reply:

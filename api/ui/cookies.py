@@ -89,7 +89,7 @@ class Cookies:
             plaintext = AESGCM(key).decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], name.encode())
             expires_seconds, record = msgspec.msgpack.decode(plaintext, type=tuple[float, Raw])
             return msgspec.msgpack.decode(record, type=as_type) if time.time() < expires_seconds else None
-        except (ValueError, InvalidTag):  # msgspec's and Base64's errors are ValueErrors
+        except ValueError, InvalidTag:  # msgspec's and Base64's errors are ValueErrors
             return None
 
     def set(self, name: str, record: Struct, seconds_max: float) -> None:

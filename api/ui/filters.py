@@ -71,7 +71,7 @@ def moment(value: str | float | None) -> Markup:
             else dt.datetime.fromtimestamp(value or 0, dt.UTC)
         )
         ahead_seconds = when.timestamp() - time.time()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return Markup.escape(value or "never")
     if when.year <= 1970:
         return Markup("never")

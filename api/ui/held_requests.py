@@ -117,7 +117,7 @@ async def _status(ctx: PageContext, filed: _Filed) -> str:
     """Return the status of a request; empty if it has ended, or cannot run any more."""
     try:
         reply = await ctx.api.using(namespace=_home(ctx)).write(f"{ROUTES}request", {"accessor": filed.accessor})
-    except (InvalidRequest, PermissionDenied):
+    except InvalidRequest, PermissionDenied:
         return ""
     return "" if reply.data.get("is_outdated") else str(reply.data["status"])
 

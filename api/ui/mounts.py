@@ -102,7 +102,7 @@ class Mounts:
             mounts = mounts_of(await self._api.read(_VISIBLE, table=table, after=name, limit=limit))
         return [mount for mount in mounts if mount.is_auth is is_auth and mount.path > after][:limit]
 
-    async def walk(self, table: TableName) -> AsyncGenerator[Mount, None]:
+    async def walk(self, table: TableName) -> AsyncGenerator[Mount]:
         """Yield all mounts of a table, sorted by path."""
         after = ""
         while True:

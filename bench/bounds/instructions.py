@@ -65,7 +65,7 @@ def _responds(node: Node) -> bool:
     return node.health() != 0
 
 
-async def _rounds(fleet: Fleet, counter: "_Callgrind", step: Step, requests: int) -> list[float]:
+async def _rounds(fleet: Fleet, counter: _Callgrind, step: Step, requests: int) -> list[float]:
     """Return the instructions of a request in each round."""
     (node,), bursts = fleet.cluster.nodes, math.ceil(requests / CLIENTS)
     with ExitStack() as stack:

@@ -7,10 +7,8 @@ import asyncio
 import logging
 import sys
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 from unittest.mock import patch
-
-from typing_extensions import override
 
 from conclave.cli.main import main
 from conclave.core.background import comparison, scrubber

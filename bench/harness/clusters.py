@@ -14,10 +14,9 @@ import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import Any, Final, Self, override
 
 from msgspec import Struct
-from typing_extensions import override
 
 from bench.harness.processes import Usage, usage_of_node, written_to_disk
 from tests.support import harness

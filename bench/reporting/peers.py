@@ -63,7 +63,7 @@ def rates(compared: Sequence[Comparison]) -> Table:
 
 def costs(compared: Sequence[Comparison]) -> Table:
     """Return the table of latencies, CPU time and written bytes, each beside the faster peer's."""
-    rows = [(each.name, *map(_pair, cost_cells(each.ours), cost_cells(each.peer))) for each in compared]
+    rows = [(each.name, *map(_pair, cost_cells(each.ours), cost_cells(each.peer), strict=False)) for each in compared]
     return Table(("operation", *COST_HEADS), rows).without_empty_columns()
 
 

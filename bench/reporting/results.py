@@ -139,7 +139,7 @@ def commit_of(directory: Path) -> str:
     try:
         commit = _git(directory, "rev-parse", "--short=10", "HEAD")
         changed = _git(directory, "diff", "--name-only", "HEAD", "--", ".", *(f":!{path}" for path in WRITTEN))
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
     return f"{commit}+" if changed else commit
 
@@ -151,6 +151,6 @@ def _git(directory: Path, *arguments: str) -> str:
 def _version(peer: Program) -> str:
     try:
         done = subprocess.run([peer.command[0], "version"], capture_output=True, text=True, check=True, timeout=20)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
     return done.stdout.split(",")[0].strip()

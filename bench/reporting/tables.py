@@ -14,7 +14,7 @@ class Table(Struct, frozen=True):
     heads: tuple[str, ...]
     rows: Sequence[Row]
 
-    def without_empty_columns(self) -> "Table":
+    def without_empty_columns(self) -> Table:
         """Return the table without the columns that have no figure."""
         kept = [
             number for number in range(len(self.heads)) if not number or any(shown(row[number]) for row in self.rows)

@@ -6,9 +6,7 @@ import re
 import subprocess
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Final, Protocol
-
-from typing_extensions import override
+from typing import Final, Protocol, override
 
 from bench.harness.clusters import StoreBlock
 from bench.harness.processes import children_of

@@ -9,9 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any, Final, TypeVar, cast
-
-from typing_extensions import override
+from typing import Any, Final, TypeVar, cast, override
 
 from tests.support.harness import Authority
 from tests.support.kubernetes_cluster import Cluster as Kubernetes

@@ -190,7 +190,7 @@ class Cache:
                 await self._extend_installed(head, index_min)
             self.term = None  # A failed installation may leave either state.
             await self._install()
-        except (Corrupt, SnapshotMismatch):
+        except Corrupt, SnapshotMismatch:
             await self._check_current(head)  # Chunks are deleted, and overwritten if their head was never committed.
             raise
         finally:

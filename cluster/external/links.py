@@ -7,9 +7,7 @@ authority's key, which is behind the barrier. So it has connections from its fir
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.cluster.clocks import Clocks
 from conclave.cluster.errors import JoinRejected, NotLeader

@@ -9,10 +9,9 @@ import contextlib
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from msgspec import Struct, structs
-from typing_extensions import override
 
 from conclave.cluster.announcing import Announcer
 from conclave.cluster.clocks import Clocks

@@ -107,14 +107,14 @@ class Head(Struct, array_like=True, frozen=True):
         """The id of the leader; 0 if it has resigned."""
         return self.term.leader if self.is_led else 0
 
-    def claimed_by(self, leader: int) -> "Head":
+    def claimed_by(self, leader: int) -> Head:
         """Return the head of a new term, before its first entry. Programs below `PROTOCOL_MIN` do not follow it."""
         term = Term(self.term.number + 1, leader, self.index + 1)
         terms = (*self.terms, term)[-TERMS_MAX:]
         version = max(self.version, PROTOCOL_MIN)
         return structs.replace(self, version=version, terms=terms, is_led=True, is_renewable=False)
 
-    def challenged(self) -> "Head":
+    def challenged(self) -> Head:
         """Return the head that a challenge leaves. It is the same for each challenger, so the leader need not read it."""
         return structs.replace(self, serial=self.serial + 1, is_renewable=False)
 

@@ -138,7 +138,7 @@ class StoreReplica:
             await self._stored.head()
         except StoreMisconfigured as error:
             raise StoreMisconfigured(f"cannot use the store: {error}") from error
-        except (StoreError, StorageError):
+        except StoreError, StorageError:
             pass  # The loop tries again, and `fault` has the reason.
         self._task = asyncio.get_running_loop().create_task(self._run(), name="replica")
         await self._watch.until(

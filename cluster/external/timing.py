@@ -43,7 +43,7 @@ class StoreTiming(Struct, frozen=True):
         """How long a leader is alone after it has sent a successful write; clocks may differ by a tenth."""
         return 0.0 if self.confirms_reads else READ_LEASE_FRACTION * self.lease_seconds
 
-    def scaled(self, multiplier: float) -> "StoreTiming":
+    def scaled(self, multiplier: float) -> StoreTiming:
         """Return all durations stretched, as by `performance_multiplier`."""
         durations = (name for name in self.__struct_fields__ if name.endswith("_seconds"))
         return structs.replace(self, **{name: getattr(self, name) * multiplier for name in durations})

@@ -56,7 +56,7 @@ class Authority(Struct, array_like=True, frozen=True):
         return f"Authority(serial={self.serial})"
 
     @staticmethod
-    def decode(stored: bytes) -> "Authority":
+    def decode(stored: bytes) -> Authority:
         key_pem, _, history = stored.partition(_HISTORY)
         if not history:
             return Authority(key_pem)
@@ -76,7 +76,7 @@ class Authority(Struct, array_like=True, frozen=True):
         """Whether a successor would have a link for the members of each trusted authority."""
         return len(self.replaced) < LINKS_MAX
 
-    def successor(self, cluster_id: str, now: dt.datetime) -> "Authority":
+    def successor(self, cluster_id: str, now: dt.datetime) -> Authority:
         """Return the authority after the first step."""
         assert self.is_replaceable, "the caller has asked"
         key_pem = certificates.new_private_key()
@@ -84,7 +84,7 @@ class Authority(Struct, array_like=True, frozen=True):
         replaced = (certificates.authority_with(self.key_pem, cluster_id, now), *self.replaced)
         return Authority(key_pem, self.serial + 1, (link, *self.links)[:LINKS_MAX], replaced, self.fingerprint)
 
-    def without_replaced(self) -> "Authority":
+    def without_replaced(self) -> Authority:
         """Return the authority after the second step."""
         return structs.replace(self, serial=self.serial + 1, replaced=())
 

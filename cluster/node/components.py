@@ -14,10 +14,9 @@ import datetime as dt
 import logging
 import random
 from collections.abc import Callable
-from typing import Final
+from typing import Final, override
 
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.cluster.clocks import Clocks
 from conclave.cluster.errors import DiskFailed, NotAlone

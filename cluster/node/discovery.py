@@ -19,9 +19,7 @@ The messages are opaque to their carrier (`core`, over the API). Rules, in addit
 
 import hmac
 from collections.abc import Callable
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.cluster import replica
 from conclave.cluster.errors import SignedAddressRejected

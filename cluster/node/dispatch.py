@@ -18,10 +18,9 @@ can be outdated, which leads to five rules:
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Final
+from typing import Final, override
 
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.cluster.clocks import Clocks
 from conclave.cluster.errors import JoinRejected, NotLeader, SignedAddressRejected

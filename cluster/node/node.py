@@ -18,10 +18,9 @@ import random
 import ssl
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, TypeVar
+from typing import Final, TypeVar, override
 
 from msgspec import Struct, structs
-from typing_extensions import override
 
 from conclave.cluster.announcing import Announcer
 from conclave.cluster.clocks import Clocks

@@ -10,8 +10,6 @@ term with a shorter log, and count a vote that was given to the longer one; or w
 entries with the same index and term.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from conclave.cluster.raft import follower, leader

@@ -5,8 +5,6 @@ Rules: A node votes for one candidate per term, and only if the candidate's log 
 is acknowledged with the commit index, never rejected.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from conclave.cluster.raft import candidate

@@ -5,8 +5,6 @@ voters alone. The leader's own copy counts once it is durable. A peer's `next` n
 never stops replication for good. Reads are served only after the first commit of the term.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
@@ -157,14 +155,14 @@ def send_append(raft: Raft, peer: int, *, send_if_empty: bool = True) -> bool:
     previous = progress.next - 1
     try:
         previous_term = raft.log.term(previous)
-    except (Compacted, NotInLog):
+    except Compacted, NotInLog:
         return _send_snapshot(raft, peer, progress)
     entries: Sequence[Entry] = ()
     if progress.state is not ProgressState.REPLICATE or not progress.inflights.is_full:
         # Through a full window only empty appends are sent: they carry the commit index and detect losses.
         try:
             entries = raft.log.entries(progress.next, raft.config.max_size_per_message)
-        except (Compacted, NotInLog):
+        except Compacted, NotInLog:
             return _send_snapshot(raft, peer, progress)
     if not entries and not send_if_empty:
         return False

@@ -170,7 +170,7 @@ class RaftLog:
     def matches(self, index: int, term: int) -> bool:
         try:
             return self.term(index) == term
-        except (Compacted, NotInLog):
+        except Compacted, NotInLog:
             return False
 
     def is_up_to_date(self, index: int, term: int) -> bool:
@@ -253,7 +253,7 @@ class RaftLog:
         while index > 0:
             try:
                 own = self.term(index)
-            except (Compacted, NotInLog):
+            except Compacted, NotInLog:
                 return index, 0
             if own <= term:
                 return index, own

@@ -6,8 +6,6 @@ chosen by a caller never counts as a confirmation (the cause of stale reads in e
 how long a read lease is valid.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TYPE_CHECKING
 

@@ -18,10 +18,9 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
-from typing import Final, Protocol
+from typing import Final, Protocol, override
 
 from msgspec import Struct
-from typing_extensions import override
 
 from conclave.cluster import raft
 from conclave.cluster.raft import ConfState, Entry, EntryKind, HardState, Snapshot

@@ -83,7 +83,7 @@ def is_issued_by(certificate_pem: bytes, authority_pem: bytes) -> bool:
 def _is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+    except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
         return False
     return True
 
@@ -100,7 +100,7 @@ def is_authority_key(authority_pem: bytes, authority_key_pem: bytes) -> bool:
     """Tell whether a private key is the authority's; False if it is not a key at all."""
     try:
         key = serialization.load_pem_private_key(authority_key_pem, password=None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         return False
     return key.public_key() == _load_public(x509.load_pem_x509_certificate(authority_pem))
 
@@ -313,7 +313,7 @@ def knows_issuer(context: ssl.SSLContext, certificate_der: bytes) -> bool:
     """Tell whether an authority of a context has signed a peer's certificate itself."""
     try:
         certificate = x509.load_der_x509_certificate(certificate_der)
-    except (ValueError, x509.InvalidVersion):  # OpenSSL accepts more than this parser.
+    except ValueError, x509.InvalidVersion:  # OpenSSL accepts more than this parser.
         return False
     return any(_is_issued_by(certificate, each) for each in _authorities(context))
 

@@ -1,8 +1,7 @@
 """The transport of a node with `storage "inmem"`, which never has peers."""
 
 from collections.abc import Mapping
-
-from typing_extensions import override
+from typing import override
 
 from conclave.cluster.transport.frames import Channel, Frame, Rejection
 from conclave.cluster.transport.tls import PeerAddress, Receiver, Transport

@@ -30,10 +30,9 @@ import socket
 import ssl
 import traceback
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final, Protocol, cast
+from typing import Any, Final, Protocol, cast, override
 
 from msgspec import Struct
-from typing_extensions import override
 
 from conclave.cluster.transport.certificates import (
     client_context,
@@ -168,9 +167,9 @@ class Transport(Protocol):
 class _Connection(asyncio.Protocol):
     """The common part of both sides: frames in, frames out, and a limit for waiting data."""
 
-    owner: "TlsTransport"
+    owner: TlsTransport
 
-    def __init__(self, connections: "set[_Connection]") -> None:
+    def __init__(self, connections: set[_Connection]) -> None:
         self.connections = connections  # the live ones of this node
         self.closed: asyncio.Future[bool] = asyncio.get_running_loop().create_future()  # whether it was ever open
         self.transport: asyncio.Transport | None = None
@@ -285,7 +284,7 @@ def configure_socket(transport: asyncio.Transport) -> None:
 class _Inbound(_Connection):
     """A connection that a peer has dialed: this node only replies on it."""
 
-    def __init__(self, owner: "TlsTransport") -> None:
+    def __init__(self, owner: TlsTransport) -> None:
         super().__init__(owner.connections)
         self.owner = owner
         self.successor: _Inbound | None = None
@@ -349,7 +348,7 @@ class _Outbound(_Connection):
     """A connection that this node has dialed: it sends here, and receives replies."""
 
     def __init__(
-        self, owner: "TlsTransport", to: int, channel: Channel, incarnation: bytes, *, continues: bool = False
+        self, owner: TlsTransport, to: int, channel: Channel, incarnation: bytes, *, continues: bool = False
     ) -> None:
         super().__init__(owner.connections)
         self.owner = owner

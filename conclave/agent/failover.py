@@ -8,9 +8,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Mapping
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.agent.errors import SEALED, SECONDARY, is_unrouted
 from conclave.agent.threads import Worker
@@ -43,7 +41,7 @@ class State(enum.IntEnum):
 class Node(Worker):
     """One address, and its health checks; `reason` says why it does not serve."""
 
-    def __init__(self, upstream: Upstream, nodes: "Nodes") -> None:
+    def __init__(self, upstream: Upstream, nodes: Nodes) -> None:
         super().__init__()
         self.address = upstream.settings.address
         self.state = State.UNKNOWN

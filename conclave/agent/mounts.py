@@ -28,7 +28,7 @@ class Subject(NamedTuple):
         """Tell whether a name with `+` as its section belongs to this subject."""
         return any(name.startswith(each[:-1]) if each.endswith("*") else name == each for each in self.patterns)
 
-    def includes(self, other: "Subject") -> bool:
+    def includes(self, other: Subject) -> bool:
         return (self.is_nested or not other.is_nested) and all(map(self.covers, other.patterns))
 
 
@@ -43,7 +43,7 @@ class Mount(NamedTuple):
     is_versioned: bool = False
 
     @classmethod
-    def of(cls, response: Mapping[str, Any], path: str = "") -> "Mount":
+    def of(cls, response: Mapping[str, Any], path: str = "") -> Mount:
         """Read the response of sys/internal/ui/mounts/PATH."""
         data = response.get("data") or {}
         is_kv = data.get("type") in ("kv", "generic")

@@ -8,11 +8,10 @@ import logging
 import threading
 import time
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 import msgspec
 from msgspec import Struct
-from typing_extensions import override
 
 from conclave.agent import files
 from conclave.agent.auth.auto_auth import AutoAuth

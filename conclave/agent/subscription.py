@@ -6,10 +6,8 @@ Events only make the agent act earlier. Its timers stay, because policies may wi
 import logging
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 from urllib.parse import quote, urlencode
-
-from typing_extensions import override
 
 from conclave.agent.auth.auto_auth import AutoAuth
 from conclave.agent.errors import is_denial, is_final, is_outage
@@ -159,7 +157,7 @@ class Subscription(Worker):
                     follower(change)
         except (NoResponse, Rejected) as error:  # the response to the next request has the cause, too
             log.debug("the stream of events has ended", extra={"reason": type(error).__name__})
-        except (LookupError, TypeError, AttributeError, ValueError, ServerError):
+        except LookupError, TypeError, AttributeError, ValueError, ServerError:
             self._reader.cursor = ""
             raise Rejected("an event has an unknown format", 400) from None
         finally:

@@ -52,7 +52,7 @@ class TlsContextCache:
     With a `fallback`, requests present the client certificate only to a server that agrees not to log in with it.
     """
 
-    def __init__(self, settings: Settings, fallback: "TlsContextCache | None" = None) -> None:
+    def __init__(self, settings: Settings, fallback: TlsContextCache | None = None) -> None:
         self.settings, self.fallback = settings, fallback
         self._context: ssl.SSLContext | None = None
         self._ca_content, self._failure = b"", ""

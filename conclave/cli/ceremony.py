@@ -23,7 +23,7 @@ class Paths(NamedTuple):
     first: str
     other: str
 
-    def below(self, step: str) -> "Paths":
+    def below(self, step: str) -> Paths:
         """Return the paths with one more segment."""
         return Paths(f"{self.first}/{step}", f"{self.other}/{step}")
 

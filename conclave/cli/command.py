@@ -81,7 +81,7 @@ class Command(NamedTuple):
     flags: tuple[Flag, ...]
     arguments: tuple[int, int]
     is_http: bool
-    run: "Callable[[Call], int]"
+    run: Callable[[Call], int]
     passes_arguments: bool = False
     usage_exit_code: int = EXIT_LOCAL
     own_formats: tuple[str, ...] = ()
@@ -106,10 +106,10 @@ def command(
     usage_exit_code: int = EXIT_LOCAL,
     own_formats: tuple[str, ...] = (),
     has_trailing_flags: bool = False,
-) -> "Callable[[Callable[[Call], int]], Command]":
+) -> Callable[[Callable[[Call], int]], Command]:
     """Turn a function into a command; its docstring becomes the help."""
 
-    def declare(function: "Callable[[Call], int]") -> Command:
+    def declare(function: Callable[[Call], int]) -> Command:
         lines = (function.__doc__ or "").strip().split("\n")
         indentation = "    " if sys.version_info < (3, 13) else ""  # later versions remove it when they compile
         text = "\n".join(line.removeprefix(indentation) for line in lines)
@@ -152,7 +152,7 @@ class Call:
         self._client: Client | None = None
 
     @property
-    def client(self) -> "Client":
+    def client(self) -> Client:
         """The client, configured by flags, environment and the stored token."""
         if self._client is None:
             from conclave.cli.settings import client_settings

@@ -75,7 +75,7 @@ class Values:
         """Tell whether the flag was given on the command line."""
         return self._given.get(name, False)
 
-    def with_defaults(self, defaults: Mapping[str, Value]) -> "Values":
+    def with_defaults(self, defaults: Mapping[str, Value]) -> Values:
         """Return these flags with other values for those that are not on the command line."""
         kept = {name: value for name, value in defaults.items() if not self.is_typed(name)}
         return Values(self._values | kept, self._given)

@@ -65,7 +65,7 @@ class KvPath(NamedTuple):
 
 
 def resolve(
-    client: "Client",
+    client: Client,
     typed: str,
     warn: Callable[[str], None],
     *,
@@ -98,7 +98,7 @@ def resolve(
 
 
 def read_resolved(
-    client: "Client",
+    client: Client,
     typed: str,
     warn: Callable[[str], None],
     read: Callable[[KvPath], T],
@@ -141,9 +141,7 @@ def _clean(path: str, *, is_strict: bool = False) -> str:
     return "" if cleaned == "." else cleaned
 
 
-def _locate(
-    client: "Client", named: str, mount: str, warn: Callable[[str], None], *, with_uses: bool = False
-) -> KvPath:
+def _locate(client: Client, named: str, mount: str, warn: Callable[[str], None], *, with_uses: bool = False) -> KvPath:
     """Query the server for the mount, and take the key literally."""
     mount = _clean(mount)
     path = mount or named
@@ -176,7 +174,7 @@ def _locate(
     return place
 
 
-def _works_unversioned(client: "Client", path: str) -> bool:
+def _works_unversioned(client: Client, path: str) -> bool:
     """Tell whether the server itself responds at a path, and without the warning of a versioned engine."""
     try:
         listed = client.without_approvals().replaced(show="", wrap_ttl="").list_names(path)
@@ -190,7 +188,7 @@ def _as_in_policy(literal: KvPath, *, is_tree: bool = False) -> KvPath | None:
     return literal._replace(key=key) if literal.is_versioned and family in _FAMILIES and (key or is_tree) else None
 
 
-def _exists(client: "Client", place: KvPath, *, is_tree: bool = False) -> bool | None:
+def _exists(client: Client, place: KvPath, *, is_tree: bool = False) -> bool | None:
     """Tell whether there is a secret, or with `is_tree` a folder; None if the token cannot find out, or has a use limit."""
     from conclave.migration.kv.model import Folder
     from conclave.migration.kv.trees import exists
@@ -254,7 +252,7 @@ def check_engine(call: Call, place: KvPath) -> None:
         raise UsageError(f"-{name} needs a versioned key/value engine (version 2); {place.mount}/ has no versions")
 
 
-def kv_folder(call: Call, position: int = 0, *, is_change: bool = False) -> "Folder":
+def kv_folder(call: Call, position: int = 0, *, is_change: bool = False) -> Folder:
     """Like `kv_path`, for commands on trees.
 
     Raises:
@@ -282,7 +280,7 @@ def versioned(call: Call, *, is_change: bool = False, with_uses: bool = False) -
     return place
 
 
-def require_versions(place: "KvPath | Folder") -> None:
+def require_versions(place: KvPath | Folder) -> None:
     if not place.is_versioned:
         raise UsageError("This command needs a versioned key/value engine (version 2)")
 

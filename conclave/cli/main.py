@@ -109,7 +109,7 @@ def _run(declared: Command, words: list[str]) -> int:
         return declared.usage_exit_code if error.exit_code == EXIT_LOCAL else error.exit_code
     except TextError as error:
         _report(f"Error reading {error}")
-    except (BrokenPipeError, ImportError):
+    except BrokenPipeError, ImportError:
         raise
     except UnicodeEncodeError:
         _report("Error: an argument or a value is not valid UTF-8")

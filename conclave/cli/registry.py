@@ -264,7 +264,7 @@ def find(words: Sequence[str]) -> tuple[str, list[str]]:
     return name, list(words[len(name.split()) :])
 
 
-def load(name: str) -> "Command":
+def load(name: str) -> Command:
     """Import a command of the registry."""
     module, _, attribute = REGISTRY[name].partition(":")
     declared: Command = getattr(importlib.import_module(module), attribute)

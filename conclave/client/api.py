@@ -63,15 +63,15 @@ class Client:
         proxy = proxy_for(settings.address, dict(settings.proxy_variables))
         self._transport = Transport(settings, lambda: tls_context(settings), proxy=proxy, header_encoding="utf-8")
 
-    def replaced(self, **changes: Any) -> "Client":
+    def replaced(self, **changes: Any) -> Client:
         """Return a client with some settings changed, such as `token`, `wrap_ttl` or `show`."""
         return Client(self.settings._replace(**changes), pause=self._pause, wait=self._wait)
 
-    def without_approvals(self) -> "Client":
+    def without_approvals(self) -> Client:
         """Return a client whose guarded requests are denied: for probes, and for many or repeated requests."""
         return self.replaced(headers=(*self.settings.headers, NO_APPROVAL))
 
-    def needing_results(self) -> "Client":
+    def needing_results(self) -> Client:
         """Return a client for reads that a command cannot go on without: it asks for an approval only if it waits."""
         return self if self._wait else self.without_approvals()
 

@@ -57,7 +57,7 @@ class Reply(NamedTuple):
     status: int
     headers: tuple[tuple[str, str], ...] = ()
     body: bytes = b""
-    stream: "Exchange | None" = None
+    stream: Exchange | None = None
 
     def header(self, wanted: str) -> str:
         """Return the value of a header whose name is given in lower case; "" if there is none."""
@@ -124,7 +124,7 @@ class Transport:
             )
         return self.send(again, timeout_seconds=timeout_seconds).reply(is_stream)
 
-    def send(self, request: HttpRequest, *, keeps_alive: bool = False, timeout_seconds: float = 0) -> "Exchange":
+    def send(self, request: HttpRequest, *, keeps_alive: bool = False, timeout_seconds: float = 0) -> Exchange:
         """Send a request, and wait for the head of its response.
 
         Args:
@@ -158,7 +158,7 @@ class Transport:
         while connection := self._pool.take():
             connection.close()
 
-    def stream(self, request: HttpRequest, pieces: Iterable[bytes]) -> "Exchange":
+    def stream(self, request: HttpRequest, pieces: Iterable[bytes]) -> Exchange:
         """Send a body of unknown length in chunks, and wait without a time limit for the head of the response.
 
         If `pieces` raises an error, the connection is closed without the last chunk. A server may respond before it has read
@@ -230,7 +230,7 @@ class Exchange:
     sock: socket.socket
 
     def __init__(
-        self, request: HttpRequest, peer_url: str, connection: http.client.HTTPConnection, pool: "_Pool | None"
+        self, request: HttpRequest, peer_url: str, connection: http.client.HTTPConnection, pool: _Pool | None
     ) -> None:
         self.connection = connection
         self.request = request

@@ -188,5 +188,5 @@ def _change(frame: Frame) -> Change:
         if name.startswith(mount) and not event_type.startswith("kv-v1/") and mount:
             name = f"{mount}+/{name.removeprefix(mount).partition('/')[2]}"
         return Change(event_type, name, metadata, frame.data)
-    except (AttributeError, KeyError, TypeError):
+    except AttributeError, KeyError, TypeError:
         raise ServerError("the server has sent an event in an unknown format") from None

@@ -49,7 +49,7 @@ class Invitation(NamedTuple):
         return _word(body)
 
     @staticmethod
-    def parse(text: str) -> "Invitation":
+    def parse(text: str) -> Invitation:
         """Read a pasted text, also with quotes, line breaks, or its address before it. Raises `CommandError`."""
         digits = re.sub(r"\x1b\[20[01]~|[^a-z0-9]", "", text.lower()).rpartition(_PREFIX)[2]
         try:
@@ -58,7 +58,7 @@ class Invitation(NamedTuple):
                 raise CommandError(_DAMAGED)
             secret, pin, port = _HEAD.unpack_from(body)
             host, *members = zlib.decompress(body[_HEAD.size :], -zlib.MAX_WBITS).decode().split()
-        except (ValueError, struct.error, zlib.error):
+        except ValueError, struct.error, zlib.error:
             raise CommandError(_DAMAGED) from None
         if not members or not all(each.startswith("https://") for each in members):
             raise CommandError(_DAMAGED)

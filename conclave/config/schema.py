@@ -15,10 +15,9 @@ the field's name ends in it (`default_lease_ttl_seconds` holds the key `default_
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated, Any, ClassVar, Final, Literal, TypeAlias
+from typing import Annotated, Any, ClassVar, Final, Literal, TypeAlias, override
 
 from msgspec import Meta, Struct, field
-from typing_extensions import override
 
 from conclave.config.seals import Seal
 

@@ -32,7 +32,7 @@ class Scope:
         self._cleanups: dict[object, Callable[[], object]] = {}
         self._cancelled: set[asyncio.Task[Any]] = set()  # and not finished; shared with all inner scopes
 
-    def child(self, name: str = "") -> "Scope":
+    def child(self, name: str = "") -> Scope:
         """Open an inner scope, which ends with this one at the latest."""
         inner = Scope(name or self.name)
         inner._cancelled = self._cancelled

@@ -86,7 +86,7 @@ def read_key_file(text: str, *, needs_id: bool = True) -> Credentials:
         raise ValueError(f"it has more than {KEY_FILE_CHARACTERS_MAX} characters")
     try:
         file = msgspec.json.decode(clean_value(text), type=dict[str, Any])
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         raise ValueError("a JSON object is expected; give the content of the key file, not its name") from None
     if file.get("type", "service_account") != "service_account":
         raise NotAKey("only the type service_account is accepted, because others can name files, programs and URLs")
@@ -111,6 +111,6 @@ def read_key_file(text: str, *, needs_id: bool = True) -> Credentials:
 def _can_sign(pem: str) -> bool:
     try:
         key = load_pem_private_key(pem.encode(), None)
-    except (TypeError, UnsupportedAlgorithm, ValueError):
+    except TypeError, UnsupportedAlgorithm, ValueError:
         return False
     return isinstance(key, rsa.RSAPrivateKey) and key.key_size >= 1024  # Google still issues this size.

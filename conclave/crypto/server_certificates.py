@@ -25,7 +25,7 @@ class Ca(Struct, frozen=True, array_like=True):
     key: str
 
     @staticmethod
-    def generate(common_name: str, now: datetime, lifetime: timedelta) -> "Ca":
+    def generate(common_name: str, now: datetime, lifetime: timedelta) -> Ca:
         key, name = new_key(), _name(common_name)
         builder = _builder(name, name, key.public_key(), is_ca=True)
         return Ca(_signed(builder, key, now, lifetime), key_pem(key))

@@ -35,7 +35,7 @@ REGISTRY: Final = Registry[Engine](
         "transit": "conclave.engines.transit.engine:Transit",
     }
 )
-DATABASES: Final["Registry[Plugin]"] = Registry(
+DATABASES: Final[Registry[Plugin]] = Registry(
     {
         "postgresql-database-plugin": "conclave.engines.database.postgresql:PostgreSql",
         "mysql-database-plugin": "conclave.engines.database.mysql:MySql",

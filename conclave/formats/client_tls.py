@@ -157,5 +157,5 @@ def _load_authorities(context: ssl.SSLContext, tls: Tls) -> None:
             context.verify_flags |= ssl.VERIFY_CRL_CHECK_CHAIN
     except TextError as error:
         raise TlsError(str(error)) from None
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise TlsError("the authorities' certificates or their revocation list cannot be read as PEM") from None

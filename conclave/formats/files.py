@@ -18,7 +18,7 @@ def exists(path: Path) -> bool:
     """Tell whether a path exists. From Python 3.14 on, `Path.exists` also returns False after an error of the disk."""
     try:
         path.stat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     return True
 

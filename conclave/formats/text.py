@@ -57,7 +57,7 @@ class TextError(ValueError):
         self.problem = problem
 
 
-def read_file(file: "Path", bytes_max: int = FILE_BYTES_MAX) -> bytes:
+def read_file(file: Path, bytes_max: int = FILE_BYTES_MAX) -> bytes:
     """Return the content of a file or pipe.
 
     Raises:

@@ -61,7 +61,7 @@ def parse_moment(text: str, now_ns: int) -> int:
         raise ValueError(_NO_MOMENT)
     try:
         return _before(now_ns, text.removesuffix(" ago")) if text.endswith(" ago") else parse_rfc3339(text)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise ValueError(_NO_MOMENT) from None
 
 

@@ -59,7 +59,7 @@ class _Meta(Struct, frozen=True):
 
 
 @contextmanager
-def open_archive(file: Path) -> Iterator["Archive"]:
+def open_archive(file: Path) -> Iterator[Archive]:
     """Open a file, and keep it open for all passes.
 
     Raises:
@@ -174,7 +174,7 @@ def sum_lines(sums: bytes) -> list[bytes]:
 def _meta_of(content: bytes) -> _Meta:
     try:
         meta = msgspec.json.decode(content, type=_Meta)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise damaged(f"{_META} is invalid") from None
     if _CONCLAVE_ID.fullmatch(meta.snapshot_id):
         raise Unreadable(_OF_CONCLAVE)
@@ -254,7 +254,7 @@ class _State:
             try:
                 entry = parse(buffer[start : start + length])
                 path = entry.path
-            except (DecodeError, UnicodeDecodeError):
+            except DecodeError, UnicodeDecodeError:
                 raise ValueError("a record is invalid") from None
             if path <= previous or len(path) > PATH_CHARACTERS_MAX:
                 raise ValueError("its records are not in order" if path <= previous else "a record's path is too long")
@@ -310,7 +310,7 @@ def _read_up_to(source: BufferedIOBase, size_bytes: int) -> bytes:
         return source.read(size_bytes)
     except EOFError:
         raise Unreadable(_CUT) from None
-    except (gzip.BadGzipFile, igzip_lib.IsalError):  # type: ignore[misc]  # its stub does not declare a class
+    except gzip.BadGzipFile, igzip_lib.IsalError:  # type: ignore[misc]  # its stub does not declare a class
         raise damaged("its compression is invalid") from None
     except OSError as error:
         raise Unreadable(f"the file cannot be read: {(error.strerror or 'failed').lower()}") from None

@@ -124,14 +124,14 @@ def aes_gcm_open(key: bytes, nonce: bytes, ciphertext: bytes) -> bytes | None:
     """Decrypt the content of a blob; None if the key does not fit."""
     try:
         return AESGCM(key).decrypt(nonce, ciphertext, None) if len(nonce) == NONCE_BYTES else None
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         return None
 
 
 def blob_of(encoded: bytes) -> Blob:
     try:
         blob: Any = _Blob.FromString(encoded)
-    except (DecodeError, UnicodeDecodeError):
+    except DecodeError, UnicodeDecodeError:
         raise damaged("a value of its seal is invalid") from None
     return Blob(blob.ciphertext, blob.iv, blob.key.mechanism, blob.key.key_id, blob.key.wrapped_key)
 
@@ -146,5 +146,5 @@ def parsed(content: bytes, kind: type[T], name: str) -> T:
     """Decode JSON. The decoder's own message may quote a key."""
     try:
         return msgspec.json.decode(content, type=kind)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise damaged(f"its record {name} is invalid") from None

@@ -197,14 +197,14 @@ def _data_of(body: bytes, as_type: type[T], source: str) -> T | None:
     try:
         data = typed_json.decode(body or b"{}", dict[str, Raw]).get("data", b"null")
         return None if data == b"null" else typed_json.decode(data, as_type)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise ServerError(f"the response of {source} is not one of Vault's API") from None
 
 
 def _warnings_of(error: Rejected) -> list[str]:
     try:
         return [str(each) for each in json_object(error.body)["warnings"]] if isinstance(error, Missing) else []
-    except (LookupError, TypeError):
+    except LookupError, TypeError:
         return []
 
 

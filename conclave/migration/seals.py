@@ -9,9 +9,7 @@ import re
 from base64 import urlsafe_b64decode
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.config import seals as blocks
 from conclave.config.reader import ENVIRONMENT_PREFIXES, ConfigError, load_seal_blocks

@@ -4,9 +4,7 @@ import json
 import re
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final
-
-from typing_extensions import override
+from typing import Any, Final, override
 
 from conclave.core.seal.shares import parse_share
 from conclave.formats.text import TextError, clean_value, decode_text, plain_lines, read_file, without_last_commas
@@ -103,7 +101,7 @@ def _of_lines(text: str, source: str) -> dict[str, str]:
 def _of_json(text: str, source: str) -> dict[str, str]:
     try:
         found: Any = json.loads(without_last_commas(clean_value(text)))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise TextError(source, "it starts like JSON, but is not valid JSON") from None
     if isinstance(found, dict):
         fields = found["data"] if isinstance(found.get("data"), dict) else found

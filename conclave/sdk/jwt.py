@@ -104,7 +104,7 @@ class SignedToken(Struct, frozen=True):
         """
         try:
             return _CLAIMS.decode(self.payload)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             raise BadToken("the claims of the token are not a JSON object") from None
 
 
@@ -123,7 +123,7 @@ def read_token(text: str) -> SignedToken:
     head, payload, signature = map(_unpacked, parts)
     try:
         header = _HEADER.decode(head)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise BadToken("the header of the token is invalid") from None
     if header.crit is not None:
         raise BadToken("the token needs an extension that is not supported")
@@ -160,7 +160,7 @@ def verified_claims(token: SignedToken, keys: Iterable[PublicKey], algorithms: S
 
 
 @cache
-def _verifiers() -> "dict[str, Algorithm]":
+def _verifiers() -> dict[str, Algorithm]:
     from jwt.algorithms import get_default_algorithms  # noqa: PLC0415
 
     return get_default_algorithms()
@@ -184,7 +184,7 @@ def read_public_key(pem: str) -> PublicKey:
             if is_certificate
             else serialization.load_pem_public_key(content)
         )
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         raise ValueError("a public key or certificate in PEM form is expected") from None
     if isinstance(key, Key):
         return PublicKey(key)
@@ -204,7 +204,7 @@ def _read_key(fields: Mapping[str, Any]) -> PublicKey | None:
         key = PyJWK(dict(fields)).key
         named = {"id": fields.get("kid") or "", "algorithm": fields.get("alg") or ""}
         return msgspec.convert({"key": key} | named, PublicKey) if isinstance(key, Key) else None
-    except (PyJWTError, UnsupportedAlgorithm, AttributeError, TypeError, ValueError):
+    except PyJWTError, UnsupportedAlgorithm, AttributeError, TypeError, ValueError:
         return None
 
 

@@ -14,9 +14,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, MutableMapping
 from concurrent import futures
-from typing import Final, NamedTuple, TypeVar
-
-from typing_extensions import override
+from typing import Final, NamedTuple, TypeVar, override
 
 from conclave.formats.redaction import redacted
 from conclave.sdk.errors import Unavailable
@@ -30,13 +28,13 @@ LOAD_SECONDS_MAX: Final = 10.0
 RETRY_SECONDS: Final = 10.0
 """Pause after a failed import."""
 REASON_CHARACTERS_MAX: Final = 500
-_MODULES: Final[dict[str, "Registry[object]"]] = {}
+_MODULES: Final[dict[str, Registry[object]]] = {}
 
 
 class NotLoaded(Unavailable):
     """This node cannot use a class; another node, or a later attempt, may."""
 
-    def for_client(self, *, is_forwarded: bool) -> "NotLoaded":
+    def for_client(self, *, is_forwarded: bool) -> NotLoaded:
         """Return the error for a client. If its request was forwarded, its own node may have the class."""
         node = "the active node" if is_forwarded else "this node"
         return NotLoaded(*(message.replace("this node", node) for message in self.messages))

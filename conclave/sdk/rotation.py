@@ -250,7 +250,7 @@ class PasswordRotation(Rotation, ABC):
             password = await ctx.atomically(self._begin)
             try:
                 await self._send(ctx, password)
-            except (InvalidRequest, NotSent):
+            except InvalidRequest, NotSent:
                 await self._replace_next(ctx, password, "")
                 raise
             except _FAILURES:

@@ -103,7 +103,7 @@ class Server:
         StartFailed: its data cannot be opened, or a seal is misconfigured.
     """
 
-    def __init__(self, config: ServerConfig, where: Addresses, fork_server: "ForkServer | None" = None) -> None:
+    def __init__(self, config: ServerConfig, where: Addresses, fork_server: ForkServer | None = None) -> None:
         self.config = config
         self.where = where
         try:
@@ -167,7 +167,7 @@ class Server:
     def _written_paths(self) -> dict[str, str]:
         return written_paths(self.config, self._storage.directory, self.vault.audit_broker.devices or ())
 
-    def _connect(self, pool: "Pool") -> None:
+    def _connect(self, pool: Pool) -> None:
         """Keep the workers up to date, until the node has stopped."""
         vault, scope = self.vault, self.vault.scope(Level.CREATED)
         self.node.replica.on_read_lease = pool.feed.show_read_lease
@@ -225,7 +225,7 @@ class Server:
 
     async def _prepare_certificate(
         self, config: ServerConfig, *, is_serving: bool = False
-    ) -> "ManagedCertificate | None":
+    ) -> ManagedCertificate | None:
         """Return the managed certificate of a configuration, once its file exists; raises like its `prepare`."""
         if (path := managed_file(config)) is None:
             return None
@@ -237,7 +237,7 @@ class Server:
         await managed.prepare(is_serving=is_serving)
         return managed
 
-    def _renew(self, managed: "ManagedCertificate | None") -> None:
+    def _renew(self, managed: ManagedCertificate | None) -> None:
         """Keep this certificate valid from now on, instead of the previous one."""
         if managed is self._warnings.managed:
             return
@@ -338,7 +338,7 @@ class Server:
 # -- parts --
 
 
-def _pod_labels(config: ServerConfig, lifecycle: Lifecycle) -> "PodLabels | None":
+def _pod_labels(config: ServerConfig, lifecycle: Lifecycle) -> PodLabels | None:
     if config.service_registration is None:
         return None
     from conclave.server.service_registration import PodLabels

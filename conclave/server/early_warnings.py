@@ -96,7 +96,7 @@ class EarlyWarnings:
     async def _measure(self, path: str) -> None:
         try:
             disk = await self._threads.run(path, lambda: os.statvfs(nearest_existing(Path(path))))
-        except (OSError, ValueError):  # The part that writes there reports such a fault.
+        except OSError, ValueError:  # The part that writes there reports such a fault.
             return
         finally:
             self._measuring.remove(path)
@@ -136,7 +136,7 @@ def _parsed(pem: str, *, skips_renewed: bool = False) -> Sequence[x509.Certifica
     try:
         found = sorted(x509.load_pem_x509_certificates(pem.encode()), key=lambda each: each.not_valid_after_utc)
         newest = {each.subject: each for each in found}
-    except (ValueError, x509.InvalidVersion):  # There are none, or only OpenSSL accepts them.
+    except ValueError, x509.InvalidVersion:  # There are none, or only OpenSSL accepts them.
         return []
     return list(newest.values()) if skips_renewed else found
 

@@ -72,7 +72,7 @@ def serve(options: Options, signals: Signals) -> int:
     return 0
 
 
-def _fork_server(config: ServerConfig, options: Options, stack: contextlib.ExitStack) -> "ForkServer | None":
+def _fork_server(config: ServerConfig, options: Options, stack: contextlib.ExitStack) -> ForkServer | None:
     """Return None for a single process. That is also the default in development mode, and where workers cannot run."""
     if worker_count(config) == 1 or (options.dev is not None and not config.workers):
         return None
@@ -98,7 +98,7 @@ def _configuration(options: Options) -> Loaded:
     return load([Path(path) for path in options.config_paths], environment, base)
 
 
-async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: "ForkServer | None" = None) -> None:
+async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: ForkServer | None = None) -> None:
     """Start a node, serve until SIGTERM or SIGINT, and stop it.
 
     Raises:
@@ -179,7 +179,7 @@ def log_rotation(config: ServerConfig, options: Options) -> Rotation:
     )
 
 
-def _reload(server: "Server", manager: Notifier, reloader: Reloader) -> Action:
+def _reload(server: Server, manager: Notifier, reloader: Reloader) -> Action:
     """Return the handler of SIGHUP."""
 
     async def reload() -> None:

@@ -39,7 +39,7 @@ class Signals:
     def _keep(self, number: int, _frame: FrameType | None) -> None:
         self._early.add(number)
 
-    def handle(self, loop: "asyncio.AbstractEventLoop", actions: Mapping[signal.Signals, Action]) -> None:
+    def handle(self, loop: asyncio.AbstractEventLoop, actions: Mapping[signal.Signals, Action]) -> None:
         """Handle these signals in the event loop from now on, including those that were held."""
         for number, action in actions.items():
             loop.add_signal_handler(number, action)

@@ -6,9 +6,7 @@ import os
 import uuid
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Protocol
-
-from typing_extensions import override
+from typing import TYPE_CHECKING, Final, Protocol, override
 
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.membership.records import MembershipRecord, decode_identity, decode_record
@@ -65,7 +63,7 @@ class NodeStorage(Protocol):
     directory: Path | None
     advice_on_corruption: str
 
-    def new_node(self, machine: StateMachine, check: "RecordCheck") -> ClusterNode:
+    def new_node(self, machine: StateMachine, check: RecordCheck) -> ClusterNode:
         """Return the node's part in the cluster; `check` authenticates records before they replace the only copy."""
 
     def report_to(self, metrics: Metrics) -> None:
@@ -116,7 +114,7 @@ class _Raft(NodeStorage):
         return LmdbState(directory)
 
     @override
-    def new_node(self, machine: StateMachine, check: "RecordCheck") -> ClusterNode:
+    def new_node(self, machine: StateMachine, check: RecordCheck) -> ClusterNode:
         return Node(
             node_id=self.node_id,
             cluster_address=self._where.cluster,

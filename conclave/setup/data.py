@@ -39,7 +39,7 @@ def require_unused(machine: Machine, progress: Progress) -> None:
         logs = machine.logs.glob(machine.audit_log.name + "*")
         is_audited = f'"{machine.audit_log}"'.encode() in machine.config_file.read_bytes()
         is_unused = is_audited and not any(_shows_use(log, progress.initialized_at) for log in logs)
-    except (OSError, EOFError, ValueError, KeyError):
+    except OSError, EOFError, ValueError, KeyError:
         is_unused = False
     if not is_unused:
         raise CommandError(

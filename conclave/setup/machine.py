@@ -15,9 +15,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
-
-from typing_extensions import override
+from typing import Any, Final, override
 
 from conclave.client.errors import CommandError
 from conclave.server.settings import SETUP_STATE
@@ -211,7 +209,7 @@ class Directory(Machine):
     def _pid(self) -> int:
         try:
             return int(self.pid_file.read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return 0
 
     def _is_server(self, pid: int) -> bool:

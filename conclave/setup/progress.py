@@ -55,7 +55,7 @@ class Progress(Struct):
         return f"https://{join(self.host, self.port)}"
 
     @staticmethod
-    def load(file: Path) -> "Progress":
+    def load(file: Path) -> Progress:
         try:
             return msgspec.json.decode(file.read_bytes(), type=Progress)
         except FileNotFoundError:

@@ -154,7 +154,7 @@ class Status:
     reported: tuple[Problem, ...] = ()
     unchecked: str = ""
 
-    def with_details(self, data: Mapping[str, Any]) -> "Status":
+    def with_details(self, data: Mapping[str, Any]) -> Status:
         """Add the response of `sys/cluster-status`, or that of `sys/storage/raft/members`, which is a part of it."""
         details = vars(typed_json.decode(json.dumps(data), Status))
         return replace(self, **{name: details[name] for name in data if name in details})

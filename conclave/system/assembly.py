@@ -10,10 +10,9 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from msgspec import Struct, field
-from typing_extensions import override
 
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.replica import ClusterNode, StateMachine

@@ -24,10 +24,8 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from queue import SimpleQueue
-from typing import Final, Protocol, TextIO
+from typing import Final, Protocol, TextIO, override
 from weakref import WeakValueDictionary
-
-from typing_extensions import override
 
 from conclave.formats.redaction import redacted
 from conclave.telemetry.log_files import LogFile, Rotation
@@ -54,7 +52,7 @@ LEVELS: Final = {
 }
 _NAMES: Final = {logging.DEBUG: "debug", logging.INFO: "info", logging.WARNING: "warn", logging.ERROR: "error"}
 _STANDARD_ATTRIBUTES: Final = frozenset(logging.makeLogRecord({}).__dict__) | {"message", "asctime", "taskName"}
-_line_locks: Final["WeakValueDictionary[tuple[int, int], threading.Lock]"] = WeakValueDictionary()
+_line_locks: Final[WeakValueDictionary[tuple[int, int], threading.Lock]] = WeakValueDictionary()
 
 
 class TextFormatter(logging.Formatter):

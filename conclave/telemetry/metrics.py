@@ -10,9 +10,7 @@ from array import array
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from operator import attrgetter
-from typing import Final, NamedTuple, Protocol, TypeAlias
-
-from typing_extensions import override
+from typing import Final, NamedTuple, Protocol, TypeAlias, override
 
 from conclave.storage.timings import Timing
 

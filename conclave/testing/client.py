@@ -1,7 +1,5 @@
 """The client of the server in memory. Requests and responses are translated as for HTTP, so both have their real forms."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, TypeAlias

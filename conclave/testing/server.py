@@ -4,9 +4,7 @@ import asyncio
 import time
 from collections.abc import Coroutine, Iterable, Mapping
 from contextlib import ExitStack
-from typing import Any, Self, TypeVar
-
-from typing_extensions import override
+from typing import Any, Self, TypeVar, override
 
 from conclave.core.node.vault import Vault
 from conclave.sdk.databases import Plugin

@@ -124,7 +124,7 @@ class FakeVault:
         MountTable(view.area(AREA_MOUNTS)).enable(mount, view.router)
         await self.commit(view)
 
-    def start(self, request: Request) -> "asyncio.Future[Outcome]":
+    def start(self, request: Request) -> asyncio.Future[Outcome]:
         future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self.vault.handle(request, future.set_result)
         return future

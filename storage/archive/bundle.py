@@ -48,7 +48,7 @@ class Contents(NamedTuple):
 
 async def fetch(
     archive: Archive, plan: Plan, progress: Callable[[int, int], None] = lambda _done, _total: None
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Yield the bytes of a bundle. They are valid only if the iteration ends without an error.
 
     Raises:
@@ -79,7 +79,7 @@ async def fetch(
 
 async def fetch_or_advise(
     archive: Archive, plan: Plan, progress: Callable[[int, int], None] = lambda _done, _total: None
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Like `fetch`, for an operator: a `Corrupt` also names the nearest dates that work."""
     try:
         async with contextlib.aclosing(fetch(archive, plan, progress)) as pieces:
@@ -89,7 +89,7 @@ async def fetch_or_advise(
         raise type(error)(f"{error}; {Times(await archive.periods(plan.last)).explain(plan.date_ns)}") from error
 
 
-async def download(archive: Archive, numbers: range) -> AsyncGenerator[Segment, None]:
+async def download(archive: Archive, numbers: range) -> AsyncGenerator[Segment]:
     """Yield segments in order, while the next ones are downloaded; raises like `Archive.require`."""
     tasks = (asyncio.create_task(archive.require(number)) for number in numbers)
     running = deque(islice(tasks, DOWNLOADS_MAX))

@@ -15,9 +15,7 @@ import os
 import re
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Collection, Sequence
 from itertools import pairwise
-from typing import Final, NamedTuple
-
-from typing_extensions import override
+from typing import Final, NamedTuple, override
 
 from conclave.formats.timestamps import rfc3339
 from conclave.storage.archive.objects import ObjectStore, Stamp, one_piece
@@ -64,7 +62,7 @@ class Archive(Objects):
         self.segment_directory = f"{file_prefix}.segments"
 
     @staticmethod
-    async def discover(store: ObjectStore) -> "Archive":
+    async def discover(store: ObjectStore) -> Archive:
         """Return the only archive of a store, or raise `NotArchived`."""
         prefixes = sorted({found[1] for name in await store.list() if (found := re.match(BASE_NAME, name))})
         if not prefixes:
@@ -190,7 +188,7 @@ class Archive(Objects):
         return {name: it async for page in self.store.pages() for name, it in page.items() if self._is_base(name)}
 
     @override
-    async def segment_pages(self, after: int) -> AsyncGenerator[dict[int, Stamp], None]:
+    async def segment_pages(self, after: int) -> AsyncGenerator[dict[int, Stamp]]:
         async with contextlib.aclosing(
             self.store.pages(self.segment_directory, after=self.segment_name(after))
         ) as pages:
@@ -346,7 +344,7 @@ class Archive(Objects):
         if size_bytes != base.size_bytes:
             raise Corrupt(f"the base snapshot {base.name} is damaged or was replaced: its size is wrong")
 
-    async def _period_ends(self, number: int) -> AsyncGenerator[Header, None]:
+    async def _period_ends(self, number: int) -> AsyncGenerator[Header]:
         """Yield the last intact segment of each base, from this number down."""
         listed: list[int] | None = None
         claims: tuple[int, ...] = ()

@@ -17,9 +17,7 @@ from concurrent.futures import Future
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import Final, TypeVar
-
-from typing_extensions import override
+from typing import Final, TypeVar, override
 
 from conclave.formats.files import sync_directory, sync_file
 from conclave.storage.archive.nfs import mount_warnings
@@ -125,7 +123,7 @@ class DirectoryStore(ObjectStore):
         await self._run("read", name, read_byte)
 
     @override
-    async def stream(self, name: str) -> AsyncGenerator[bytes, None]:
+    async def stream(self, name: str) -> AsyncGenerator[bytes]:
         offset = 0
         while piece := await self._run("read", name, partial(_read, self._path / name, offset, PIECE_BYTES)):
             offset += len(piece)
@@ -137,7 +135,7 @@ class DirectoryStore(ObjectStore):
         return await self._run("list", directory, lambda: {name: stamp.size_bytes for name, stamp in found})
 
     @override
-    async def pages(self, directory: str = "", *, after: str = "") -> AsyncGenerator[dict[str, Stamp], None]:
+    async def pages(self, directory: str = "", *, after: str = "") -> AsyncGenerator[dict[str, Stamp]]:
         found = self._stamps(directory, after, "")
         while page := await self._run("list", directory, lambda: dict(islice(found, PAGE_NAMES_MAX))):
             yield page

@@ -51,13 +51,13 @@ class ObjectStore(Protocol):
     async def check_readable(self, name: str) -> None:
         """Read the first byte of an object, if it exists."""
 
-    def stream(self, name: str) -> AsyncGenerator[bytes, None]:
+    def stream(self, name: str) -> AsyncGenerator[bytes]:
         """Yield an object of any size in pieces."""
 
     async def list(self, directory: str = "", *, after: str = "", before: str = "") -> dict[str, int]:
         """Return the sizes of a directory's objects by their full names, in order; optionally only between two names."""
 
-    def pages(self, directory: str = "", *, after: str = "") -> AsyncGenerator[dict[str, Stamp], None]:
+    def pages(self, directory: str = "", *, after: str = "") -> AsyncGenerator[dict[str, Stamp]]:
         """Like `list`, for a directory of any size: yield the objects in order, with one request for each page."""
 
     async def delete(self, names: Sequence[str]) -> None:

@@ -205,7 +205,7 @@ class Segment:
         except (DecodeError, RecursionError) as error:
             raise Corrupt(f"segment {self.header.number} is damaged: its entries do not decode") from error
 
-    def check_link(self, previous: "Segment") -> None:
+    def check_link(self, previous: Segment) -> None:
         """Raise `Corrupt` unless this segment was written after that one."""
         if self.header.previous != previous.checksum:
             raise Corrupt(

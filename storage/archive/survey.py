@@ -48,7 +48,7 @@ COLD: Final = (
 class Objects(Protocol):
     """The part of `catalog.Archive` that a survey uses."""
 
-    def segment_pages(self, after: int) -> AsyncGenerator[dict[int, Stamp], None]:
+    def segment_pages(self, after: int) -> AsyncGenerator[dict[int, Stamp]]:
         """Yield the segments with higher numbers, in order."""
 
     async def base_stamps(self) -> dict[str, Stamp]:

@@ -85,11 +85,11 @@ class Keyring(msgspec.Struct, frozen=True, array_like=True):
         return f"Keyring(active={self.active})"
 
     @staticmethod
-    def generate(now_ns: int) -> "Keyring":
+    def generate(now_ns: int) -> Keyring:
         """Return a new keyring with one random key."""
         return Keyring(1, {1: DataKey(os.urandom(KEY_BYTES), now_ns)}, os.urandom(KEY_BYTES))
 
-    def rotate(self, now_ns: int, *, after: int = 0) -> "Keyring":
+    def rotate(self, now_ns: int, *, after: int = 0) -> Keyring:
         """Return this keyring with one more random key, which is then the active one.
 
         Args:
@@ -100,13 +100,13 @@ class Keyring(msgspec.Struct, frozen=True, array_like=True):
         terms = {**self.terms, active: DataKey(os.urandom(KEY_BYTES), now_ns)}
         return msgspec.structs.replace(self, active=active, terms=terms)
 
-    def with_epoch(self, *, is_full: bool, date_ns: int = 0, wall_ns: int = 0) -> "Keyring":
+    def with_epoch(self, *, is_full: bool, date_ns: int = 0, wall_ns: int = 0) -> Keyring:
         """Return this keyring with a new epoch, which starts at the active key term."""
         install_time_ns = self.terms[self.active].install_time_ns
         epoch = Epoch(os.urandom(KEY_BYTES), self.active, install_time_ns, is_full, date_ns, wall_ns)
         return msgspec.structs.replace(self, epochs=(*self.epochs, epoch))
 
-    def restored_over(self, live: "Keyring", now_ns: int) -> "Keyring":
+    def restored_over(self, live: Keyring, now_ns: int) -> Keyring:
         """Return a backup's keyring for its restore into the same cluster: with a new key term, and the live epochs last.
 
         The key terms that the live cluster has ended, or is ending, have ended in it. Their records must be encrypted again.
@@ -120,12 +120,12 @@ class Keyring(msgspec.Struct, frozen=True, array_like=True):
         oldest_term = rotated.active if is_earlier else max(self.oldest_term, live.oldest_term, live.full_term)
         return msgspec.structs.replace(rotated, epochs=epochs, oldest_term=oldest_term)
 
-    def with_oldest_term(self, term: int) -> "Keyring":
+    def with_oldest_term(self, term: int) -> Keyring:
         """Return this keyring for a state whose records have no earlier key term."""
         assert term <= self.active, "the active key term never ends"
         return msgspec.structs.replace(self, oldest_term=term)
 
-    def for_backups(self) -> "Keyring":
+    def for_backups(self) -> Keyring:
         """Return this keyring for an earlier state, whose key terms may have ended since."""
         return self.with_oldest_term(FIRST_TERM)
 
@@ -146,7 +146,7 @@ class Keyring(msgspec.Struct, frozen=True, array_like=True):
         return bytes([VERSION]) + msgspec.msgpack.encode(fields if self.epochs else fields[:3])
 
     @staticmethod
-    def decode(encoded: bytes) -> "Keyring":
+    def decode(encoded: bytes) -> Keyring:
         """Return the keyring that `encode` wrote.
 
         Raises:

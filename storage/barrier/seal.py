@@ -133,7 +133,7 @@ class SealConfig(msgspec.Struct, frozen=True, array_like=True):
         )
 
     @staticmethod
-    def decode(encoded: bytes) -> "SealConfig":
+    def decode(encoded: bytes) -> SealConfig:
         """Return the configuration that `encode` wrote.
 
         Raises:

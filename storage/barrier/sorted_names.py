@@ -63,7 +63,7 @@ class LargeListing:
         view: the operation's own view.
     """
 
-    def __init__(self, names: "SortedNames", cache: "SortedNamesCache", committed: Source, view: Source) -> None:
+    def __init__(self, names: SortedNames, cache: SortedNamesCache, committed: Source, view: Source) -> None:
         self._names = names
         self._cache = cache
         self._committed = committed

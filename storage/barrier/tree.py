@@ -65,7 +65,7 @@ class View(Protocol):
     def has_marker(self, key: bytes) -> bool:
         """Whether a directory's marker exists. If it does not, the caller must put it."""
 
-    def committed(self) -> "View":
+    def committed(self) -> View:
         """Return the view of the committed records."""
 
     def followers(self) -> MutableMapping[bytes, Follower] | None:
@@ -104,7 +104,7 @@ class Directory:
         )  # A write often follows a read of its record.
         self.id = directory_id
 
-    def directory(self, path: str) -> "Directory":
+    def directory(self, path: str) -> Directory:
         """Return the directory at `path` ("a/b/") below this one."""
         return Directory(
             self._view, self._barrier, self._barrier.descend(self.id, _as_directory(path)), self._bucketing

@@ -353,7 +353,7 @@ class _Archive:
             raise Corrupt(f"snapshot: {name} is missing, or not where it should be")
         return found.size
 
-    def _header(self) -> "TarInfo | None":
+    def _header(self) -> TarInfo | None:
         """Return the next member's header; None at the end."""
         import tarfile
 

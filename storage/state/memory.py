@@ -3,9 +3,7 @@
 import bisect
 from collections.abc import Iterator, Mapping
 from itertools import islice, takewhile
-from typing import Final, NamedTuple
-
-from typing_extensions import override
+from typing import Final, NamedTuple, override
 
 from conclave.storage.errors import Corrupt
 from conclave.storage.state.store import Applied, Staging, StateInstaller, StateReader, StateStore, check_staged
@@ -80,7 +78,7 @@ class MemoryState(StateStore):
         return self._installer
 
     @override
-    def open_installed(self) -> "MemoryState":
+    def open_installed(self) -> MemoryState:
         if self._installer.completed is None:
             raise Corrupt("state: there is no completed snapshot to install")
         return self._installer.completed

@@ -56,7 +56,7 @@ def first_records(
 
 def check_order(after: bytes, keys: Sequence[bytes]) -> None:
     """Raise `Corrupt` unless the keys ascend from `after`."""
-    if not all(map(operator.lt, chain((after,), keys), keys)):
+    if not all(map(operator.lt, chain((after,), keys), keys, strict=False)):
         raise Corrupt("the records are not in order")
 
 

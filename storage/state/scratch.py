@@ -9,10 +9,9 @@ import tempfile
 from collections.abc import Callable, Collection, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from pathlib import Path
-from typing import Final, TypeVar, TypeVarTuple
+from typing import Final, TypeVar, TypeVarTuple, override
 
 import lmdb
-from typing_extensions import override
 
 from conclave.storage.environment import MAP_BYTES, open_lmdb
 from conclave.storage.errors import Full, LimitExceeded

@@ -26,12 +26,11 @@ import os
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final, Protocol, override
 
 import lmdb
 import msgspec
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.formats.files import exists, sync_directory
 from conclave.storage.checksums import checksum
@@ -86,7 +85,7 @@ class Applied(msgspec.Struct, frozen=True, array_like=True):
     staging_since: int = 0
     staged_count: int = 0
 
-    def alone(self) -> "Applied":
+    def alone(self) -> Applied:
         """Return the position as a snapshot has it: live state in the first table, nothing staged."""
         return structs.replace(self, is_swapped=False, staging_since=0, staged_count=0)
 
@@ -215,7 +214,7 @@ class StateStore(Protocol):
     def open_installer(self) -> StateInstaller:
         """Begin or continue the installation of a snapshot that will replace this state. One at a time."""
 
-    def open_installed(self) -> "StateStore":
+    def open_installed(self) -> StateStore:
         """Open the completed and closed installation, to bring it up to date. Close it before `install`."""
 
     def discard_installation(self) -> None:

@@ -7,10 +7,9 @@ on the event loop, so its view cannot change.
 
 from collections.abc import Callable, Collection, Iterable, MutableMapping
 from collections.abc import Set as AbstractSet
-from typing import Any, Final, NoReturn, Protocol, TypeVar, TypeVarTuple
+from typing import Any, Final, NoReturn, Protocol, TypeVar, TypeVarTuple, override
 
 from msgspec import Struct
-from typing_extensions import override
 
 from conclave.caching import Memo
 from conclave.storage.errors import NotWritable, TransactionClosed
@@ -211,7 +210,7 @@ class Transaction:
         own = self._changes.get(key[:PREFIX_BYTES])
         return own[key] is not None if own is not None and key in own else self._overlay.has_marker(key)
 
-    def committed(self) -> "Transaction":
+    def committed(self) -> Transaction:
         """Return a transaction that sees only committed data. Its reads are in no read set."""
         self._reads = None
         return Transaction(self._overlay, uncommitted=False)

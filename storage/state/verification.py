@@ -161,7 +161,7 @@ class _File:
     def _take_free(self, value: bytes) -> None:
         (count,) = struct.unpack_from("<Q", value)
         numbers = struct.unpack_from(f"<{count}Q", value, _NUMBER_BYTES)
-        _require(all(map(gt, numbers, numbers[1:])), "the free list is out of order")
+        _require(all(map(gt, numbers, numbers[1:], strict=False)), "the free list is out of order")
         for number in numbers:
             if len(self._taken) <= number <= self._meta.last_page and number not in self._unwritten:
                 self._unwritten.add(number)
@@ -185,7 +185,10 @@ class _File:
         if not is_leaf:
             keys[0] = bounds[0]  # LMDB ignores the first key of a branch page.
         following = [*keys[1:], bounds[1]]
-        _require(keys[0] >= bounds[0] and all(map(lt, keys, following)), f"the keys of page {number} are out of order")
+        _require(
+            keys[0] >= bounds[0] and all(map(lt, keys, following, strict=False)),
+            f"the keys of page {number} are out of order",
+        )
         if is_leaf:
             yield keys, values
             return

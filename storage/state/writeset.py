@@ -71,7 +71,7 @@ class WriteSet(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return data
 
     @staticmethod
-    def decode(data: bytes) -> "WriteSet":
+    def decode(data: bytes) -> WriteSet:
         """Return the write set that `encode` wrote.
 
         Raises:

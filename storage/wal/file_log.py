@@ -37,10 +37,9 @@ from array import array
 from collections.abc import Iterator, Sequence
 from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import Final, NoReturn, override
 
 from msgspec import Struct, field
-from typing_extensions import override
 
 from conclave.storage.checksums import checksum
 from conclave.storage.environment import LMDB_FILE
@@ -103,9 +102,9 @@ class _Positions(Struct, frozen=True):
     """
 
     before: int  # the first of them is that of the entry behind this index
-    places: "array[int]"
+    places: array[int]
 
-    def extended(self, first: int, places: Sequence[int]) -> "_Positions":
+    def extended(self, first: int, places: Sequence[int]) -> _Positions:
         """Return the positions with those of the entries from index `first` on replaced."""
         keep = first - self.before - 1
         if keep == len(self.places):
@@ -115,7 +114,7 @@ class _Positions(Struct, frozen=True):
             return _Positions(first - 1, array("Q", places))
         return _Positions(self.before, self.places[:keep] + array("Q", places))
 
-    def compacted(self, index: int) -> "_Positions":
+    def compacted(self, index: int) -> _Positions:
         """Return the positions without those of the entries up to `index`."""
         return _Positions(index, self.places[index - self.before :])
 

@@ -6,9 +6,7 @@ write, durable or not; `sync`, `sync_data` and `sync_directory` make writes dura
 
 import os
 from pathlib import Path
-from typing import Final, Protocol
-
-from typing_extensions import override
+from typing import Final, Protocol, override
 
 from conclave.formats.files import sync_file
 from conclave.storage.environment import lock_directory, make_private_directory, restrict

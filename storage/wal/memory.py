@@ -1,8 +1,7 @@
 """The log in memory, for `storage "inmem"` and tests: a `LogStore` without durability."""
 
 from collections.abc import Sequence
-
-from typing_extensions import override
+from typing import override
 
 from conclave.storage.wal.store import EntryTuple, HardStateRecord, LogStore, LogView, check_append, take
 

@@ -131,7 +131,7 @@ class LogView(Struct, frozen=True):
         """Return the entries of [low, high), none of them before `tail_first`, as `LogStore.read` does."""
         return take(self.tail[low - self.tail_first : high - self.tail_first], bytes_max)
 
-    def cut(self, last_index: int) -> "LogView":
+    def cut(self, last_index: int) -> LogView:
         """Return this view without the entries after `last_index`."""
         if last_index >= self.last_index:
             return self
@@ -147,7 +147,7 @@ class LogView(Struct, frozen=True):
             tail_bytes=sum(len(entry[3]) for entry in tail),
         )
 
-    def extended(self, entries: Sequence[EntryTuple]) -> "LogView":
+    def extended(self, entries: Sequence[EntryTuple]) -> LogView:
         """Return this view with contiguous `entries` added."""
         starts, terms = self.run_starts, self.run_terms
         for term, index, _, _ in entries:
@@ -162,7 +162,7 @@ class LogView(Struct, frozen=True):
             tail_bytes = sum(len(entry[3]) for entry in tail)
         return LogView(self.before_index, self.before_term, entries[-1][1], starts, terms, tail, tail_first, tail_bytes)
 
-    def compacted(self, index: int, term: int | None = None) -> "LogView":
+    def compacted(self, index: int, term: int | None = None) -> LogView:
         """Return this view without the entries up to and including `index`, whose term is looked up if it is not given."""
         drop = max(0, bisect_right(self.run_starts, index + 1) - 1)
         return structs.replace(

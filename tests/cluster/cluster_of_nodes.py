@@ -156,7 +156,7 @@ class Cluster:
         local = Local(identity.cluster_id, identity.raft_id, identity.incarnation)
         return LoopbackTransport(local, self.network)
 
-    async def found(self, *names: str, **options: object) -> "Cluster":
+    async def found(self, *names: str, **options: object) -> Cluster:
         """Found a cluster: the first member bootstraps, the others join and become voters."""
         first = self.member(names[0], **options)
         await first.start()

@@ -1,6 +1,6 @@
 """Proposed entries leave the queue in order, and an open one takes writes until then."""
 
-from typing_extensions import override
+from typing import override
 
 from conclave.cluster.entry_queue import EntryQueue, known_bytes
 from conclave.cluster.replica import OpenEntry

@@ -139,7 +139,7 @@ class Result(NamedTuple):
     warnings: tuple[str, ...] = ()
     rejection: str = ""
 
-    def fits(self, other: "Result") -> bool:
+    def fits(self, other: Result) -> bool:
         """Whether both say the same, but for the time that has passed."""
         return self[1:] == other[1:] and abs(self.seconds - other.seconds) <= TOLERANCE_SECONDS
 
@@ -151,7 +151,7 @@ class Difference(NamedTuple):
     here: Result
 
     @classmethod
-    def between(cls, there: Result, here: Result) -> "Difference | None":
+    def between(cls, there: Result, here: Result) -> Difference | None:
         """Return the difference of two results; None if there is none."""
         return None if there.fits(here) else cls(there, here)
 
@@ -219,7 +219,7 @@ class Token:
         self._planned = planned
         self._texts = ["", ""]
 
-    def make(self) -> "Difference | None":
+    def make(self) -> Difference | None:
         """Make it, and return how the results differ; None if they do not."""
         parents = [self._last(side, self._planned.parent, "")[1] for side in self._sides]
         responses = [
@@ -228,7 +228,7 @@ class Token:
         self._texts = [text for _, text in responses]
         return Difference.between(*(result for result, _ in responses))
 
-    def renew(self) -> "Difference | None":
+    def renew(self) -> Difference | None:
         """Renew it after the changes, and return how the results differ."""
         *changes, renewal = self._planned.renewing
         if not all(self._texts):
@@ -247,7 +247,7 @@ class Token:
             response = side.ask(step, token if step is steps[-1] else "")
         return response
 
-    def reason(self, difference: "Difference") -> str:
+    def reason(self, difference: Difference) -> str:
         """Return which of `DIFFERENCES` this is; empty for one that nobody intended."""
         return ", ".join(sorted(self._planned.known)) if difference.is_stricter else ""
 

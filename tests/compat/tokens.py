@@ -56,7 +56,7 @@ class HttpResponse(NamedTuple):
     token: str = ""
     accessor: str = ""
 
-    def fits(self, other: "HttpResponse") -> bool:
+    def fits(self, other: HttpResponse) -> bool:
         """Whether both say the same."""
         if self.status != other.status or (self.rejection != other.rejection and self.rejection not in _UNTOLD):
             return False

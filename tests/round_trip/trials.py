@@ -95,7 +95,7 @@ def is_same(written: Any, read: Any) -> bool:
     if {type(written), type(read)} == {int, str}:
         try:
             return parse_seconds(written) == parse_seconds(read)
-        except (InvalidRequest, ValueError):
+        except InvalidRequest, ValueError:
             return False
     return bool(written == read) and isinstance(written, bool) == isinstance(read, bool)
 

@@ -26,7 +26,7 @@ class WithFile(Struct):
 
 
 class Tree(Struct):
-    children: "list[Tree]"
+    children: list[Tree]
 
 
 def declare(hint):
@@ -97,7 +97,7 @@ def reads_colour(self: Any, ctx: Any, body: Others) -> str:
     return body.colour
 
 
-def reads_colour_by_name(self: Any, ctx: Any, body: "Others") -> str:
+def reads_colour_by_name(self: Any, ctx: Any, body: Others) -> str:
     return body.colour
 
 

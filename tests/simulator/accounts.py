@@ -49,7 +49,7 @@ class Directory:
         is_down: whether it rejects everybody.
     """
 
-    def __init__(self, world: "AccountWorld") -> None:
+    def __init__(self, world: AccountWorld) -> None:
         self.accounts: set[str] = set()
         self.is_down = False
         self._world = world

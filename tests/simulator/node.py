@@ -52,7 +52,7 @@ class Node:
     compares_terms_of_proposals: ClassVar[bool] = True
     has_startup_stickiness: ClassVar[bool] = True
 
-    def __init__(self, world: "World", node_id: int, snapshot: Snapshot | None) -> None:
+    def __init__(self, world: World, node_id: int, snapshot: Snapshot | None) -> None:
         self.world = world
         self.id = node_id
         self.disk = Disk(node_id, snapshot, world.random)

@@ -171,7 +171,7 @@ class S3Server:
             config=botocore.config.Config(proxies={}, defaults_mode="legacy"),
         )
 
-    def bucket(self) -> "Bucket":
+    def bucket(self) -> Bucket:
         return Bucket(self)
 
     def stores_objects(self):

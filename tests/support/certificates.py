@@ -40,12 +40,12 @@ class Holder(NamedTuple):
     def key_pem(self) -> str:
         return self.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
 
-    def save(self, file: Path, *chain: "Holder") -> Path:
+    def save(self, file: Path, *chain: Holder) -> Path:
         """Write the certificate, its chain and its key into one file."""
         file.write_text("".join(each.pem for each in (self, *chain)) + self.key_pem)
         return file
 
-    def revocation_list(self, *revoked: "Holder", issued: datetime = NOW, encoding: Encoding = Encoding.PEM) -> bytes:
+    def revocation_list(self, *revoked: Holder, issued: datetime = NOW, encoding: Encoding = Encoding.PEM) -> bytes:
         builder = x509.CertificateRevocationListBuilder(self.certificate.subject, issued, issued + HOUR)
         for each in revoked:
             entry = x509.RevokedCertificateBuilder(each.certificate.serial_number, issued)
@@ -53,7 +53,7 @@ class Holder(NamedTuple):
         return builder.sign(self.key, hashes.SHA256()).public_bytes(encoding)
 
     def ocsp_response(
-        self, about: "Holder", status: str = "GOOD", *, signer: "Holder | None" = None, issued: datetime = NOW
+        self, about: Holder, status: str = "GOOD", *, signer: Holder | None = None, issued: datetime = NOW
     ) -> bytes:
         """Return a response that is valid for an hour."""
         signer, revoked = signer or self, issued if status == "REVOKED" else None

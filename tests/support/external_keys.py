@@ -43,7 +43,7 @@ class FakeHolder(Holder):
         key = self.keys[call.key.name]
         try:
             return bytes((_symmetric if isinstance(key, bytes) else _asymmetric)(key, call))
-        except (InvalidTag, ValueError, AttributeError):
+        except InvalidTag, ValueError, AttributeError:
             raise InvalidRequest(f"the key cannot {call.action} this") from None
 
     def keep_credentials(self) -> None:

@@ -42,13 +42,13 @@ class LoopbackNetwork:
         """Tell whether frames are lost in this direction."""
         return (source, to) in self._cut
 
-    def attach(self, transport: "LoopbackTransport") -> None:
+    def attach(self, transport: LoopbackTransport) -> None:
         """Connect a node to all nodes that have it as their peer, and they to it."""
         self.nodes[transport.local.raft_id] = transport
         for other in self.nodes.values():
             other.connect()
 
-    def detach(self, transport: "LoopbackTransport") -> None:
+    def detach(self, transport: LoopbackTransport) -> None:
         """Break all connections of a node, as the end of its process does."""
         if self.nodes.get(transport.local.raft_id) is transport:
             del self.nodes[transport.local.raft_id]

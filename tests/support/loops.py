@@ -12,10 +12,8 @@ import time
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent import futures
 from contextlib import contextmanager
-from typing import Any, NoReturn, ParamSpec, TypeVar
+from typing import Any, NoReturn, ParamSpec, TypeVar, override
 from unittest.mock import patch
-
-from typing_extensions import override
 
 from conclave.cluster.runtime import REAL, NodeRuntime
 from conclave.sdk.connectors import deadlines
@@ -145,7 +143,7 @@ class _TestLoop(VirtualLoop):
         """Finish a thread's work as soon as a task awaits it, and notice the threads that no task awaits."""
         wrap_future, start = asyncio.wrap_future, threading.Thread.start
 
-        def finished(future: "futures.Future[T]", **loop: Any) -> "asyncio.Future[T]":
+        def finished(future: futures.Future[T], **loop: Any) -> asyncio.Future[T]:
             if threading.get_ident() == self._owner and isinstance(future, futures.Future):
                 if self.misuse or not (future.done() or futures.wait([future], THREAD_SECONDS_MAX).done):
                     self._reject("holds up a thread")

@@ -1,8 +1,7 @@
 """A store in memory, for tests of everything above the drivers."""
 
 import asyncio
-
-from typing_extensions import override
+from typing import override
 
 from conclave.cluster.external.stores.store import CHANGE_BYTES_MAX, Change, Store
 

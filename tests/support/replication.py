@@ -99,11 +99,11 @@ class Site:
                     return (await self.dr("secondary/generate-public-key"))["secondary_public_key"]
                 await asyncio.sleep(0.005)
 
-    async def token_for(self, secondary: "Site") -> Any:
+    async def token_for(self, secondary: Site) -> Any:
         key = await secondary.public_key()
         return (await self.dr("primary/secondary-token", id=secondary.name, secondary_public_key=key))["token"]
 
-    async def follow(self, primary: "Site") -> Any:
+    async def follow(self, primary: Site) -> Any:
         """Pair with a primary and catch up; return the data of `enable`, or on a secondary of `update-primary`."""
         route = "update-primary" if (await self.status())["mode"] == "secondary" else "enable"
         data = await self.dr(f"secondary/{route}", token=await primary.token_for(self))
@@ -113,7 +113,7 @@ class Site:
         await self.catch_up(primary)
         return data
 
-    async def catch_up(self, primary: "Site") -> Any:
+    async def catch_up(self, primary: Site) -> Any:
         """Wait until this secondary has all writes of the primary so far; return its status."""
         await primary.archived()
         last = (await primary.status())["last_dr_wal"]
@@ -133,7 +133,7 @@ class Site:
         self.fake.replica.lead()
 
     @contextlib.asynccontextmanager
-    async def standby(self) -> AsyncIterator["Site"]:
+    async def standby(self) -> AsyncIterator[Site]:
         async with started_standby(self.fake) as fake:
             yield Site(self.name, fake, self.path.parent)
 

@@ -171,7 +171,7 @@ def plant_record(directory: Path, key: bytes, value: bytes | None) -> None:
 
 
 @contextlib.contextmanager
-def _live_table(directory: Path, *, is_writing: bool) -> Iterator["lmdb.Cursor[bytes]"]:
+def _live_table(directory: Path, *, is_writing: bool) -> Iterator[lmdb.Cursor[bytes]]:
     with (
         lmdb.open(str(directory), map_size=MAP_BYTES, readonly=not is_writing, max_dbs=len(TABLES)) as env,
         env.begin(write=is_writing) as transaction,

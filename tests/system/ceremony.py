@@ -50,7 +50,7 @@ async def state_of(fake: FakeVault) -> dict[bytes, bytes]:
         reader.close()
 
 
-def thief(shares: Sequence[str], state: Mapping[bytes, bytes]) -> "Thief":
+def thief(shares: Sequence[str], state: Mapping[bytes, bytes]) -> Thief:
     """Return somebody who has shares, and a copy of the state that they open."""
     given = [bytes.fromhex(share) for share in shares]
     unseal_key = given[0] if len(given) == 1 else shamir.combine(given)

@@ -21,7 +21,7 @@ class Past:
         self.id = snapshot_id
         self.headers = RequestHeaders(token or fake.root, namespace.encode())
 
-    async def granted(self, rules: dict[str, str], namespace: str = "") -> "Past":
+    async def granted(self, rules: dict[str, str], namespace: str = "") -> Past:
         """Return it for a new token with these capabilities by path."""
         name = uuid.uuid4().hex
         text = "\n".join(f'path "{path}" {{ capabilities = {each.split()} }}' for path, each in rules.items())

@@ -77,9 +77,7 @@ async def hold_at(fake: FakeVault, stage: Stage) -> None:
         fake.replica.commit(1)
 
 
-async def restoring_held_at(
-    fake: FakeVault, stage: Stage, content: bytes, path: str = PATH
-) -> "asyncio.Future[Outcome]":
+async def restoring_held_at(fake: FakeVault, stage: Stage, content: bytes, path: str = PATH) -> asyncio.Future[Outcome]:
     """Begin to restore a file, and hold what it proposes from this stage on."""
     fake.replica.holds = True
     restored = fake.start(restoring(content, fake, path))

@@ -80,7 +80,7 @@ class Form:
         extra: Sequence[Field] = (),
         without: Collection[str] = (),
         **options: Any,
-    ) -> "Form":
+    ) -> Form:
         """Return the form of a path below a mount, with `extra` fields (a name for the path) and without some others."""
         match = mount.engine.match(path, operation) if mount.engine else None
         declared = fields_of(match.declaration.fields) if match and match.declaration.fields else ()

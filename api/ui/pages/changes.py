@@ -1,9 +1,10 @@
 """The stream of events for an open page (`static/changes.js`). It is the API's, with the session's token."""
 
+from typing import override
+
 from starlette.requests import Request as HttpRequest
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
-from typing_extensions import override
 
 from conclave.api.downloads import send_download
 from conclave.api.ui import navigation

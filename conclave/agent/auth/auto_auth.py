@@ -4,9 +4,7 @@ import json
 import logging
 import time
 from collections.abc import Callable
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.agent import config
 from conclave.agent.auth.logins import Login

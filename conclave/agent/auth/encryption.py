@@ -50,5 +50,5 @@ def decrypt(key: bytes, sealed: bytes, aad: bytes) -> bytes:
     """
     try:
         return AESGCM(key).decrypt(sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], aad)
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         raise AgentError("it is corrupt, or was encrypted with another key") from None

@@ -9,9 +9,7 @@ import os
 import time
 from base64 import b64decode, b64encode
 from pathlib import Path
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.agent import config, files
 from conclave.agent.auth.auto_auth import AutoAuth, wrapping_text
@@ -99,7 +97,7 @@ class Sink(Worker):
 def _public_key(path: str) -> bytes:
     try:
         key = b64decode(json.loads(files.read_value(path))["curve25519_public_key"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         key = b""
     if len(key) != 32:
         raise AgentError(f"{path}: expected JSON with curve25519_public_key, 32 bytes in base64")

@@ -13,11 +13,10 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import replace
-from typing import Final
+from typing import Final, override
 from urllib.parse import unquote
 
 from msgspec import Struct, structs
-from typing_extensions import override
 
 from conclave.agent.auth.auto_auth import AutoAuth
 from conclave.agent.errors import AgentError

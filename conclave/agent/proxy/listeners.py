@@ -123,7 +123,7 @@ class Listener:
             self._slots.acquire()
             try:
                 threading.Thread(target=self._serve, args=bound.accept(), daemon=True).start()
-            except (OSError, RuntimeError):  # closed, or out of descriptors or threads for now
+            except OSError, RuntimeError:  # closed, or out of descriptors or threads for now
                 self._slots.release()
                 time.sleep(0.1)
 

@@ -10,9 +10,8 @@ from auth methods. Otherwise the agent connects again without it. No request can
 import re
 from contextlib import suppress
 from pathlib import Path
+from typing import override
 from urllib.parse import unquote
-
-from typing_extensions import override
 
 from conclave.agent.config import Cert, Config
 from conclave.agent.proxy.api_proxy import rejection

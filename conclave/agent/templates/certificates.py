@@ -30,7 +30,7 @@ def rendered_certificate(path: str, side_paths: Sequence[str] = ()) -> tuple[Doc
         chain = max(chains, key=len)
         (leaf,) = set(found[0]) - set(chain)
         starts_at, expires_at = _validity(leaf)
-    except (ValueError, ssl.SSLError):
+    except ValueError, ssl.SSLError:
         return None
     if any(each != chain[: len(each)] for each in chains):
         return None

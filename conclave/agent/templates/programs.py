@@ -11,9 +11,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.agent.config import Command, Exec, FileTemplate
 from conclave.agent.errors import AgentError
@@ -65,7 +63,7 @@ class _Program:
                 os.killpg(self.process.pid, number)
             else:
                 self.process.send_signal(number)
-        except (ProcessLookupError, PermissionError):
+        except ProcessLookupError, PermissionError:
             return False
         return True
 

@@ -7,8 +7,7 @@ import logging
 import os
 import time
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from conclave.agent import files
 from conclave.agent.auth.auto_auth import AutoAuth

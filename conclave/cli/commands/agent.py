@@ -61,7 +61,7 @@ def _run(name: str, call: Call) -> int:
     return run_process(name, call, run, {"exit_after_auth": call.flags.boolean("exit-after-auth")} if is_given else {})
 
 
-def run_process(name: str, call: Call, run: "Callable[[Options], int]", overrides: dict[str, object]) -> int:
+def run_process(name: str, call: Call, run: Callable[[Options], int], overrides: dict[str, object]) -> int:
     """Run an agent or one of its relatives with the options of a command that has `CONFIG_FLAG` and `LOG_FLAGS`."""
     from conclave.agent.options import Options
     from conclave.cli.settings import server_settings, warn_of_conflicts

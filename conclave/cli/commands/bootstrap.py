@@ -66,7 +66,7 @@ def bootstrap(call: Call) -> int:
     return 0
 
 
-def _is_initialized(members: Sequence["Client"]) -> bool:
+def _is_initialized(members: Sequence[Client]) -> bool:
     """Tell whether any member is initialized. "No" needs a response from all, because a silent one may have the data."""
     failure = None
     for member in members:
@@ -80,7 +80,7 @@ def _is_initialized(members: Sequence["Client"]) -> bool:
     return False
 
 
-def _initialize(member: "Client", shares: int, threshold: int) -> dict[str, Any]:
+def _initialize(member: Client, shares: int, threshold: int) -> dict[str, Any]:
     """Return the new keys, under the names of `operator init -format=json`."""
     kind = "recovery" if member.fetch("GET", "sys/seal-status").get("recovery_seal") else "secret"
     created = member.fetch("PUT", "sys/init", {f"{kind}_shares": shares, f"{kind}_threshold": threshold})
@@ -91,7 +91,7 @@ def _initialize(member: "Client", shares: int, threshold: int) -> dict[str, Any]
     }
 
 
-def _store(call: Call, secret: "KeySecret", keys: dict[str, Any]) -> None:
+def _store(call: Call, secret: KeySecret, keys: dict[str, Any]) -> None:
     from conclave.kubernetes.key_secret import NotStored
 
     while True:  # no time limit, because this process has the only copy
@@ -102,7 +102,7 @@ def _store(call: Call, secret: "KeySecret", keys: dict[str, Any]) -> None:
             time.sleep(PAUSE_SECONDS)
 
 
-def _unseal(member: "Client", shares: Sequence[str]) -> None:
+def _unseal(member: Client, shares: Sequence[str]) -> None:
     for share in shares:
         if not member.fetch("PUT", "sys/unseal", {"key": share})["sealed"]:
             return

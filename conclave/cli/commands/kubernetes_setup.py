@@ -89,7 +89,7 @@ def setup(call: Call) -> int:
     return EXIT_OK
 
 
-def _plan(call: Call, output: Path | None) -> "Plan":
+def _plan(call: Call, output: Path | None) -> Plan:
     from conclave.formats.pem import certificates
     from conclave.kubernetes.setup.keys import public_keys
     from conclave.kubernetes.setup.plan import Plan, Plugin
@@ -133,7 +133,7 @@ def _is_selected(call: Call, plugin: str, other: str) -> bool:
     return call.flags.boolean(plugin) if call.flags.is_given(plugin) else not call.flags.boolean(other)
 
 
-def _reject_unused(call: Call, plan: "Plan") -> None:
+def _reject_unused(call: Call, plan: Plan) -> None:
     if not plan.plugins:
         raise UsageError("-signer and -kms are both false, so there is nothing to set up")
     needs = {
@@ -156,7 +156,7 @@ def _reject_unused(call: Call, plan: "Plan") -> None:
             raise UsageError(f"-{given[0]} has no effect without {needed}")
 
 
-def _show(call: Call, result: "Result", report: "Report") -> None:
+def _show(call: Call, result: Result, report: Report) -> None:
     document = {"apiserver_flags": result.apiserver_flags, "files": result.files, "next_steps": result.next_steps}
     if show_document(call, document | {"changes": report.changes, "warnings": report.warnings}):
         return

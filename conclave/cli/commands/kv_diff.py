@@ -61,9 +61,7 @@ def diff(call: Call) -> int:
     return EXIT_SERVER if report.skipped else EXIT_DIFFERENT if rows else EXIT_OK
 
 
-def _compared(
-    call: Call, remote: "Remote", left: "Folder", right: "Folder", report: "Report"
-) -> "Iterator[Difference]":
+def _compared(call: Call, remote: Remote, left: Folder, right: Folder, report: Report) -> Iterator[Difference]:
     """Compare two secrets if both arguments name one, and otherwise two trees."""
     from conclave.migration.kv.differences import compare, walk_both
     from conclave.migration.kv.trees import exists
@@ -78,7 +76,7 @@ def _compared(
     return with_progress(call, "Comparing", compare(remote, left, right, paths), len(paths))
 
 
-def _keys(difference: "Difference", *, with_values: bool) -> dict[str, Any]:
+def _keys(difference: Difference, *, with_values: bool) -> dict[str, Any]:
     sides = {"a": difference.left or {}, "b": difference.right or {}} if with_values else {}
     return {
         "keys": [

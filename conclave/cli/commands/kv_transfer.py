@@ -62,7 +62,7 @@ def export(call: Call) -> int:
     return EXIT_SERVER if missing else EXIT_OK
 
 
-def _counted(secrets: "Iterator[Secret]", report: "Report") -> "Iterator[Secret]":
+def _counted(secrets: Iterator[Secret], report: Report) -> Iterator[Secret]:
     for secret in secrets:
         report.counts.update(secrets=1, deleted=sum(not (each.data or each.destroyed) for each in secret.versions))
         yield secret

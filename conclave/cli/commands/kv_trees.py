@@ -67,7 +67,7 @@ def move(call: Call) -> int:
         return _transfer(call, remote, report, is_move=True)
 
 
-def _transfer(call: Call, remote: "Remote", report: "Report", *, is_move: bool) -> int:
+def _transfer(call: Call, remote: Remote, report: Report, *, is_move: bool) -> int:
     from conclave.migration.kv.copying import Transfer
 
     is_recursive, is_dry_run, is_confirmed = map(call.flags.boolean, ("recursive", "dry-run", "yes"))
@@ -105,7 +105,7 @@ def _transfer(call: Call, remote: "Remote", report: "Report", *, is_move: bool) 
     return _show(call, "moved" if is_move else "copied", done, report, [*map(target.shown, others + confirmed)])
 
 
-def _has_secrets(remote: "Remote", folder: "Folder", *, is_recursive: bool) -> bool:
+def _has_secrets(remote: Remote, folder: Folder, *, is_recursive: bool) -> bool:
     from conclave.migration.kv.trees import exists, walk
     from conclave.migration.outcome import Report
 
@@ -227,7 +227,7 @@ def check_folder(call: Call, place: KvPath, *, is_allowed: bool, is_changed: boo
 
 
 @contextmanager
-def connected(call: Call, action: str) -> "Iterator[tuple[Remote, Report]]":
+def connected(call: Call, action: str) -> Iterator[tuple[Remote, Report]]:
     """Yield the server for many requests, and an empty report."""
     from conclave.migration.outcome import Report
     from conclave.migration.remote import Remote
@@ -255,7 +255,7 @@ def with_progress(call: Call, label: str, items: Iterable[T], total: int = 0) ->
             yield item
 
 
-def list_findings(call: Call, report: "Report") -> None:
+def list_findings(call: Call, report: Report) -> None:
     for label, findings in (("Left out", report.skipped), ("Note", report.changed)):
         for each in findings:
             call.warn(printable(f"{label}: {each.path}: {each.reason.removesuffix('.')}. {each.remedy}".rstrip()))
@@ -263,7 +263,7 @@ def list_findings(call: Call, report: "Report") -> None:
         call.warn(f"{report.unlisted_count} more are not listed.")
 
 
-def _paths(call: Call, remote: "Remote", folder: "Folder", report: "Report", *, is_deletion: bool = False) -> list[str]:
+def _paths(call: Call, remote: Remote, folder: Folder, report: Report, *, is_deletion: bool = False) -> list[str]:
     """Return the secrets that the first argument means. With -recursive, a slash at its end leaves only the folder."""
     from conclave.migration.kv.trees import exists, walk
 
@@ -274,7 +274,7 @@ def _paths(call: Call, remote: "Remote", folder: "Folder", report: "Report", *, 
     return list(with_progress(call, "Listing", found))
 
 
-def _report_new(call: Call, remote: "Remote", source: "Folder", done: "list[Outcome]", report: "Report") -> None:
+def _report_new(call: Call, remote: Remote, source: Folder, done: list[Outcome], report: Report) -> None:
     from conclave.migration.outcome import Report
 
     kept = {each.path for each in done if not each.result}
@@ -283,13 +283,13 @@ def _report_new(call: Call, remote: "Remote", source: "Folder", done: "list[Outc
             report.skip(path, "It was written during the move.", "Run the command again.")
 
 
-def _effect(verb: str, folder: "Folder", paths: list[str]) -> list[str]:
+def _effect(verb: str, folder: Folder, paths: list[str]) -> list[str]:
     more = [f"  and {len(paths) - NAMED_MAX} more; -dry-run lists all"] if len(paths) > NAMED_MAX else []
     named = [f"  {folder.shown(path)}" for path in paths[:NAMED_MAX]]
     return [f"This {verb} {_secrets(len(paths))}:", *named, *more] if paths else []
 
 
-def _show(call: Call, verb: str, outcomes: "list[Outcome]", report: "Report", targets: list[str] | None = None) -> int:
+def _show(call: Call, verb: str, outcomes: list[Outcome], report: Report, targets: list[str] | None = None) -> int:
     is_dry_run, rows = call.flags.boolean("dry-run"), []
     for index, each in enumerate(outcomes):
         each.result = "overwritten" if each.result and each.is_conflict else each.result
@@ -312,7 +312,7 @@ def _secrets(count: int) -> str:
     return "1 secret" if count == 1 else f"{count} secrets"
 
 
-def _exact_folder(call: Call, position: int, *, is_change: bool = True) -> "Folder":
+def _exact_folder(call: Call, position: int, *, is_change: bool = True) -> Folder:
     """Like `kv_folder`, but never trim the argument: "shop " and "shop" can be two trees."""
     if (typed := call.argument(position)) != typed.strip():
         raise UsageError(

@@ -83,7 +83,7 @@ def _health_config(call: Call) -> object:
         raise UsageError(f"Failed to read the health configuration: {error}") from error
 
 
-def _show_report(call: Call, mount: "Mount", report: Mapping[str, list["Finding"]]) -> None:
+def _show_report(call: Call, mount: Mount, report: Mapping[str, list[Finding]]) -> None:
     shown = {
         name: [
             record(status_code=int(status), status=status.name.lower(), endpoint=mount.absolute(path), message=message)

@@ -71,7 +71,7 @@ def _exit(number: int) -> None:
     sys.exit(128 + number)
 
 
-def _sources(call: Call) -> "Sources":
+def _sources(call: Call) -> Sources:
     from conclave.cli.run.sources import Sources
 
     allowed, templates = ",".join(call.flags.strings("allow")).split(","), []
@@ -83,7 +83,7 @@ def _sources(call: Call) -> "Sources":
     return Sources(call.client, allowed, call.warn, templates)
 
 
-def _run_program(call: Call, sources: "Sources", watch_seconds: float) -> int:
+def _run_program(call: Call, sources: Sources, watch_seconds: float) -> int:
     from conclave.cli.run.platforms import native
     from conclave.cli.run.variables import inherited, merged, original
 

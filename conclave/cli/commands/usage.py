@@ -58,5 +58,5 @@ def _time(flag: str, text: str) -> str:
         else:
             moment = datetime.fromisoformat(f"{text}-01" if len(text) == len("2026-01") else text)
         return moment.replace(tzinfo=moment.tzinfo or UTC).astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         raise UsageError(f'invalid value "{text}" for flag -{flag}: use a form like 2026-01 or 2026-01-31') from None

@@ -47,7 +47,7 @@ def run_import(call: Call) -> int:
     return EXIT_OK
 
 
-def _import(call: Call, keys: "_OldKeys", transfer: Transfer) -> tuple[str, dict[str, Any]]:
+def _import(call: Call, keys: _OldKeys, transfer: Transfer) -> tuple[str, dict[str, Any]]:
     """Return the heading of the report, and the report."""
     with reading(call, call.argument(0)) as file, open_archive(file) as archive:
         imported = transfer.check_server().imported

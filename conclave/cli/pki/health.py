@@ -76,7 +76,7 @@ def _option(name: str, value: object, default: object) -> object:
         if isinstance(default, list):
             return value if isinstance(value, list) else [each.strip() for each in str(value).split(",")]
         return max(0, int(str(value))) if str(default).isdigit() else mount_checks.duration(value)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise UsageError(f"invalid value for {name}: expected one like {str(default).lower()}") from None
 
 

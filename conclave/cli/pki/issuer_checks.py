@@ -55,7 +55,7 @@ def crl_validity_period(mount: Mount, options: Options) -> Findings:
 def _crl(mount: Mount, endpoint: str) -> x509.CertificateRevocationList | None:
     try:
         return x509.load_pem_x509_crl(str(mount.find(endpoint).get("crl")).encode())
-    except (Rejected, ValueError):  # An issuer without a key has no list.
+    except Rejected, ValueError:  # An issuer without a key has no list.
         return None
 
 

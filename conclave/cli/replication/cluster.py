@@ -37,7 +37,7 @@ class Status(NamedTuple):
     early_expiry_seconds: int = 0
     differences: tuple[str, ...] = ()
 
-    def follows(self, primary: "Status") -> bool:
+    def follows(self, primary: Status) -> bool:
         """Tell whether both clusters know their pairing, and this one has not stopped."""
         is_paired = self.cluster_id == primary.cluster_id and self.secondary_id in primary.known_secondaries
         return is_paired and self.state != "idle"

@@ -59,7 +59,7 @@ class Sources:
         client: Client,
         allowed: list[str],
         warn: Callable[[str], None],
-        templates: Sequence["VariableTemplate"] = (),
+        templates: Sequence[VariableTemplate] = (),
     ) -> None:
         self.client = client.without_approvals()
         self._first_client = client.needing_results()

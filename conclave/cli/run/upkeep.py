@@ -7,9 +7,7 @@ import logging
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.agent.errors import is_final
 from conclave.agent.intervals import current_seconds

@@ -129,7 +129,7 @@ def is_installed(call: Call, machine: Machine, flag: str) -> bool:
         return all(each.path.read_bytes() == each.content for each in copies) or filecmp.cmp(
             source, copies[-1].path, shallow=False
         )
-    except (CommandError, OSError, ValueError):
+    except CommandError, OSError, ValueError:
         return False
 
 

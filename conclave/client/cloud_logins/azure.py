@@ -12,12 +12,11 @@ import re
 import time
 from collections.abc import Mapping
 from contextlib import closing
-from typing import Annotated, Any, ClassVar, Final, Self, TypeVar
+from typing import Annotated, Any, ClassVar, Final, Self, TypeVar, override
 from urllib.parse import urlencode, urlsplit
 
 import msgspec
 from msgspec import Meta, Struct
-from typing_extensions import override
 
 from conclave.client.cloud_logins import CloudLogin, NoIdentity, check_keys
 from conclave.client.errors import UsageError
@@ -146,7 +145,7 @@ def _metadata(environment: Mapping[str, str], path: str, as_type: type[T]) -> T:
         )
     try:
         return msgspec.json.decode(body, type=as_type)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise NoIdentity("Azure's metadata service responds with an unexpected body") from None
 
 

@@ -15,10 +15,8 @@ from collections.abc import Mapping
 from functools import partial
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import Any, ClassVar, Final, NamedTuple, Self, cast
+from typing import Any, ClassVar, Final, NamedTuple, Self, cast, override
 from urllib.parse import quote, urlencode
-
-from typing_extensions import override
 
 from conclave.client.cloud_logins import CloudLogin, NoIdentity, check_keys
 from conclave.client.errors import UsageError
@@ -114,7 +112,7 @@ def _key_file(given: str, environment: Mapping[str, str]) -> _KeyFile | None:
         if name:
             text = decode_text(read_file(Path(name), TEXT_BYTES_MAX), name)
         return _KeyFile(read_key_file(text), clean_value(text)) if text else None
-    except (OSError, TextError):
+    except OSError, TextError:
         raise NoIdentity("the file in GOOGLE_APPLICATION_CREDENTIALS cannot be read") from None
     except NotAKey:
         if name:
@@ -137,7 +135,7 @@ def _identity(environment: Mapping[str, str], account: str, audience: str) -> st
             token = reply.read(TEXT_BYTES_MAX).decode("ascii", "replace").strip()
         finally:
             connection.close()
-    except (OSError, HTTPException, UnicodeError):
+    except OSError, HTTPException, UnicodeError:
         raise NoIdentity(
             f"the metadata server {host} does not respond; outside Google Cloud, set credentials"
         ) from None

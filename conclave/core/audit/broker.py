@@ -93,7 +93,7 @@ class AuditDevice(Struct, array_like=True, frozen=True):
         file = destination(self.type, self.options)
         return file if self.type == "file" and file not in (DISCARD, *STANDARD_STREAMS) else ""
 
-    def with_file_of(self, blocks: Iterable["AuditDevice"]) -> "AuditDevice":
+    def with_file_of(self, blocks: Iterable[AuditDevice]) -> AuditDevice:
         """Return the device as a node with these `audit` blocks uses it: a declared device writes to the block's file."""
         own = next((each for each in blocks if each.path == self.path), None)
         if own is None or not (self.is_declared and self.file and own.file):

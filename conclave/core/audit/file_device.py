@@ -16,9 +16,7 @@ import stat
 import threading
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.core.audit.devices import Device, DeviceFailed, LineTorn
 from conclave.core.audit.options import FILE_MODE
@@ -193,7 +191,7 @@ class FileDevice(Device):
             ) from None
         try:
             return descriptor, _is_regular(descriptor, self._path) and _lacks_line_break(descriptor)
-        except (InvalidRequest, OSError):
+        except InvalidRequest, OSError:
             os.close(descriptor)
             raise
 

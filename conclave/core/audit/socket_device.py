@@ -9,9 +9,7 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future, wait
-from typing import Any, Final, Protocol
-
-from typing_extensions import override
+from typing import Any, Final, Protocol, override
 
 from conclave.core.audit.devices import Device, DeviceBusy, DeviceFailed
 from conclave.core.audit.options import WRITE_SECONDS_MAX

@@ -13,9 +13,7 @@ import re
 import select
 import socket
 import time
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.core.audit.devices import Device, DeviceBusy, DeviceFailed
 from conclave.core.audit.stream import poll

@@ -15,9 +15,7 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 from queue import Empty, SimpleQueue
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.core.audit.devices import Device, DeviceBusy, DeviceFailed, WriteTimedOut
 from conclave.core.audit.file_device import FileDevice

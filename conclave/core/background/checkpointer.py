@@ -10,10 +10,9 @@ import os
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from hashlib import sha256
-from typing import Final
+from typing import Final, override
 
 import msgspec
-from typing_extensions import override
 
 from conclave.cluster.errors import ClusterError
 from conclave.core.audit.broker import AuditBroker, AuditDevice

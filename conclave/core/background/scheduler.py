@@ -236,7 +236,7 @@ class Background:
                 if is_corruption(error):
                     self._node.store.note_corruption(error)
                 pause_seconds = RETRY_SECONDS
-            except (Exception, SystemExit):  # the edge of the loop: expiry must continue whatever happens to one record
+            except Exception, SystemExit:  # the edge of the loop: expiry must continue whatever happens to one record
                 log.exception("background work failed")
                 pause_seconds = RETRY_SECONDS
             # Not wait_for: before Python 3.12, it loses a cancellation that arrives in the same iteration as the event.

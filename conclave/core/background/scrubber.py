@@ -127,7 +127,7 @@ class Scrubber:
             self._node.failure(error)
             return 0.0
 
-    def _round(self) -> Generator[float, None, None]:
+    def _round(self) -> Generator[float]:
         """Check the whole state, and yield the pause after each step. A new state needs a new round."""
         while self._node.store.overlay.is_swapping:
             yield STEP_SECONDS

@@ -2,9 +2,7 @@
 
 import os
 from collections.abc import Callable
-from typing import TypeVar
-
-from typing_extensions import override
+from typing import TypeVar, override
 
 from conclave.core.context.request_context import Advice, Runtime
 from conclave.sdk.engine import Context, MountContext, MountInfo, Request, Storage

@@ -2,10 +2,9 @@
 
 from collections.abc import Coroutine
 from contextlib import suppress
-from typing import Any
+from typing import Any, override
 
 from msgspec import json
-from typing_extensions import override
 
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext, Runtime

@@ -28,7 +28,7 @@ class Cursor(NamedTuple):
     place: int
 
     @classmethod
-    def parse(cls, text: str) -> "Cursor":
+    def parse(cls, text: str) -> Cursor:
         """Return the cursor with this text, or raise `InvalidRequest`."""
         found = _CURSOR.fullmatch(text.strip())
         if found is None:

@@ -107,7 +107,7 @@ class Identities:
         self.groups = Groups(storage, random, now_ns)
 
     @classmethod
-    def of(cls, view: StateView) -> "Identities":
+    def of(cls, view: StateView) -> Identities:
         """Return those of a view, with the rules of its auth mounts."""
         return cls(view.area(AREA_IDENTITY), view.random, view.wall_ns, partial(ignores_case, view))
 

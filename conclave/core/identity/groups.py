@@ -174,7 +174,7 @@ class Groups:
         """
         self._checked(group, self.find(group.id))
 
-    def _checked(self, group: Group, before: Group | None) -> tuple["_Change", "_Change"]:
+    def _checked(self, group: Group, before: Group | None) -> tuple[_Change, _Change]:
         """Check a group, and return the changes of its entities and of its groups."""
         check_attributes(group, before)
         other = self._storage.get(f"group_name/{name_key(group.name)}")
@@ -337,7 +337,7 @@ class Groups:
             if len(self.parent_ids(group_id)) >= ENTRIES_MAX:
                 raise InvalidRequest(f'group "{group_id}" is in {ENTRIES_MAX} groups already, which is the most')
 
-    def _index(self, directory: str, change: "_Change", group_id: str) -> None:
+    def _index(self, directory: str, change: _Change, group_id: str) -> None:
         """Update the records of one kind of membership to match the group's own record."""
         for member in change.gone:
             self._storage.delete(f"{directory}/{member}/{group_id}")

@@ -9,9 +9,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Final, NamedTuple
-
-from typing_extensions import override
+from typing import Any, Final, NamedTuple, override
 
 from conclave.core.context.own_reads import OwnRead
 from conclave.core.context.plans import Plan
@@ -70,7 +68,7 @@ class Import:
         self.audit_rules = AuditRules()
         self.open_items = 0
 
-    def item(self, path: str, kind: str = "", *records: Record) -> "Item":
+    def item(self, path: str, kind: str = "", *records: Record) -> Item:
         """Import one object, like `ImportContext.item`; its path starts at the root namespace."""
         return Item(self, path, kind, records)
 
@@ -167,7 +165,7 @@ class NamespaceImport:
         """Import one object, like `ImportContext.item`; its path starts at this namespace."""
         return Item(self.run, self.path + path, kind, records)
 
-    def mount_at(self, path: str) -> "MountImport | None":
+    def mount_at(self, path: str) -> MountImport | None:
         """Return the imported mount that a path belongs to."""
         end = path.find("/")
         while end >= 0:

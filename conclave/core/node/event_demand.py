@@ -46,7 +46,7 @@ class EventDemand:
         if not await asyncio.shield(self._renewal):
             raise self._node.unavailable(NO_LEADER)
 
-    def _forget(self, renewal: "asyncio.Task[bool]") -> None:
+    def _forget(self, renewal: asyncio.Task[bool]) -> None:
         if self._renewal is renewal:  # A cancelled task refers to its frames, and so to keys.
             self._renewal = None
 
@@ -67,7 +67,7 @@ class EventDemand:
         """Commit a demand on the leader; return False if that has failed, or is uncertain. It can be repeated."""
         try:
             return await self._node.commit(self._node.scope(Level.LEADING), _demand)
-        except (ClusterError, RequestError):  # also during the restore of a snapshot
+        except ClusterError, RequestError:  # also during the restore of a snapshot
             return False
 
 

@@ -55,7 +55,7 @@ class LocalOperations:
         node = self._node
         try:
             await node.replica.read_barrier()
-        except (NoQuorum, NotLeader):
+        except NoQuorum, NotLeader:
             is_redirectable = plan.declaration is not None and Works.BY_REDIRECT in plan.declaration.works
             if is_redirectable and node.peers.redirect_address:
                 raise self._writes.redirect(request) from None

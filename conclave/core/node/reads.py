@@ -8,9 +8,7 @@ those of the workers. The next round begins before the reads of the last one are
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import TypeAlias
-
-from typing_extensions import override
+from typing import TypeAlias, override
 
 from conclave.cluster.errors import NoQuorum, NotLeader
 from conclave.core.core_node import CoreNode
@@ -131,7 +129,7 @@ class Reads(Reader):
                 reads, workers = self._take_waiting()
                 try:
                     await self._node.replica.read_barrier()
-                except (NoQuorum, NotLeader):
+                except NoQuorum, NotLeader:
                     if self._node.membership.store_fault:  # Another round would only double their wait.
                         self._without_leader(*self._take_waiting())
                     self._without_leader(reads, workers)

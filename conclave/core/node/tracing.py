@@ -14,9 +14,7 @@ import os
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, Final, TypeVar
-
-from typing_extensions import override
+from typing import Any, Final, TypeVar, override
 
 import conclave
 from conclave.config.schema import Traces

@@ -118,7 +118,7 @@ class Uploads:
         self._arriving.pop(upload_id, None)
         return _respond(outcome)
 
-    def _begin(self, upload_id: bytes, request: Request, sender: str) -> "_Arriving":
+    def _begin(self, upload_id: bytes, request: Request, sender: str) -> _Arriving:
         loop = asyncio.get_running_loop()
         arriving = self._arriving[upload_id] = _Arriving(loop.create_future())
         arriving.outcome.add_done_callback(
@@ -137,7 +137,7 @@ class _Arriving:
         outcome: the outcome of the request, once known.
     """
 
-    def __init__(self, outcome: "asyncio.Future[Outcome]") -> None:
+    def __init__(self, outcome: asyncio.Future[Outcome]) -> None:
         self.outcome = outcome
         self.is_aborted = False
         self._pieces: asyncio.Queue[bytes] = asyncio.Queue(maxsize=1)

@@ -6,10 +6,9 @@ request, whose outcome is the list of verdicts: it happens exactly once, like an
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Final
+from typing import Final, override
 
 import msgspec
-from typing_extensions import override
 
 from conclave.core.audit.broker import AuditBroker
 from conclave.core.background.job_runner import JobRunner
@@ -101,7 +100,7 @@ class Validation(Validator):
                 return Verdict.REDO
             if write.lease_counts and not self._count_leases(write.lease_counts, batch):
                 return Verdict.REDO
-        except (RequestError, StorageError):  # The usual path has the right response.
+        except RequestError, StorageError:  # The usual path has the right response.
             return Verdict.REDO
         barrier.encryption_count += write.encryptions
         batch.adopt(write.puts, write.deletes, write.events)

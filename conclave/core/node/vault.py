@@ -10,9 +10,7 @@ from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Protocol
-
-from typing_extensions import override
+from typing import TYPE_CHECKING, Any, Final, Protocol, override
 
 from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.cluster.replica import ClusterNode, Membership, NodeState, Peers, Replica, StateCheck
@@ -192,7 +190,7 @@ class Vault(CoreNode, Owner):
         replica.serve(self.forwarder.serve)
 
     @property
-    def audit_chains(self) -> "Checkpointer":
+    def audit_chains(self) -> Checkpointer:
         """The chains of audit devices; imported at their first use."""
         if self._audit_chains is None:
             from conclave.core.background.checkpointer import Checkpointer  # noqa: PLC0415  (an idle node lacks it)

@@ -58,7 +58,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         fill: Callable[[str], str | None] | None = None,
         now_ns: int = 0,
         ahead_ns: int = 0,
-    ) -> "Acl":
+    ) -> Acl:
         """Compile policies.
 
         Args:
@@ -88,7 +88,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         """Tell whether other rules have expired than at `compile`, or the wall clock was set."""
         return 0 < self.expires_ns <= now_ns or now_ns < self.since_ns or self.ahead_ns not in (None, ahead_ns)
 
-    def below(self, prefix: str) -> "Acl":
+    def below(self, prefix: str) -> Acl:
         """Return the permissions for the paths of a namespace below the token's own, such as "team/".
 
         **Rules are relative to the token's namespace.** All principles apply to the whole path.

@@ -40,14 +40,14 @@ class Merged(Struct, gc=False):
         elif is_pattern(path):
             self.patterns[path] = precedence(path)
 
-    def extend(self, other: "Merged") -> None:
+    def extend(self, other: Merged) -> None:
         own, more = self.by_path, other.by_path
         for path in own.keys() & more.keys():
             self.repeated.setdefault(path, []).append(own[path])
         own |= more
         self.patterns |= other.patterns
 
-    def settle(self) -> "Merged":
+    def settle(self) -> Merged:
         """Merge the rules of each path in pairs: one by one, each would copy the parameters of all earlier ones."""
         for path, rules in self.repeated.items():
             rules.append(self.by_path[path])

@@ -69,7 +69,7 @@ class ControlGroup(Struct, frozen=True, omit_defaults=True):
     remarks: tuple[str, ...] = ()  # about the parts of its text that have no effect
     requires_reason: bool = False
 
-    def of(self, operation: Operation) -> "ControlGroup | None":
+    def of(self, operation: Operation) -> ControlGroup | None:
         """Return the part that guards an operation; None if no factor does."""
         factors = tuple(each for each in self.factors if each.guards_all or operation in each.capabilities)
         return structs.replace(self, factors=factors) if factors else None
@@ -215,7 +215,7 @@ def _whole_number(item: hcl.Item) -> int:
             number = int(item.value, 10 if item.value.lstrip("+").replace("_", "").isdecimal() else 0)
         else:
             number = msgspec.convert(item.value, int, strict=False)
-    except (ValueError, msgspec.ValidationError):
+    except ValueError, msgspec.ValidationError:
         raise hcl.HclError(f'"{item.key}" must be a whole number', item.line) from None
     return min(number, _NUMBER_MAX)
 

@@ -17,10 +17,9 @@ counts most, so `kv/d*` is more specific than `kv/+/app/x`.
 
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property, reduce
-from typing import Final
+from typing import Final, override
 
 from msgspec import Struct, structs
-from typing_extensions import override
 
 from conclave.core.policy.compiling import Merged
 from conclave.core.policy.permissions import Permissions, merged
@@ -40,7 +39,7 @@ class Covering(Struct, frozen=True):
     path: str  # in its normal spelling
     written: list[str]  # the paths as the policies have them
     permissions: Permissions
-    parts: tuple["Covering", ...] = ()  # after `_restricted`: each rule whose denial or conditions it has
+    parts: tuple[Covering, ...] = ()  # after `_restricted`: each rule whose denial or conditions it has
 
 
 class RuleSet:
@@ -52,7 +51,7 @@ class RuleSet:
         self._near: tuple[tuple[str, ...], Sequence[Permissions]] = ((), ())  # the last call of `near`
 
     @property
-    def without_repeats(self) -> "RuleSet":
+    def without_repeats(self) -> RuleSet:
         """The same rules, unless this is a `RuleSetWithRepeats`."""
         return self
 

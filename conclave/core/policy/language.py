@@ -181,7 +181,7 @@ def decode_text(text: str) -> str:
     """Return a document as plain text; it may be encoded in base64."""
     try:
         return base64.b64decode(text, validate=True).decode()
-    except (binascii.Error, ValueError):  # every policy has characters that base64 does not have
+    except binascii.Error, ValueError:  # every policy has characters that base64 does not have
         return text
 
 

@@ -38,10 +38,10 @@ class StoredPasswordPolicy(Struct, frozen=True, array_like=True):
 
     text: str
     entropy_source: str = ""
-    parsed: "PasswordPolicy | None" = None  # only of a long text, which must not be parsed on the event loop
+    parsed: PasswordPolicy | None = None  # only of a long text, which must not be parsed on the event loop
 
     @property
-    def policy(self) -> "PasswordPolicy":
+    def policy(self) -> PasswordPolicy:
         """The parsed document."""
         return self.parsed or parse_password_policy(self.text)
 

@@ -74,7 +74,7 @@ class Permissions(Struct, frozen=True):
             return False
         return wrap_ttl_seconds >= shortest and (not longest or wrap_ttl_seconds <= longest)
 
-    def restricted_by(self, guard: "Permissions") -> "Permissions":
+    def restricted_by(self, guard: Permissions) -> Permissions:
         """Return these capabilities with the approvals and the wrapping that another rule demands."""
         return structs.replace(
             self,

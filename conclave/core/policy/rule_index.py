@@ -65,7 +65,7 @@ class Span(Struct, frozen=True, gc=False):
     end: int
     offset: int
 
-    def split(self, paths: Sequence[str]) -> Iterator[tuple[str, int, "Span | None"]]:
+    def split(self, paths: Sequence[str]) -> Iterator[tuple[str, int, Span | None]]:
         """Yield each next segment, the index of its first path, and for a folder its span. A path precedes its folder."""
         start, end, offset = self.start, self.end, self.offset
         while start < end:
@@ -126,7 +126,7 @@ class _Node:
         """Return the rules that end in `*` here, and cover a segment."""
         return [rule for length, rules in (self.stems or {}).items() if (rule := rules.get(segment[:length]))]
 
-    def in_spelling(self, fold: Fold) -> "_Folded":
+    def in_spelling(self, fold: Fold) -> _Folded:
         self.folded = self.folded or {}
         return self.folded.get(fold) or self.folded.setdefault(fold, _Folded(self, fold))
 

@@ -29,8 +29,8 @@ class _Rules(Struct, frozen=True):
 class _Level(Struct):
     """The attributes of a `Branch`."""
 
-    names: dict[str, "Branch"] = {}
-    wildcard: "Branch | None" = None
+    names: dict[str, Branch] = {}
+    wildcard: Branch | None = None
     stems: list[str] = []
     granted: set[str] = set()
     toward_wildcard: set[str] = set()
@@ -44,12 +44,12 @@ class Branch:
         self._span = span
 
     @property
-    def names(self) -> dict[str, "Branch"]:
+    def names(self) -> dict[str, Branch]:
         """The branches after each literal segment."""
         return self._level.names
 
     @property
-    def wildcard(self) -> "Branch | None":
+    def wildcard(self) -> Branch | None:
         """The branch after `+`."""
         return self._level.wildcard
 

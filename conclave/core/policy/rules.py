@@ -70,7 +70,7 @@ class Policy(Struct, frozen=True, eq=False, dict=True, weakref=True):
     repeats: frozenset[int] = frozenset()  # the lines of a grant's repeats; see `RuleSetWithRepeats`
 
     @cached_property
-    def without_repeats(self) -> "Policy":
+    def without_repeats(self) -> Policy:
         """Its other rules."""
         return Policy(self.name, tuple(each for each in self.rules if each.line not in self.repeats), self.expires_ns)
 

@@ -113,7 +113,7 @@ class PolicyStore:
         self._view = view
 
     @classmethod
-    def of(cls, view: StateView, *, with_expired: bool = False) -> "PolicyStore":
+    def of(cls, view: StateView, *, with_expired: bool = False) -> PolicyStore:
         """Return the valid policies of a view's namespace. Their expiries include the steps of the clock."""
         return cls(view, 0 if with_expired else view.now_ns)
 

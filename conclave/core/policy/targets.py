@@ -62,7 +62,7 @@ class Target(Struct, frozen=True):
     starts: Mapping[str, int] = {}
     needs_sudo: bool = False
     literals: tuple[int, ...] = ()
-    others: Callable[[], Iterable["Target"]] | None = None
+    others: Callable[[], Iterable[Target]] | None = None
     operation: Operation | None = None
     fields: Mapping[str, Any] | None = None
     needs_grant: bool = False
@@ -72,7 +72,7 @@ class Target(Struct, frozen=True):
     twin: Operation | None = None
     other_starts: tuple[str, ...] = ()
 
-    def below(self, prefix: str) -> "Target":
+    def below(self, prefix: str) -> Target:
         """Return the target as seen from a namespace above; `prefix` ("app/") is the path between both."""
         if not prefix:
             return self
@@ -88,7 +88,7 @@ class Target(Struct, frozen=True):
             other_starts=tuple(prefix + each for each in self.other_starts),
         )
 
-    def of(self, operation: Operation) -> "Target":
+    def of(self, operation: Operation) -> Target:
         """Return the target of an operation; that of a listing ends in a slash."""
         if not operation.is_listing:
             return self
@@ -120,6 +120,6 @@ class Target(Struct, frozen=True):
         return counts
 
 
-def as_target(path: "str | Target") -> Target:
+def as_target(path: str | Target) -> Target:
     """Return a target; a plain path has no other spellings or routes."""
     return path if isinstance(path, Target) else Target(path)

@@ -83,5 +83,5 @@ def decode_copy(message: bytes, settings_type: type[Struct]) -> Copy | None:
     try:
         kind, settings, version, thing = json.decode(message, type=tuple[str, Raw, bytes, Raw])
         return Copy(json.decode(settings, type=settings_type), version, json.decode(thing, type=kinds[kind]))
-    except (DecodeError, KeyError, TypeError):
+    except DecodeError, KeyError, TypeError:
         return None

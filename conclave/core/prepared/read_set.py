@@ -6,10 +6,9 @@ the same there. Source: Kung and Robinson, "On optimistic methods for concurrenc
 
 from collections.abc import Callable, Collection
 from collections.abc import Set as AbstractSet
-from typing import Final
+from typing import Final, override
 
 from msgspec import Struct
-from typing_extensions import override
 
 from conclave.core.request.authorization import NeedsLeader
 from conclave.storage.state.overlay import Overlay

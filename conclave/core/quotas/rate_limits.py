@@ -11,10 +11,9 @@ import math
 from collections import OrderedDict, deque
 from collections.abc import Collection, Mapping
 from itertools import islice
-from typing import Final
+from typing import Final, override
 
 from msgspec import Struct, structs
-from typing_extensions import override
 
 from conclave.core.quotas.scopes import Scopes
 from conclave.core.quotas.table import QuotaTable

@@ -67,7 +67,7 @@ class NeedsLeader(Exception):
 class NeedsApproval(NeedsLeader):
     """A control group guards the request, so the leader stores it instead of running it."""
 
-    def __init__(self, authorized: "Authorized", operation: Operation, group: ControlGroup) -> None:
+    def __init__(self, authorized: Authorized, operation: Operation, group: ControlGroup) -> None:
         super().__init__()
         self.authorized = authorized
         self.token = authorized.record

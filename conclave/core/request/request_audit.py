@@ -8,10 +8,9 @@ import contextlib
 import logging
 from collections.abc import Callable
 from types import MappingProxyType
-from typing import Protocol, TypeAlias
+from typing import Protocol, TypeAlias, override
 
 from msgspec import Struct
-from typing_extensions import override
 
 from conclave.core.audit.broker import AuditBroker, Lines
 from conclave.core.audit.records import Style, Subject, request_record, response_record

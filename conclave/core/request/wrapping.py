@@ -91,7 +91,7 @@ def auth_in_cubbyhole(response: Response, path: str) -> Auth | None:
     try:
         text = msgspec.json.decode(json_text(response.data), type=_Envelope).response
         return msgspec.json.decode(text, type=_Wrapped).auth
-    except (msgspec.DecodeError, RecursionError):  # Any token can write a record with this name.
+    except msgspec.DecodeError, RecursionError:  # Any token can write a record with this name.
         return None
 
 

@@ -5,9 +5,7 @@ A mount whose engine is missing or broken on this node keeps its data, leases an
 """
 
 from collections.abc import Iterator, Mapping, MutableMapping
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.core.routing.mounts import BUILT_IN_TYPES, RUNNING_VERSION
 from conclave.sdk.engine import Engine

@@ -55,7 +55,7 @@ class LockoutSettings(Struct, array_like=True, frozen=True):
     counter_reset_seconds: int = 0
     is_disabled: bool | None = None
 
-    def over(self, other: "LockoutSettings") -> "LockoutSettings":
+    def over(self, other: LockoutSettings) -> LockoutSettings:
         """Return these settings, with those of `other` for the missing ones."""
         return LockoutSettings(
             self.threshold or other.threshold,
@@ -285,9 +285,7 @@ class MountTable:
         """Return the path of the first mount above, below or at a path. This reads all mounts; the router does not."""
         return next((each.path for each in self.all() if each.path.startswith(path) or path.startswith(each.path)), "")
 
-    def move(
-        self, source: str, target: str, into: "MountTable | None" = None, taken: TakenPaths | None = None
-    ) -> Mount:
+    def move(self, source: str, target: str, into: MountTable | None = None, taken: TakenPaths | None = None) -> Mount:
         """Move a mount with all its data, and return its previous record.
 
         Args:

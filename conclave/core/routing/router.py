@@ -68,7 +68,7 @@ class Router:
         return self._indexed().by_uuid
 
     @property
-    def public(self) -> "Router":
+    def public(self) -> Router:
         """The router of the mounts that are listed without a token."""
         if self._public is None:
             self._public = Router(self._indexed().public_mounts.values())
@@ -82,14 +82,14 @@ class Router:
         """Return the names, in lower case, of the request headers that some mount passes to its engine."""
         return frozenset(self._indexed().headers)
 
-    def _indexed(self) -> "_Indexes":
+    def _indexed(self) -> _Indexes:
         if self._indexes is None:
             self._indexes = _Indexes()
             for mount in self._sorted:
                 self._indexes.add(mount)
         return self._indexes
 
-    def replaced(self, changes: Mapping[str, Mount | None]) -> "Router":
+    def replaced(self, changes: Mapping[str, Mount | None]) -> Router:
         """Return a router with other mounts at some paths; None removes a mount.
 
         Only these mounts are examined. The references to the others are copied, which takes nanoseconds for each.
@@ -146,7 +146,7 @@ class _Indexes:
         self.headers: Counter[str] = Counter()
         self.public_mounts: dict[str, Mount] = {}
 
-    def copy(self) -> "_Indexes":
+    def copy(self) -> _Indexes:
         copied = _Indexes()
         copied.auth_mounts, copied.by_uuid = self.auth_mounts.copy(), self.by_uuid.copy()
         copied.by_engine = {engine: mounts.copy() for engine, mounts in self.by_engine.items()}

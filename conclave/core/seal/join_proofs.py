@@ -73,7 +73,7 @@ def open_challenge(unseal_key: bytes, node_id: str, challenge: bytes) -> bytes |
     try:
         inner = cipher.decrypt(challenge[:_NONCE_BYTES], challenge[_NONCE_BYTES:], node_id.encode())
         return unwrap_with(unseal_private_key_of(unseal_key), _PURPOSE, inner)
-    except (InvalidTag, ValueError, WrongKey):
+    except InvalidTag, ValueError, WrongKey:
         return None
 
 

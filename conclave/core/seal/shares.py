@@ -29,12 +29,12 @@ def parse_share(text: str) -> bytes:
     word = _LABEL.sub("", one_word(text)).strip("\"',")
     try:
         share = binascii.unhexlify(word)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         is_long = len(word) * 3 // 4 >= SHARE_BYTES_MIN
         padding = "=" * (-len(word) % 4) if is_long else ""
         try:
             share = base64.b64decode(word.translate(_FOR_ADDRESSES) + padding, validate=True)
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             raise InvalidRequest("'key' must be a valid hex or base64 string") from None
     if len(share) < SHARE_BYTES_MIN:
         raise InvalidRequest(f"invalid key: key is shorter than minimum {SHARE_BYTES_MIN} bytes")

@@ -62,7 +62,7 @@ class Entry(Struct, frozen=True, gc=False):
     has_data: bool
 
     @staticmethod
-    def of(mount_path: str, path: str, summary: Summary) -> "Entry":
+    def of(mount_path: str, path: str, summary: Summary) -> Entry:
         """Return the entry of a secret."""
         keys, metadata = summary.keys, summary.custom_metadata
         text = fold(mount_path + path)

@@ -34,7 +34,7 @@ class MountIndex:
         is_dropped: whether it no longer follows the feed.
     """
 
-    def __init__(self, mount: Mount, engine: Engine, storage: Records, watchers: dict[bytes, "MountIndex"]) -> None:
+    def __init__(self, mount: Mount, engine: Engine, storage: Records, watchers: dict[bytes, MountIndex]) -> None:
         assert engine.searchable is not None, "other engines have no index"
         self.mount = mount
         self.entries = SortedEntries()

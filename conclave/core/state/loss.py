@@ -71,7 +71,7 @@ class Loss(Struct, array_like=True, frozen=True):
         is_later = self.state is State.STOPPED and 0 < self.served_until_ns < time_ns
         return is_later and (time_ns == end_ns or restored_ns < time_ns < end_ns)
 
-    def without(self, *names: str) -> "Loss":
+    def without(self, *names: str) -> Loss:
         """Return it after a decision about the recovery, and about these archives."""
         lacks = {name: it for name, it in self.lacks.items() if name not in names}
         return structs.replace(self, lacks=lacks, is_recovered=self.is_recovered and bool(lacks))

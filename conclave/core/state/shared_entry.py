@@ -6,9 +6,7 @@ See docs/internals/adr/0032-shared-entries.md.
 """
 
 from collections.abc import Callable, Sequence
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.cluster.replica import OpenEntry
 from conclave.storage.state.writeset import WriteSet
@@ -41,7 +39,7 @@ class SharedEntry(OpenEntry):
 
     __slots__ = ("_changes", "_data", "_encode", "_size_bytes", "encrypt_row", "events")
 
-    def __init__(self, encode: Callable[["SharedEntry"], bytes]) -> None:
+    def __init__(self, encode: Callable[[SharedEntry], bytes]) -> None:
         self.count = 0
         self.events: list[bytes] = []
         self.encrypt_row: Callable[[bytes, bytes], bytes] | None = None

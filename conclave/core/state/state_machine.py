@@ -21,10 +21,9 @@ import logging
 from collections.abc import Callable, Iterable
 from enum import Enum
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final, TypeVar, override
 
 from msgspec import msgpack, structs
-from typing_extensions import override
 
 from conclave.cluster.errors import NotLeader
 from conclave.cluster.health import Check, Health

@@ -11,10 +11,9 @@ namespace only explicitly, through `root`, `within`, `of` or `above`.
 import re
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Final
+from typing import Final, override
 
 from msgspec import Struct
-from typing_extensions import override
 
 from conclave.cluster.clock_steps import STEP_NS_MIN
 from conclave.core.routing.engines import Engines
@@ -122,7 +121,7 @@ class StateView(Times):
         limits: Limits,
         engines: Engines,
         methods: Engines,
-        router_of: Callable[["StateView"], Router],
+        router_of: Callable[[StateView], Router],
         namespace_keys: Mapping[str, bytes],
         ahead_ns: int = 0,
     ) -> None:
@@ -218,7 +217,7 @@ class StateView(Times):
     # -- other namespaces, in the same transaction --
 
     @property
-    def root(self) -> "StateView":
+    def root(self) -> StateView:
         """The records of the root namespace, which include those of the whole cluster."""
         return self
 
@@ -227,7 +226,7 @@ class StateView(Times):
         """The tree of namespaces."""
         return NamespaceTable(self.root.area(AREA_NAMESPACES))
 
-    def within(self, namespace: Namespace) -> "StateView":
+    def within(self, namespace: Namespace) -> StateView:
         """Return the records of a namespace; if it is sealed, reading or writing a value raises `Sealed`."""
         if not namespace.id:
             return self.root
@@ -238,20 +237,20 @@ class StateView(Times):
                 break
         return NamespaceView(self.root, namespace, keys)
 
-    def of(self, namespace_id: str) -> "StateView | None":
+    def of(self, namespace_id: str) -> StateView | None:
         """Return the records of a namespace by its id; None if it does not exist."""
         if namespace_id == self.namespace.id:
             return self
         namespace = self.namespaces.get(namespace_id)
         return None if namespace is None else self.within(namespace)
 
-    def above(self, namespace_id: str) -> "StateView":
+    def above(self, namespace_id: str) -> StateView:
         """Return the records of a namespace that is known to exist: this one, an ancestor, or that of a valid token."""
         found = self.of(namespace_id)
         assert found is not None, "a namespace outlives its children and its tokens"
         return found
 
-    def view_of_id(self, text: str) -> "StateView | None":
+    def view_of_id(self, text: str) -> StateView | None:
         """Return the records of the namespace in the suffix of a token or an id; None if it does not exist."""
         return self.of(namespace_id_in(text))
 

@@ -107,7 +107,7 @@ def _start(queue: JobQueue[_Job], now_seconds: float) -> tuple[str, Hashable, _J
     return started
 
 
-def _perform(work: Callable[[], T], future: "Future[T]") -> bool:
+def _perform(work: Callable[[], T], future: Future[T]) -> bool:
     """Run a job unless it is cancelled; return whether it was a failed login."""
     if not future.set_running_or_notify_cancel():
         return False

@@ -88,7 +88,7 @@ def token_id_in(text: str) -> str:
             _, payload, _ = text.split(".")
             claims = msgspec.json.decode(_decoded(payload), type=_WrappingClaims)
             return claims.jti if claims.type == "wrapping" else text
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text
     return text
 
@@ -98,7 +98,7 @@ def open_batch(text: str, keys: BatchKeys) -> BatchToken | None:
     try:
         plaintext = _decrypted(_decoded(text.partition(".")[2]), keys)
         token = None if plaintext is None else _batch_token(_Message(plaintext), keys.ahead_ns)
-    except (ValueError, InvalidRequest):
+    except ValueError, InvalidRequest:
         return None
     # A source that still runs must not issue tokens for this cluster, and no real batch token is a root token.
     return None if token is None or token.created_ns > keys.imported_ns or ROOT in token.policies else token
@@ -115,7 +115,7 @@ def _decrypted(value: bytes, keys: BatchKeys) -> bytes | None:
     return None
 
 
-def _batch_token(message: "_Message", ahead_ns: int) -> BatchToken | None:
+def _batch_token(message: _Message, ahead_ns: int) -> BatchToken | None:
     if message.number(18) != _BATCH_TYPE or not message.number(10):
         return None
     path, meta, created_ns = message.text(5), message.text_map(6), message.number(9) * NANOSECONDS + ahead_ns

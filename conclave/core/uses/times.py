@@ -6,10 +6,9 @@ store its notes after that namespace is sealed.
 """
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, override
 
 from msgspec import Struct, structs
-from typing_extensions import override
 
 from conclave.core.state.view import StateView
 from conclave.core.uses.notes import Note, Notes

@@ -50,7 +50,7 @@ class Config(Struct, frozen=True, array_like=True):
         return f"Config({self.access_key!r})"
 
     def settings(self, *, is_confined: bool) -> AwsSettings:
-        fallbacks = tuple(map(Endpoint, self.sts_fallback_endpoints, self.sts_fallback_regions))
+        fallbacks = tuple(map(Endpoint, self.sts_fallback_endpoints, self.sts_fallback_regions, strict=False))
         given = AwsSettings(
             access_key=self.access_key,
             secret_key=self.secret_key,

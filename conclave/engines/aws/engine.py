@@ -1,9 +1,8 @@
 """The operations of the aws engine."""
 
-from typing import Final
+from typing import Final, override
 
 import msgspec
-from typing_extensions import override
 
 from conclave.engines.aws import static_roles, users
 from conclave.engines.aws.config import ROOT_KEY, Config, ConfigOperations, lease_times

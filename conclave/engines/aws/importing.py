@@ -1,9 +1,8 @@
 """The configuration, roles, static keys and leases of an aws mount of Vault or OpenBao."""
 
-from typing import Any, TypeVar
+from typing import Any, TypeVar, override
 
 import msgspec
-from typing_extensions import override
 
 from conclave.engines.aws import static_roles, users
 from conclave.engines.aws.config import ROOT_KEY, Config, LeaseTimes, check_config

@@ -127,7 +127,7 @@ def _combined(documents: list[str]) -> str:
     for document in filter(None, documents):
         try:
             found = msgspec.json.decode(document, type=_Policy).statement
-        except (msgspec.DecodeError, RecursionError):
+        except msgspec.DecodeError, RecursionError:
             raise InvalidRequest("policy_document or a policy of iam_groups has no valid Statement") from None
         statements += found if isinstance(found, list) else [found]
     return msgspec.json.encode({"Version": "2012-10-17", "Statement": statements}).decode()

@@ -315,7 +315,7 @@ async def _delete(ctx: MountContext, name: str, role: StaticRole) -> None:
         await ctx.atomically(begin)
     try:
         await delete_key(client, role.username, role.key.access_key)
-    except (InvalidRequest, NotSent):
+    except InvalidRequest, NotSent:
         if not role.is_deleting:
             await ctx.atomically(lambda step: save(step, name, role))
         raise

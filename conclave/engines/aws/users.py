@@ -165,7 +165,7 @@ async def _create(ctx: MountContext, user: User, role: Role) -> None:
     }
     try:
         await client_of(ctx).iam("CreateUser", fields, may_repeat=True)
-    except (AwsError, NotSent):
+    except AwsError, NotSent:
         await ctx.atomically(lambda step: _release(step, user))
         raise
 

@@ -123,7 +123,7 @@ class Work:
         graph = self._azure.graph
         try:
             reply = graph.checked(await graph.call("POST", "/applications", fields), "creating an application")
-        except (InvalidRequest, NotSent):
+        except InvalidRequest, NotSent:
             await self._forget()
             raise
         created = reply.read(Registration)

@@ -1,9 +1,8 @@
 """The operations of the azure engine."""
 
-from typing import Annotated, Final
+from typing import Annotated, Final, override
 
 from msgspec import Meta, Struct
-from typing_extensions import override
 
 from conclave.engines.azure import applications, passwords
 from conclave.engines.azure.applications import APPLICATIONS, Application, Work

@@ -1,10 +1,9 @@
 """The configuration, roles and leases of an azure mount of Vault or OpenBao."""
 
-from typing import Final
+from typing import Final, override
 
 import msgspec
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.engines.azure.applications import Application
 from conclave.engines.azure.engine import TARGET, Config, Credential

@@ -41,7 +41,7 @@ async def issue(azure: Session, name: str, role: Role, expires_ns: int) -> str:
         await ctx.atomically(lambda step: step.storage.put(path, password))
         try:
             added = await (azure.patiently(add) if is_new else add())
-        except (InvalidRequest, NotReplicated, NotSent):
+        except InvalidRequest, NotReplicated, NotSent:
             await ctx.atomically(lambda step: step.storage.delete(path))
             raise
         await ctx.atomically(

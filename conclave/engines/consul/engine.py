@@ -8,11 +8,10 @@ Source: Vault's page "Consul secrets engine (API)"; Consul's "ACL Token HTTP API
 
 from collections.abc import Iterable
 from functools import partial
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, override
 from urllib.parse import quote, urlencode
 
 from msgspec import Meta, Struct, structs
-from typing_extensions import override
 
 from conclave.engines.consul.roles import ROLES, Role, WriteRole, described_role, new_role, token_fields
 from conclave.providers.acl_client import BOOTSTRAP_PATH, Access, AclClient, Id, bootstrap, storable_access

@@ -1,6 +1,6 @@
 """The connection, roles and leases of a consul mount of Vault or OpenBao."""
 
-from typing_extensions import override
+from typing import override
 
 from conclave.engines.consul.engine import TARGET, Token, WriteAccess, new_config
 from conclave.engines.consul.roles import CLIENT, ROLES, Role

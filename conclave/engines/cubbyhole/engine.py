@@ -4,8 +4,9 @@ They are stored under a hash of the token's accessor; `core/leases/revocation.py
 Vault's page "Cubbyhole secrets engine".
 """
 
+from typing import override
+
 import msgspec
-from typing_extensions import override
 
 from conclave.core.tokens.cubbyholes import cubbyhole_of
 from conclave.sdk import Context, InvalidRequest, Later, NotFound, Page, Response, list_names, operation

@@ -7,9 +7,7 @@ index, and then reads the tokens once. Directories without a token are dropped, 
 
 import hashlib
 from collections.abc import Iterator
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.core.context.permissions import RESPONSE_WRAPPING
 from conclave.core.importing.context import MountImport, NamespaceImport, core_import

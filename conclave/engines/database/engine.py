@@ -2,10 +2,9 @@
 
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, override
 
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.engines import DATABASES
 from conclave.engines.database import accounts, rotation

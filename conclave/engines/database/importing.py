@@ -1,9 +1,8 @@
 """The connections, roles and leases of a database mount of Vault or OpenBao. No password changes during the import."""
 
-from typing import Final
+from typing import Final, override
 
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.engines import DATABASES
 from conclave.engines.database.accounts import account_name

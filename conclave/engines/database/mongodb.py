@@ -16,11 +16,10 @@ import sys
 from collections.abc import Awaitable, Sequence
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, override
 
 import msgspec
 from msgspec import Struct
-from typing_extensions import override
 
 from conclave.engines.database.mongodb_address import (
     DATABASE_NAME,
@@ -208,7 +207,7 @@ class MongoDb(Plugin):
             return False
         return True
 
-    async def _log_in(self, clients: dict[Login, "_Client"]) -> Login:
+    async def _log_in(self, clients: dict[Login, _Client]) -> Login:
         """Return the first login that the primary accepts; its client is then in `clients`."""
         failure = ""
         for login in list(self._logins):
@@ -245,7 +244,7 @@ class MongoDb(Plugin):
             if self._is_closed:
                 await self.aclose()
 
-    async def _send(self, client: "_Client", database: str, command: dict[str, Any]) -> Any:
+    async def _send(self, client: _Client, database: str, command: dict[str, Any]) -> Any:
         opened = await client.opened()
         if "usersInfo" not in command and (concern := self._address.write_concern or _default_concern(opened)):
             command = command | {"writeConcern": concern}

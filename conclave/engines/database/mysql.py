@@ -15,9 +15,7 @@ import ssl
 from collections.abc import Collection, Sequence
 from fnmatch import fnmatch
 from functools import cache
-from typing import Any, ClassVar, Final
-
-from typing_extensions import override
+from typing import Any, ClassVar, Final, override
 
 from conclave.engines.database.mysql_address import Address, address_of, hosts_in
 from conclave.sdk import Unavailable

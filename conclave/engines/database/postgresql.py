@@ -20,9 +20,7 @@ import ssl
 import unicodedata
 from collections.abc import AsyncIterator, Sequence
 from contextvars import ContextVar
-from typing import Any, ClassVar, Final
-
-from typing_extensions import override
+from typing import Any, ClassVar, Final, override
 
 from conclave.engines.database.postgresql_address import address_of
 from conclave.sdk import InvalidRequest

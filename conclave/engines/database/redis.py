@@ -9,10 +9,8 @@ import contextlib
 import re
 import ssl
 from collections.abc import Sequence
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, override
 from urllib.parse import parse_qsl, urlsplit
-
-from typing_extensions import override
 
 from conclave.sdk import InvalidRequest
 from conclave.sdk.connectors.http_client import ConnectionLost

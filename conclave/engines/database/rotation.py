@@ -5,11 +5,10 @@ import re
 from abc import abstractmethod
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager, suppress
-from typing import Any, Final
+from typing import Any, Final, override
 from urllib.parse import unquote
 
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.engines.database.calls import call, connection_of, settings_of, stored_connection, verify
 from conclave.engines.database.fields import (

@@ -1,8 +1,6 @@
 """The gcp engine, assembled from its groups of operations."""
 
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.engines.gcp.cleanups import CLEANUP_TASK, clean_up
 from conclave.engines.gcp.impersonated import IMPERSONATED_ACCOUNTS, REPORTED_IMPERSONATED, ImpersonatedOperations

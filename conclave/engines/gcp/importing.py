@@ -2,9 +2,7 @@
 
 import base64
 import hashlib
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.engines.gcp import cleanups, records
 from conclave.engines.gcp.bindings import by_resource

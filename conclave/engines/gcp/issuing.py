@@ -3,14 +3,13 @@
 A key's lease begins in the step that cancels the key's removal (`providers/google/keys.py`), so it has the key's id.
 """
 
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, override
 from urllib.parse import quote
 
 import msgspec
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import PrivateFormat, pkcs12
 from msgspec import Meta, Struct, structs
-from typing_extensions import override
 
 from conclave.engines.gcp.accounts import missing
 from conclave.engines.gcp.cleanups import awaits_deletion

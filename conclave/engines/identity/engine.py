@@ -1,9 +1,7 @@
 """The identity engine, assembled from its groups of operations."""
 
 from collections.abc import Iterable, Mapping
-from typing import Any
-
-from typing_extensions import override
+from typing import Any, override
 
 from conclave.core.context.request_context import core_context
 from conclave.core.login import tickets

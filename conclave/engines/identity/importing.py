@@ -7,12 +7,11 @@ time of its last change, so indexes and limits are the same.
 from collections import defaultdict
 from collections.abc import Iterator
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, override
 
 import cramjam
 import jwt
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.core.identity.alias_names import UNDECIDED, ignores_case, is_undecided
 from conclave.core.identity.attributes import ENTRIES_MAX, Alias

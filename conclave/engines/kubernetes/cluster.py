@@ -164,7 +164,7 @@ def _lifetime(token: str) -> int:
         part = token.split(".")[1]
         claims = msgspec.json.decode(base64_text.decode_url(part))
         return int(claims["exp"]) - int(claims["iat"])
-    except (IndexError, KeyError, TypeError, ValueError):
+    except IndexError, KeyError, TypeError, ValueError:
         raise Unavailable("the API server returned an invalid token") from None
 
 

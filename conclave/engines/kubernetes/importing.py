@@ -1,6 +1,6 @@
 """The configuration, roles and leases of a kubernetes mount of Vault or OpenBao."""
 
-from typing_extensions import override
+from typing import override
 
 from conclave.engines.kubernetes.cluster import UNMARKED, LeasedObjects
 from conclave.engines.kubernetes.engine import ROLES, Config, account_name, check_config, check_own_token

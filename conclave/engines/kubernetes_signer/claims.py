@@ -103,7 +103,7 @@ def read_claims(text: str) -> Claims:
         claims = _DECODER.decode(content)
     except msgspec.ValidationError as error:
         raise InvalidRequest(f"the claims are not those of a service account's token: {quoted(str(error))}") from None
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         raise InvalidRequest("the claims are not valid JSON") from None
     _REPEAT_FINDER.decode(content.decode())
     return claims

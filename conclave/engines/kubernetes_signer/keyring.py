@@ -35,7 +35,7 @@ class Public(Struct, frozen=True, array_like=True):
     pem: str
 
     @classmethod
-    def of(cls, key: jwt.Key, algorithm: str) -> "Public":
+    def of(cls, key: jwt.Key, algorithm: str) -> Public:
         """Return a key with the id that Kubernetes gives it: the SHA-256 of its DER form."""
         der, pem = (key.public_bytes(form, PublicFormat.SubjectPublicKeyInfo) for form in (Encoding.DER, Encoding.PEM))
         return cls(url_base64(hashlib.sha256(der).digest()), algorithm, pem.decode())
@@ -68,11 +68,11 @@ class Key(Struct, frozen=True, array_like=True, dict=True):
         """The first part of its tokens. kube-apiserver accepts exactly these members."""
         return url_base64(msgspec.json.encode({"alg": self.public.algorithm, "kid": self.public.key_id, "typ": "JWT"}))
 
-    def published(self, now_ns: int, wait_seconds: int = 0) -> "Key":
+    def published(self, now_ns: int, wait_seconds: int = 0) -> Key:
         """Return a new key as it is published now, to sign after a wait."""
         return structs.replace(self, published_ns=now_ns, signs_ns=now_ns + wait_seconds * NANOSECONDS)
 
-    def used_until(self, time_ns: int, config: Config) -> "Key":
+    def used_until(self, time_ns: int, config: Config) -> Key:
         """Return this key after it has signed with some settings until a time."""
         needed_until_ns = time_ns + (config.max_token_ttl_seconds + _GRACE_SECONDS) * NANOSECONDS
         return structs.replace(self, needed_until_ns=max(self.needed_until_ns, needed_until_ns))
@@ -103,7 +103,7 @@ class Keyring(Struct, frozen=True, array_like=True):
         """Return the key that signs at a time."""
         return self.pending if self.pending is not None and self.pending.signs_ns <= now_ns else self.signing
 
-    def at(self, now_ns: int, config: Config) -> "Keyring":
+    def at(self, now_ns: int, config: Config) -> Keyring:
         """Return the keys at a later time; `config` has been in effect since they were stored."""
         signer, pending, retired = self.signer(now_ns), self.pending, self.retired
         if signer is pending:

@@ -1,9 +1,8 @@
 """config, keys and rotate: the operations that change or publish the keys, and the task that rotates them."""
 
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, override
 
 from msgspec import Meta, Struct, structs
-from typing_extensions import override
 
 from conclave.engines.kubernetes_signer.config import CONFIG, Config, WriteConfig, changed_config, configured
 from conclave.engines.kubernetes_signer.external_keys import delete_external_keys, published_external_keys

@@ -7,10 +7,9 @@ metadata under an encrypted path, but with the name inside, and each version und
 import hashlib
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache, partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, override
 
 import msgspec
-from typing_extensions import override
 
 from conclave.engines.kv import records
 from conclave.engines.kv.authors import ACTOR_CHARACTERS_MAX, AUTHORS_MAX, Author
@@ -236,7 +235,7 @@ def _checked(data: bytes | None) -> bytes:
         raise Unsupported("its value is nested too deeply", "write it again")
     try:
         _check_json(data)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         raise Unsupported("its value is not JSON, or is nested too deeply", "write it again") from None
     return data.strip()
 

@@ -5,9 +5,9 @@ readers how long to use it; nothing expires here. Source: Vault's API page "KV s
 """
 
 from functools import partial
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from conclave.engines.kv import previews, reports, revisions, search
 from conclave.sdk import (

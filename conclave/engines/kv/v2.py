@@ -10,11 +10,10 @@ real server.
 
 from collections.abc import Coroutine
 from functools import partial
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, override
 
 import msgspec
 from msgspec import Meta, Raw, Struct
-from typing_extensions import override
 
 from conclave.engines.kv import generating, previews, reports, revisions, search, upgrade
 from conclave.engines.kv.authors import describe_author
@@ -565,7 +564,7 @@ def _check_and_set(secret: Secret, config: Config, options: dict[str, Any]) -> N
         given = options["cas"] or 0
         try:
             expected = None if isinstance(given, float) else int(given)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             expected = None
         if expected is None:
             raise InvalidRequest("error parsing check-and-set parameter")

@@ -5,11 +5,10 @@
 
 from collections.abc import Hashable, Iterable
 from contextlib import AbstractAsyncContextManager
-from typing import Final
+from typing import Final, override
 
 from msgspec import Struct
 from msgspec.structs import replace
-from typing_extensions import override
 
 from conclave.engines.ldap.config import ROOT_ROTATION, Config, configured, engine_session, new_password
 from conclave.providers.ldap.rotation import EntryRotation

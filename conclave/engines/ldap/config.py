@@ -2,12 +2,11 @@
 
 import re
 from contextlib import AbstractAsyncContextManager
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, Final, Literal, override
 from urllib.parse import unquote
 
 from msgspec import Meta, field
 from msgspec.structs import asdict, replace
-from typing_extensions import override
 
 from conclave.providers.ldap import settings as shared
 from conclave.providers.ldap.rotation import BindRotation

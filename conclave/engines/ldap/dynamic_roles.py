@@ -422,7 +422,7 @@ def _without_base64(text: str) -> str:
     """Return a string, decoded if it is Base64; LDIF itself has colons, so it never is."""
     try:
         return b64decode("".join(text.split()), validate=True).decode()
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return text
 
 

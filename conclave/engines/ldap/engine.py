@@ -1,7 +1,8 @@
 """The operations of the ldap engine."""
 
+from typing import override
+
 import msgspec
-from typing_extensions import override
 
 from conclave.engines.ldap.accounts import ROTATED_ACCOUNT, Account, check_not_own, find, run_password_task
 from conclave.engines.ldap.config import ROOT_ROTATION, Config, ConfigOperations

@@ -1,10 +1,9 @@
 """The configuration, roles, library sets and leases of an ldap mount of Vault. No password changes during the import."""
 
-from typing import Final
+from typing import Final, override
 
 import msgspec
 from msgspec.structs import replace
-from typing_extensions import override
 
 from conclave.engines.ldap.accounts import Account, Loan, check_free, find, save
 from conclave.engines.ldap.config import ONLY_SHOWN, ROOT_ROTATION, Config, WriteConfig, changed_config, check_config

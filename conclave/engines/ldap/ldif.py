@@ -124,7 +124,7 @@ def _line(number: int, text: str) -> _Line:
     if rest.startswith(":"):
         try:
             return _Line(number, name, b64decode(rest[1:].strip(), validate=True))
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             raise LdifError(f"line {number}: the value of {name!r} is no Base64") from None
     if rest.startswith("<"):
         raise LdifError(f"line {number}: values from files and URLs are not supported")

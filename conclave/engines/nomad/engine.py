@@ -6,10 +6,9 @@ Source: Vault's page "Nomad secrets engine (API)"; Nomad's "ACL Tokens HTTP API"
 """
 
 from functools import partial
-from typing import Annotated, Final
+from typing import Annotated, Final, override
 
 from msgspec import Meta, Struct, field, structs
-from typing_extensions import override
 
 from conclave.engines.nomad import tokens
 from conclave.engines.nomad.tokens import NAME_BYTES_MAX, UNIQUE_CHARACTERS, Created, Token

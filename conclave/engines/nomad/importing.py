@@ -1,6 +1,6 @@
 """The connection, roles and leases of a nomad mount of Vault or OpenBao."""
 
-from typing_extensions import override
+from typing import override
 
 from conclave.engines.nomad.engine import ROLES, TARGET, LeaseTimes, Role, WriteAccess, changed_config
 from conclave.engines.nomad.tokens import Token

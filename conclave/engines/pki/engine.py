@@ -1,9 +1,7 @@
 """The pki engine, assembled from its groups of operations."""
 
 from collections.abc import Iterable, Mapping
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.engines.pki import tidy, tidy_runs
 from conclave.engines.pki.acme import routes as acme

@@ -7,12 +7,11 @@ records only when they read them, so a snapshot can have every earlier form.
 from collections.abc import Callable, Iterator, Mapping
 from hashlib import sha256
 from ipaddress import ip_address
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, override
 
 import msgspec
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 from msgspec import Struct, structs
-from typing_extensions import override
 
 from conclave.engines.pki import acme_importing, tidy
 from conclave.engines.pki.encoding import der, settings

@@ -12,12 +12,11 @@ Source: Vault's page "RabbitMQ secrets engine (API)"; the broker's own API refer
 
 import base64
 import hashlib
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, override
 from urllib.parse import quote
 
 import msgspec
 from msgspec import Meta, Struct
-from typing_extensions import override
 
 from conclave.sdk import (
     PASSWORD_POLICY_NAME,
@@ -364,7 +363,7 @@ def _has_other_password(user: Any, password: str) -> bool:
         stored = base64.b64decode(user["password_hash"])
         algorithm = str(user["hashing_algorithm"]).removeprefix("rabbit_password_hashing_")
         return stored[_SALT_BYTES:] != hashlib.new(algorithm, stored[:_SALT_BYTES] + password.encode()).digest()
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return False
 
 

@@ -1,7 +1,8 @@
 """The connection, roles and leases of a rabbitmq mount of Vault or OpenBao."""
 
+from typing import override
+
 import msgspec
-from typing_extensions import override
 
 from conclave.engines.rabbitmq.engine import (
     ROLES,

@@ -1,9 +1,9 @@
 """The ssh engine, assembled from its groups of operations."""
 
 from collections.abc import Iterable, Mapping
+from typing import override
 
 import nacl.bindings  # noqa: F401  (workers need it at their first request)
-from typing_extensions import override
 
 from conclave.engines.ssh.issuers import DEFAULT, ISSUERS_PATH, IssuerOperations, Issuers, issuers_of
 from conclave.engines.ssh.passwords import Password, PasswordOperations

@@ -1,10 +1,9 @@
 """The issuers, roles and one-time passwords of an ssh mount. Vault has one key pair; OpenBao has several issuers."""
 
 import hashlib
-from typing import Final
+from typing import Final, override
 
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.engines.ssh import keys
 from conclave.engines.ssh.issuers import DEFAULT, ISSUERS_PATH, issuers_of, new_issuer

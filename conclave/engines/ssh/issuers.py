@@ -92,7 +92,7 @@ class Issuers(Struct, frozen=True, array_like=True):
             raise InvalidRequest("no default issuer currently configured")
         raise InvalidRequest(f"unable to find issuer for reference: {reference}")
 
-    def including(self, issuer: Issuer) -> "Issuers":
+    def including(self, issuer: Issuer) -> Issuers:
         """Return these issuers with a new or renamed one.
 
         Raises:

@@ -67,7 +67,7 @@ def parse_public(text: str) -> PublicKey:
         if blob[:-32] == _ED25519_START:  # any 32 bytes may follow, so the library's parser would add only time
             return PublicKey(kind, blob)
         key = serialization.load_ssh_public_key(f"{kind.name} {encoded}".encode())
-    except (ValueError, LookupError, NotImplementedError, UnsupportedAlgorithm):
+    except ValueError, LookupError, NotImplementedError, UnsupportedAlgorithm:
         raise InvalidRequest(f"failed to parse public_key as SSH key: {_problem(text)}") from None
     if not isinstance(key, rsa.RSAPublicKey):
         return PublicKey(kind, blob)
@@ -108,7 +108,7 @@ def parse_private(text: str) -> PrivateKey:
         problem = error.problem
     except TypeError:
         problem = "it has a passphrase; remove that from a copy with `ssh-keygen -p`"
-    except (ValueError, LookupError, NotImplementedError, UnsupportedAlgorithm):
+    except ValueError, LookupError, NotImplementedError, UnsupportedAlgorithm:
         problem = "it is corrupt, or of a type that SSH does not support"
     else:
         return key

@@ -5,10 +5,9 @@ cluster. An unused password expires with its lease.
 """
 
 import ipaddress
-from typing import Annotated
+from typing import Annotated, override
 
 from msgspec import Meta, Struct
-from typing_extensions import override
 
 from conclave.engines.ssh.roles import (
     BODY_BYTES_MAX,

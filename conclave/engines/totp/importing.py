@@ -1,6 +1,6 @@
 """The keys of a totp mount of Vault or OpenBao. Neither stores which codes were used."""
 
-from typing_extensions import override
+from typing import override
 
 from conclave.engines.totp.engine import KEYS, Key
 from conclave.sdk.importing import ImportContext, Importer

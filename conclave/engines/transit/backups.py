@@ -112,7 +112,7 @@ def name_in_backup(request: Request) -> str:
         if _is_foreign(text):
             return msgspec.json.decode(packed, type=_ForeignStart).policy.name
         return msgspec.msgpack.decode(packed[1:], type=_OwnStart).name
-    except (InvalidRequest, ValueError, RecursionError, msgspec.MsgspecError):
+    except InvalidRequest, ValueError, RecursionError, msgspec.MsgspecError:
         return ""
 
 
@@ -186,5 +186,5 @@ def _unpacked(ctx: Context, text: str, *, is_foreign: bool) -> Key:
         if packed[:1] != bytes([BACKUP_VERSION]):
             raise InvalidRequest("the backup comes from an unknown version of this server")
         return msgspec.msgpack.decode(packed[1:], type=Key)
-    except (msgspec.MsgspecError, binascii.Error):
+    except msgspec.MsgspecError, binascii.Error:
         raise InvalidRequest("the backup is corrupt") from None

@@ -7,11 +7,10 @@ other operations change nothing, and any node serves them.
 import base64
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final, TypeAlias, override
 
 from cryptography.hazmat.primitives.asymmetric import rsa
 from msgspec import Meta, Raw, Struct
-from typing_extensions import override
 
 from conclave.engines.transit import batches, external, keyset, primitives
 from conclave.engines.transit.batches import MISSING

@@ -2,10 +2,9 @@
 
 import re
 from collections.abc import Iterable, Mapping
-from typing import Any, Final
+from typing import Any, Final, override
 
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.engines.transit.agreement import AgreementOperations
 from conclave.engines.transit.backups import Backup, BackupOperations, name_in_backup

@@ -1,9 +1,8 @@
 """The keys and settings of a transit mount of Vault or OpenBao. A key's records are the two parts of its backup."""
 
-from typing import Final
+from typing import Final, override
 
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.engines.transit import external, rotation, vault_backups
 from conclave.engines.transit.imports import WRAPPING_KEY, WrappingKey

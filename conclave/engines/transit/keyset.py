@@ -172,7 +172,7 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
             return self.versions[number].public_text
         return primitives.public_text(self.public_key(number, context)) if context else ""
 
-    def with_version(self, version: KeyVersion) -> "Key":
+    def with_version(self, version: KeyVersion) -> Key:
         """Return this key with a new latest version.
 
         Raises:
@@ -182,7 +182,7 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
         latest = self.latest_version + 1
         return msgspec.structs.replace(self, latest_version=latest, versions={**self.versions, latest: version})
 
-    def with_changed(self, number: int, version: KeyVersion) -> "Key":
+    def with_changed(self, number: int, version: KeyVersion) -> Key:
         """Return this key with one version replaced.
 
         Raises:

@@ -174,7 +174,7 @@ def check_kept(kind: KeyType, kept: bytes) -> str:
         raise ValueError(f"a private key of {len(kept)} bytes is longer than any of these types")
     try:
         key = serialization.load_der_private_key(kept, password=None, unsafe_skip_rsa_key_validation=True)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         raise ValueError("error parsing asymmetric key: it must be PKCS #8 in DER, not encrypted, and sound") from None
     if not isinstance(key, PrivateKey):
         raise ValueError(f"invalid key type: expected {kind.name}")  # noqa: TRY004  (what was sent is no key for this)
@@ -233,7 +233,7 @@ def parse_public(text: str) -> PublicKey:
     """
     try:
         key = serialization.load_pem_public_key(pem.public_key(text.encode(), "public_key").encode())
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         raise ValueError("error parsing public key: it must be a PUBLIC KEY in PEM") from None
     if not isinstance(key, PublicKey):
         raise ValueError("the type of the public key is not supported")  # noqa: TRY004  (as above)

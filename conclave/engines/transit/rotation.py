@@ -6,10 +6,9 @@ secrets engine"; messages recorded from a real server.
 """
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, override
 
 import msgspec
-from typing_extensions import override
 
 from conclave.engines.transit import external, keyset
 from conclave.engines.transit.keyset import KEYS, Key, KeyVersion

@@ -137,7 +137,7 @@ def convert(document: bytes, random: Callable[[int], bytes]) -> Key:
         return _key(backup, _versions(backup, VERSIONS_MAX), random, is_from_openbao=is_from_openbao)
     except UnsupportedKey as error:
         raise InvalidRequest(f"the backup has {error.feature}, which is not supported; {error.remedy}") from None
-    except (ValueError, OverflowError, RecursionError, msgspec.MsgspecError):  # Their messages could quote a key.
+    except ValueError, OverflowError, RecursionError, msgspec.MsgspecError:  # Their messages could quote a key.
         raise InvalidRequest("the backup is corrupt") from None
 
 

@@ -50,7 +50,7 @@ class Template:
         delimiters: tuple[str, str] = ("{{", "}}"),
         is_strict: bool = False,
         budget: Budget = SERVER_BUDGET,
-    ) -> "Template":
+    ) -> Template:
         """Parse a template.
 
         Args:

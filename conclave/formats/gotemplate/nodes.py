@@ -77,7 +77,7 @@ class Pipe:
     """
 
     at: int
-    commands: tuple["Command", ...]
+    commands: tuple[Command, ...]
     variables: tuple[str, ...] = ()
     is_assignment: bool = False
 
@@ -92,7 +92,7 @@ class Chain:
     """Fields of the value of a pipeline in parentheses: `(f x).a`."""
 
     at: int
-    inner: "Operand"
+    inner: Operand
     names: tuple[str, ...]
 
     def __str__(self) -> str:
@@ -133,8 +133,8 @@ class If:
     """`if`: one of two bodies."""
 
     pipe: Pipe
-    body: "Body"
-    otherwise: "Body"
+    body: Body
+    otherwise: Body
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,8 +142,8 @@ class With:
     """`with`: as `if`, and in the first body the value is the dot."""
 
     pipe: Pipe
-    body: "Body"
-    otherwise: "Body"
+    body: Body
+    otherwise: Body
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,8 +151,8 @@ class Range:
     """`range`: a body for each element, or another if there is none."""
 
     pipe: Pipe
-    body: "Body"
-    otherwise: "Body"
+    body: Body
+    otherwise: Body
 
 
 @dataclass(frozen=True, slots=True)

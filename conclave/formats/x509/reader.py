@@ -121,7 +121,7 @@ class Certificate:
         """Return its original bytes in PEM form, without the last newline."""
         return pem.enclosed("CERTIFICATE", binascii.b2a_base64(self.der, newline=False).decode())
 
-    def is_issued_by(self, issuer: "Certificate") -> bool:
+    def is_issued_by(self, issuer: Certificate) -> bool:
         """Tell whether it has the issuer's name and signature. SHA-1 does not count."""
         if self.issuer != issuer.subject:
             return False
@@ -190,7 +190,7 @@ def parameter_set(key: MlDsaPublicKey) -> int:
 
 def _load(
     der: bytes, load: Callable[[bytes], Signed], *, is_request: bool
-) -> tuple[Signed, x509.Extensions, "Parts | None"]:
+) -> tuple[Signed, x509.Extensions, Parts | None]:
     """Return the library's object, all extensions, and the original parts if they needed a repair."""
     with suppress(*LIBRARY_ERRORS):
         strict = _parsed(load(der))
@@ -215,7 +215,7 @@ def _parsed(view: Signed) -> Signed:
     return view
 
 
-def _sorted_extensions(parts: "Parts", load: Callable[[bytes], Signed]) -> tuple[list["Extension"], list["Extension"]]:
+def _sorted_extensions(parts: Parts, load: Callable[[bytes], Signed]) -> tuple[list[Extension], list[Extension]]:
     """Return the extensions that the library reads after their repair, and the others."""
     readable, unreadable = [], []
     for given in parts.extensions:
@@ -228,7 +228,7 @@ def _sorted_extensions(parts: "Parts", load: Callable[[bytes], Signed]) -> tuple
     return readable, unreadable
 
 
-def _unrecognized(given: "Extension") -> x509.Extension[x509.ExtensionType]:
+def _unrecognized(given: Extension) -> x509.Extension[x509.ExtensionType]:
     oid = asn1.decode_der(x509.ObjectIdentifier, given.oid)
     return x509.Extension(oid, given.is_critical, x509.UnrecognizedExtension(oid, given.value))
 

@@ -43,7 +43,7 @@ class Element(NamedTuple):
     content: bytes
     encoded: bytes
 
-    def members(self, tag: int = SEQUENCE, most: int = ELEMENTS_MAX) -> list["Element"]:
+    def members(self, tag: int = SEQUENCE, most: int = ELEMENTS_MAX) -> list[Element]:
         """Return the values in it; it must have this tag."""
         if self.tag != tag:
             raise ValueError("an ASN.1 value has the wrong type")
@@ -67,7 +67,7 @@ class Extension(NamedTuple):
         """Its strict form."""
         return encode(SEQUENCE, self.oid, _TRUE * self.is_critical, encode(OCTETS, self.value))
 
-    def repaired(self) -> "Extension | None":
+    def repaired(self) -> Extension | None:
         """Return it with a strict value, if its kind has a repair; None if it is an empty list."""
         repair = _REPAIRS.get(self.oid)
         value = repair(read(self.value)) if repair else self.value

@@ -196,5 +196,5 @@ def _family(notes: Annotations, start: str) -> Json:
 def _json_or_text(text: str) -> object:
     try:
         return msgspec.json.decode(text)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return text

@@ -110,7 +110,7 @@ def _is_usable(pair: dict[str, bytes], hosts: Sequence[str], now: dt.datetime) -
     try:
         certificate = x509.load_pem_x509_certificate(pair.get("cert", b""))
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (ValueError, x509.ExtensionNotFound):
+    except ValueError, x509.ExtensionNotFound:
         return False
     has_hosts = set(hosts) <= set(names.get_values_for_type(x509.DNSName))
     return "key" in pair and has_hosts and now < certificate.not_valid_after_utc - RENEW_BEFORE

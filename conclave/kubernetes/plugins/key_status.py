@@ -9,9 +9,7 @@ import logging
 import threading
 import time
 from collections import Counter
-from typing import Final, NamedTuple
-
-from typing_extensions import override
+from typing import Final, NamedTuple, override
 
 from conclave.agent.errors import AgentError
 from conclave.agent.metrics import Metrics

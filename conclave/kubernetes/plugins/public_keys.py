@@ -10,11 +10,10 @@ import logging
 import threading
 import time
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated, Final, override
 
 import msgspec
 from msgspec import Meta, Struct
-from typing_extensions import override
 
 from conclave.agent import files
 from conclave.agent.errors import AgentError

@@ -37,7 +37,7 @@ def algorithm_of(keys_pem: Sequence[str]) -> str:
 def _canonical(label: str, block: bytes, source: str) -> str:
     try:
         key = load_pem_x509_certificate(block).public_key() if label == "CERTIFICATE" else load_pem_public_key(block)
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         raise TextError(source, "contains something other than public keys and certificates") from None
     if not isinstance(key, rsa.RSAPublicKey | ec.EllipticCurvePublicKey):
         raise TextError(source, "Kubernetes verifies tokens only with RSA and ECDSA keys")

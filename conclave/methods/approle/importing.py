@@ -5,8 +5,7 @@ Secret ids of removed roles, and those without an accessor, are dropped: the sou
 """
 
 import hashlib
-
-from typing_extensions import override
+from typing import override
 
 from conclave.methods.approle.method import Role, SecretId, imported_hash, save_role, save_secret_id
 from conclave.sdk.crypto import new_uuid

@@ -13,11 +13,10 @@ import asyncio
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, override
 
 import msgspec
 from msgspec import Meta, Struct
-from typing_extensions import override
 
 from conclave.sdk import (
     Collection,

@@ -4,9 +4,7 @@ A role that relies on a check of EC2 instances is left out. So are all roles if 
 longer need the server's id.
 """
 
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.methods.aws.aliases import IDENTITY, Identity, WriteIdentity, changed_identity
 from conclave.methods.aws.method import Evidence

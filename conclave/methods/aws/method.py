@@ -1,8 +1,9 @@
 """The operations of the aws auth method."""
 
+from typing import override
+
 import msgspec
 from msgspec import Struct, structs
-from typing_extensions import override
 
 from conclave.methods.aws.aliases import AliasOperations, stored_identity
 from conclave.methods.aws.callers import caller_of

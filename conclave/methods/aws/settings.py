@@ -61,7 +61,7 @@ class Config(Struct, frozen=True, array_like=True):
     def __repr__(self) -> str:
         return f"Config({self.access_key!r})"
 
-    def for_logins(self) -> "Config":
+    def for_logins(self) -> Config:
         """Return it without the key, whose rotation must not fail a login."""
         return structs.replace(self, access_key="", secret_key="")
 

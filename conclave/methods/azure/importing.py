@@ -1,8 +1,6 @@
 """The configuration and roles of an azure auth mount of Vault or OpenBao."""
 
-from typing import Any, Final
-
-from typing_extensions import override
+from typing import Any, Final, override
 
 from conclave.methods.azure.method import Config
 from conclave.methods.azure.roles import BOUNDS, Role

@@ -1,9 +1,8 @@
 """The operations of the azure auth method."""
 
-from typing import Annotated, Final
+from typing import Annotated, Final, override
 
 from msgspec import Meta, Struct
-from typing_extensions import override
 
 from conclave.methods.azure import machines
 from conclave.methods.azure.claims import Identity, TokenLogin, checked_login, identity_in

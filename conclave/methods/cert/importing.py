@@ -1,10 +1,9 @@
 """The configuration, CRLs and roles of a cert mount of Vault or OpenBao. Roles are stored with Go's field names."""
 
 import base64
-from typing import Final
+from typing import Final, override
 
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.methods.cert import chains
 from conclave.methods.cert.certificates import UNREADABLE

@@ -1,9 +1,8 @@
 """The configuration, roles and tokens of a gcp auth mount of Vault or OpenBao."""
 
-from typing import Final
+from typing import Final, override
 
 import msgspec
-from typing_extensions import override
 
 from conclave.methods.gcp import roles, settings
 from conclave.methods.gcp.tokens import Instance, Proof
@@ -35,7 +34,7 @@ class GcpImporter(Importer):
         try:
             instance = msgspec.convert(metadata, Instance, strict=False) if "instance_id" in metadata else None
             proof = Proof(metadata["role"], metadata["service_account_id"], instance)
-        except (KeyError, msgspec.ValidationError):
+        except KeyError, msgspec.ValidationError:
             return ImportedLogin(metadata)
         return ImportedLogin(metadata, proof.text())
 

@@ -2,11 +2,10 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Annotated, Final
+from typing import Annotated, Final, override
 
 import msgspec
 from msgspec import Meta, Struct
-from typing_extensions import override
 
 from conclave.methods.gcp import roles, settings
 from conclave.methods.gcp.bounds import admitted_account, ancestors

@@ -1,7 +1,8 @@
 """The configuration, teams and users of a github mount of Vault."""
 
+from typing import override
+
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.methods.github.maps import store
 from conclave.methods.github.method import Config, WriteConfig, changed

@@ -1,10 +1,9 @@
 """The policies of teams and users, at `map/teams/` and `map/users/`. Case is ignored; `default` applies to everybody."""
 
 import re
-from typing import Annotated, Final
+from typing import Annotated, Final, override
 
 from msgspec import Meta, Struct
-from typing_extensions import override
 
 from conclave.methods.github.api import Member
 from conclave.sdk import (

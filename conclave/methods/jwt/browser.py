@@ -92,7 +92,7 @@ def opened(state: str, key: bytes, now_seconds: float) -> BegunLogin | None:
         sealed = base64_text.decode_url(state)
         content = AESGCM(key).decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None)
         begun = msgspec.msgpack.decode(content, type=BegunLogin)
-    except (ValueError, InvalidTag):
+    except ValueError, InvalidTag:
         return None
     return begun if now_seconds < begun.expires_seconds else None
 

@@ -99,7 +99,7 @@ class Problems:
         self._by_id: OrderedDict[str, str] = OrderedDict()
 
     @classmethod
-    def of(cls, ctx: MountContext) -> "Problems":
+    def of(cls, ctx: MountContext) -> Problems:
         """Return those of a mount."""
         return ctx.resource("posted-problems", _Capacity(PROBLEMS_MAX), cls)
 

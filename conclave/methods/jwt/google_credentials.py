@@ -139,7 +139,7 @@ def _account(given: str) -> Credentials:
     try:
         if not _is_pasted(text):
             text = decode_text(read_file(Path(text), CONFIG_BYTES_MAX), "the file")
-    except (TextError, OSError, ValueError):
+    except TextError, OSError, ValueError:
         raise InvalidRequest("gsuite_service_account is neither a JSON key nor a readable file of this node") from None
     try:
         return read_credentials(text, needs_id=False)

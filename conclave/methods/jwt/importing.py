@@ -1,9 +1,8 @@
 """The configuration and roles of a jwt or oidc mount of Vault or OpenBao. Logins that are in progress are not stored."""
 
-from typing import Any, Final
+from typing import Any, Final, override
 
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.methods.jwt.claims import as_list, is_bindable
 from conclave.methods.jwt.google_credentials import check_credentials

@@ -1,10 +1,9 @@
 """The operations of the jwt auth method."""
 
-from typing import Annotated, Final
+from typing import Annotated, Final, override
 
 import jwt  # noqa: F401  (workers need it at their first request)
 from msgspec import Meta, Struct, structs
-from typing_extensions import override
 
 from conclave.methods.jwt import browser, form_post, provider_config
 from conclave.methods.jwt.browser import (

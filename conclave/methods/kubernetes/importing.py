@@ -1,8 +1,6 @@
 """The configuration and roles of a kubernetes auth mount of Vault or OpenBao."""
 
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.methods.kubernetes.method import WriteConfig, check_pod, parsed_config
 from conclave.methods.kubernetes.roles import BY_UID, Role, parsed_selector

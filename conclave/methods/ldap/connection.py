@@ -60,7 +60,7 @@ class Connector:
         self._loaded: tuple[Codec, ssl.SSLContext | None] | None = None
 
     @external_call("ldap", "session")
-    async def run(self, work: Callable[["Connection"], Awaitable[T]]) -> T:
+    async def run(self, work: Callable[[Connection], Awaitable[T]]) -> T:
         """Run `work` on a new connection; if that fails, on a connection to the next address.
 
         Raises:

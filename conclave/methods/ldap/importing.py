@@ -3,10 +3,9 @@
 Names and policies stay as they are stored. A login with the policy `root` fails here as it does on the source.
 """
 
-from typing import Final
+from typing import Final, override
 
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.methods.ldap.mappings import checked_name
 from conclave.methods.ldap.rotation import READER

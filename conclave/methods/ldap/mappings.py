@@ -1,10 +1,9 @@
 """The policies of a directory's users and groups, at `users/` and `groups/`. A user can also get additional groups."""
 
 from collections.abc import Callable, Sequence
-from typing import Annotated, Final
+from typing import Annotated, Final, override
 
 from msgspec import Meta, Struct
-from typing_extensions import override
 
 from conclave.methods.ldap.names import folded
 from conclave.methods.ldap.settings import Config

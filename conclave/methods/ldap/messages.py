@@ -125,7 +125,7 @@ class Codec:
                 fields["text"] = f"LDAP Result Code {parts[0]} ({title}): {parts[2].decode(errors='replace')}"
                 fields |= {"code": parts[0], "cookie": self._cookie(decoded["controls"] or ())}
             return msgspec.convert(fields, Message)
-        except (AttributeError, LookupError, RecursionError, TypeError, ValueError, msgspec.ValidationError):
+        except AttributeError, LookupError, RecursionError, TypeError, ValueError, msgspec.ValidationError:
             raise ValueError("its response is not a valid LDAP message") from None
 
     def _cookie(self, controls: Any) -> Any:

@@ -1,9 +1,8 @@
 """`config/rotate-root`: a new password for the account with which the method searches."""
 
-from typing import Final
+from typing import Final, override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from conclave.methods.ldap.settings import Config
 from conclave.providers.ldap.rotation import BindRotation, compared_bind

@@ -83,7 +83,7 @@ class Config(DirectoryConfig, frozen=True, array_like=True):
         """Whether the method has an account of its own for searches."""
         return bool(self.binddn and self.bindpass)
 
-    def without_passwords(self) -> "Config":
+    def without_passwords(self) -> Config:
         """Return the settings that a rotation does not change."""
         return structs.replace(self, bindpass="", next_password="", last_password="", rotated_ns=0)
 

@@ -1,7 +1,8 @@
 """The configuration, users and groups of an okta mount of Vault."""
 
+from typing import override
+
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.methods.okta.mappings import GROUPS, WriteUser, store_user
 from conclave.methods.okta.settings import Config, WriteConfig, changed

@@ -5,11 +5,10 @@ listed whole.
 """
 
 from collections.abc import Iterable
-from typing import Annotated, Final
+from typing import Annotated, Final, override
 from urllib.parse import unquote
 
 from msgspec import Meta, Struct
-from typing_extensions import override
 
 from conclave.sdk import (
     POLICY_NAMES,

@@ -84,7 +84,7 @@ class RadiusClient:
         request.add_message_authenticator()
         return request
 
-    async def _exchange(self, receiver: "_Receiver") -> Any:
+    async def _exchange(self, receiver: _Receiver) -> Any:
         """Send a request until a response arrives, and return it."""
         config, loop = self._config, asyncio.get_running_loop()
         async with asyncio.timeout(config.dial_timeout or None):

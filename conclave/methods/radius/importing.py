@@ -3,8 +3,9 @@
 Both store a user's name as it was written. Vault finds it by that spelling, and OpenBao only if it is in lower case.
 """
 
+from typing import override
+
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.methods.radius.exchange import Config
 from conclave.methods.radius.method import USERS, User, WriteConfig, changed

@@ -7,11 +7,10 @@ in the source, and becomes an orphan. The report names a token by its accessor.
 
 from collections.abc import Iterator
 from functools import lru_cache, partial
-from typing import Final
+from typing import Final, override
 
 import msgspec
 from msgspec import Struct, structs
-from typing_extensions import override
 
 from conclave.core.context.permissions import RESPONSE_WRAPPING
 from conclave.core.importing.context import Import, MountImport, core_import
@@ -207,7 +206,7 @@ class _ServiceTokens:
             return mount.importer.import_login(mount, login)
         except Unsupported as error:
             self._note_unrenewable(mount.record.path, error.reason)
-        except (RequestError, ValueError, LookupError, TypeError):  # their messages may quote a secret
+        except RequestError, ValueError, LookupError, TypeError:  # their messages may quote a secret
             self._note_unrenewable(mount.record.path, "the records of their logins have an unexpected form")
         return None
 

@@ -1,6 +1,6 @@
 """The users of a userpass mount of Vault or OpenBao. Their bcrypt hashes are used as they are."""
 
-from typing_extensions import override
+from typing import override
 
 from conclave.methods.userpass.method import USERS, User
 from conclave.sdk.crypto import check_password_hash

@@ -6,12 +6,11 @@ are lower case. Source: Vault's API page "Userpass auth method"; messages record
 """
 
 from threading import Event
-from typing import Annotated, Final
+from typing import Annotated, Final, override
 from weakref import WeakValueDictionary
 
 import msgspec
 from msgspec import Meta, Struct
-from typing_extensions import override
 
 from conclave.sdk import (
     POLICY_NAMES,

@@ -81,7 +81,7 @@ def _typed(stream: JsonStream, as_type: type[T]) -> T:
         return typed_json.decode(text, as_type, is_strict=True)
     except typed_json.Mismatch as error:
         raise stream.error(f"is invalid: {error}", line) from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise stream.error("is not valid JSON", line) from None
 
 

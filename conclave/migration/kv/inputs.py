@@ -155,7 +155,7 @@ class Spool:
             yield typed_json.decode(self._cipher.decrypt(number.to_bytes(_NONCE_BYTES), sealed, None), Secret)
 
     @cached_property
-    def _cipher(self) -> "AESGCM":
+    def _cipher(self) -> AESGCM:
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # noqa: PLC0415  (only for a large import)
 
         return AESGCM(AESGCM.generate_key(256))

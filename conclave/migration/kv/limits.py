@@ -28,7 +28,7 @@ def is_storable(data: Raw) -> bool:
     try:
         value = json.loads(data or b"{}", parse_int=Literal, parse_float=Literal)
         return _depth(value) <= DEPTH_MAX and len(compact_json(value).encode()) <= VALUE_BYTES_MAX
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
 
 

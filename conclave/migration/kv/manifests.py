@@ -39,7 +39,7 @@ class _Node(NamedTuple):
     """A value. `problem` makes it unusable; `is_ambiguous` if it or its key matches `_RESPELLED` without quotes."""
 
     line: int
-    value: "str | list[_Node] | dict[str, _Node] | None"
+    value: str | list[_Node] | dict[str, _Node] | None
     problem: str = ""
     is_ambiguous: bool = False
 

@@ -89,7 +89,7 @@ class Secret:
         """The data that a read returns; empty if there is none."""
         return self.versions[-1].data if self.versions else self.data
 
-    def without_history(self) -> "Secret":
+    def without_history(self) -> Secret:
         return Secret(self.path, self.current_data)
 
 

@@ -63,7 +63,7 @@ async def create_recorded(
     retry_on = ("LimitExceeded",) if deleted_id else ()
     try:
         return await create_key(client, username, retry_on=retry_on, may_repeat=has_one_place)
-    except (AwsError, NotSent):
+    except AwsError, NotSent:
         await record(None)
         raise
     except Unavailable:

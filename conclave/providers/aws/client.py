@@ -115,7 +115,7 @@ class AwsClient:
                     raise
         return await self._call("sts", last, _Call(action, fields or {}))
 
-    def assuming(self, role_arn: str, external_id: str = "", session_name: str = "conclave") -> "AwsClient":
+    def assuming(self, role_arn: str, external_id: str = "", session_name: str = "conclave") -> AwsClient:
         """Return a client that acts in a role. It shares this client's connections, and needs no closing."""
         other = copy.copy(self)
         other._key = lambda: self._session_key(role_arn, external_id, session_name)  # noqa: SLF001

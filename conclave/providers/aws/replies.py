@@ -69,7 +69,7 @@ class Result:
                 return moment.timestamp()
         raise self._invalid(path)
 
-    def all(self, path: str) -> list["Result"]:
+    def all(self, path: str) -> list[Result]:
         """Return all elements at a path, such as "Groups/member"."""
         return [Result(each, self._action) for each in self._element.findall(path)]
 
@@ -125,7 +125,7 @@ def _document(body: bytes) -> ET.Element | None:
         return None
     try:
         root = ET.fromstring(body.decode("utf-8-sig").strip())  # noqa: S314  # it has no DTD
-    except (ET.ParseError, ValueError):
+    except ET.ParseError, ValueError:
         return None
     for element in root.iter():
         element.tag = element.tag.rpartition("}")[2]

@@ -10,11 +10,10 @@ A task is scheduled as long as the record exists. Without the right to list keys
 import logging
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import aclosing
-from typing import Any, Final
+from typing import Any, Final, override
 
 from msgspec import Struct
 from msgspec.structs import replace
-from typing_extensions import override
 
 from conclave.formats.durations import NANOSECONDS
 from conclave.providers.aws.access_keys import (

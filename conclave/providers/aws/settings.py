@@ -71,7 +71,7 @@ class AwsSettings(Struct, frozen=True):
     def __repr__(self) -> str:
         return f"AwsSettings({self.access_key!r})"
 
-    def with_key(self, key: Key) -> "AwsSettings":
+    def with_key(self, key: Key) -> AwsSettings:
         return replace(self, access_key=key.access_key, secret_key=key.secret_key)
 
 

@@ -11,10 +11,9 @@ writes other credentials in between, the task removes the new password instead.
 import logging
 from collections.abc import Iterator
 from contextlib import aclosing, contextmanager
-from typing import Final
+from typing import Final, override
 
 from msgspec import Struct, structs
-from typing_extensions import override
 
 from conclave.providers.azure.account import ACCOUNT_PATH, PASSWORD_SECONDS, ROTATIONS, Account, account_of, completed
 from conclave.providers.azure.passwords import (
@@ -126,7 +125,7 @@ class _RootSecret(RootCredential):
         await ctx.atomically(lambda step: plan_rotation(step, rotation))
         try:
             password = await add_password(azure, own.id, name, expires_ns)
-        except (InvalidRequest, NotReplicated, NotSent):
+        except InvalidRequest, NotReplicated, NotSent:
             await ctx.atomically(lambda step: _forget(step, rotation))
             raise
         added = structs.replace(rotation, key_id=password.key_id, secret=password.secret_text)

@@ -317,5 +317,5 @@ def _fingerprint(holder: x509.Certificate | PrivateKeyTypes) -> str:
 def _fingerprint_of_pem(pem: bytes) -> str:
     try:
         return _fingerprint(x509.load_pem_x509_certificate(pem))
-    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+    except ValueError, UnsupportedAlgorithm, x509.InvalidVersion:
         return ""  # It is not one of ours.

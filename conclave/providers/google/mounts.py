@@ -6,10 +6,9 @@ key deleted, by the request or else by a task. So the mount has a working key, w
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Hashable, Sequence
-from typing import Annotated, Any, ClassVar, Final
+from typing import Annotated, Any, ClassVar, Final, override
 
 from msgspec import Meta, json, structs
-from typing_extensions import override
 
 from conclave.providers.google.api import Access, Google, Rejected, ServiceAccount
 from conclave.providers.google.credentials import CLOUD_SCOPE, Credentials, read_leniently

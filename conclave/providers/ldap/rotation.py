@@ -3,11 +3,10 @@
 import re
 from abc import abstractmethod
 from operator import attrgetter
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, override
 
 from msgspec import Struct
 from msgspec.structs import replace
-from typing_extensions import override
 
 from conclave.providers.ldap.sessions import TARGET, LoginRejected, Session, open_session
 from conclave.providers.ldap.settings import OLD_PASSWORD_SECONDS, DirectoryConfig

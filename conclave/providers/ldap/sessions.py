@@ -48,7 +48,7 @@ class LoginRejected(NotSent):
 @asynccontextmanager
 async def open_session(
     ctx: MountContext, settings: Callable[[], DirectorySettings], *secrets: str
-) -> AsyncIterator["Session"]:
+) -> AsyncIterator[Session]:
     """Connect and log in. `settings` is called for each connection; `secrets` are passwords that no message may quote.
 
     Raises:

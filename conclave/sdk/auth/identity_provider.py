@@ -13,12 +13,11 @@ import asyncio
 import hashlib
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, override
 from urllib.parse import urljoin
 
 import msgspec
 from msgspec import Struct
-from typing_extensions import override
 
 from conclave.sdk.auth.provider_health import ProviderHealth
 from conclave.sdk.connectors.deadlines import time_limit
@@ -182,7 +181,7 @@ class Provider(Copyable):
             self._fetching.cancel()
         await self._clients.aclose()
 
-    def _start_fetch(self) -> "asyncio.Task[RequestError | None]":
+    def _start_fetch(self) -> asyncio.Task[RequestError | None]:
         if self._fetching is None:
             self._fetching = asyncio.get_running_loop().create_task(self._fetch())
         return self._fetching

@@ -183,7 +183,7 @@ class HttpClient:
         """
         _tls_context(self._settings)
 
-    async def _opened(self) -> "ConnectionPool":
+    async def _opened(self) -> ConnectionPool:
         async with self._opening:
             if self._pool is None:
                 self._pool = (await asyncio.to_thread(_pool_maker, self._settings))()
@@ -244,7 +244,7 @@ class HttpClient:
     @contextlib.asynccontextmanager
     async def stream(
         self, method: str, path: str, content: bytes | AsyncIterable[bytes], headers: Mapping[str, str]
-    ) -> "AsyncIterator[StreamedReply]":
+    ) -> AsyncIterator[StreamedReply]:
         """Yield a response with an unread body. The caller limits its time and size; errors as for `call`."""
         pool = self._pool or await self._opened()
         try:
@@ -290,12 +290,12 @@ class HttpClient:
 
     def _request(
         self,
-        pool: "ConnectionPool",
+        pool: ConnectionPool,
         method: str,
         path: str,
         content: bytes | AsyncIterable[bytes] | None,
         headers: Mapping[str, str],
-    ) -> "contextlib.AbstractAsyncContextManager[ClientResponse]":
+    ) -> contextlib.AbstractAsyncContextManager[ClientResponse]:
         if self._last_url is None or self._last_url[0] != path:
             from conclave.sdk.connectors.http_pool import basic_login, parsed  # noqa: PLC0415  # slow to import
 
@@ -311,7 +311,7 @@ class HttpClient:
         last_of_each = {name.lower(): (name, text) for name, text in sent.items()}
         return pool.request(method, url, dict(last_of_each.values()), content)
 
-    async def _body(self, reply: "ClientResponse") -> bytes:
+    async def _body(self, reply: ClientResponse) -> bytes:
         """Read a body. The library would decompress it whatever its size."""
         received = bytearray()
         while piece := await reply.content.readany():
@@ -367,7 +367,7 @@ class HttpClients:
             await client.aclose()
 
 
-def headers_of(reply: "ClientResponse") -> dict[str, str]:
+def headers_of(reply: ClientResponse) -> dict[str, str]:
     """Return the headers of a response from `HttpClient.stream`, as `Reply` has them."""
     headers: dict[str, str] = {}
     for name, value in reply.raw_headers:
@@ -376,14 +376,14 @@ def headers_of(reply: "ClientResponse") -> dict[str, str]:
     return headers
 
 
-async def _drop_body(reply: "ClientResponse") -> bytes:
+async def _drop_body(reply: ClientResponse) -> bytes:
     size_bytes = 0
     while size_bytes <= DROPPED_BYTES_MAX and (piece := await reply.content.readany()):
         size_bytes += len(piece)
     return b""
 
 
-def _pool_maker(settings: HttpSettings) -> "Callable[[], ConnectionPool]":
+def _pool_maker(settings: HttpSettings) -> Callable[[], ConnectionPool]:
     """Do the slow part of making a pool. The first time, it takes a second of a busy machine: not on the event loop."""
     from conclave.sdk.connectors.http_pool import ConnectionPool  # noqa: PLC0415  # slow to import
 
@@ -395,7 +395,7 @@ def _pool_maker(settings: HttpSettings) -> "Callable[[], ConnectionPool]":
     return partial(ConnectionPool, tls, CALL_SECONDS_MAX, proxy, proxy_tls)
 
 
-def _proxy(address: str) -> "URL | None":
+def _proxy(address: str) -> URL | None:
     from urllib.request import getproxies_environment  # noqa: PLC0415  # slow to import
 
     from conclave.sdk.connectors.http_pool import parsed  # noqa: PLC0415  # likewise

@@ -18,12 +18,11 @@ import zlib
 from collections.abc import AsyncIterable, AsyncIterator, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, override
 from urllib.parse import quote
 
 import aiohttp
 from aiohttp.abc import ResolveResult
-from typing_extensions import override
 from yarl import URL
 
 from conclave.formats.network.proxies import with_quoted_login

@@ -1,7 +1,5 @@
 """The base class of secrets engines and auth methods: their routes, and the methods that the core calls."""
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import Awaitable, Collection, Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase

@@ -1,7 +1,5 @@
 """`@operation`, which declares a handler's path, fields and rules, and the patterns of paths."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import re

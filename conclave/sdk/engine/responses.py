@@ -1,7 +1,5 @@
 """What an engine returns: responses, and the results of an auth method's logins and renewals."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from typing import Any, TypeAlias
 

@@ -1,7 +1,5 @@
 """The storage of a mount, as an engine sees it. `sdk/records.py` implements it."""
 
-from __future__ import annotations
-
 from typing import Protocol, TypeVar, overload
 
 from msgspec import Struct

@@ -165,5 +165,5 @@ def _decode(
             return entries
         normal = (normalize(each) if isinstance(each, str) else each for each in entries)
         return [entry for each in normal for entry in (each if isinstance(each, list) else [each])]
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return None

@@ -20,7 +20,7 @@ class Timing(Struct, frozen=True, array_like=True):
     schedule: str = ""
     window_seconds: int = 0
 
-    def changed(self, period: int | None, schedule: str | None, window: int | None) -> "Timing":
+    def changed(self, period: int | None, schedule: str | None, window: int | None) -> Timing:
         """Apply the fields of a write. None keeps a value, an empty one clears it, and each kind replaces the other.
 
         Raises:

@@ -79,7 +79,7 @@ class Record:
         """Return a time in nanoseconds since 1970; 0 if it is not set."""
         return time_ns_of(self.text(name))
 
-    def child(self, name: str) -> "Record":
+    def child(self, name: str) -> Record:
         """Return an object within this one; its unread fields count as this record's."""
         if name not in self._children:
             self._children[name] = Record(_as(dict, self.get(name), name))

@@ -26,7 +26,7 @@ class Source:
         self._records = records
         self._prefix = prefix
 
-    def below(self, prefix: str) -> "Source":
+    def below(self, prefix: str) -> Source:
         return Source(self._records, self._prefix + prefix)
 
     def get(self, path: str) -> bytes | None:

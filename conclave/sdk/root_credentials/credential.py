@@ -18,11 +18,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from enum import Enum
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final, TypeVar, override
 
 from msgspec import Struct
 from msgspec.structs import replace
-from typing_extensions import override
 
 from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.crypto import equal, hash_password, hmac_sha256, password_fits

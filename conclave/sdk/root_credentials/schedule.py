@@ -70,7 +70,7 @@ class RootSchedule(Struct, frozen=True, array_like=True):
             raise InvalidRequest("rotation_period must be 100 years or less")
         return timing
 
-    def rotated(self, now_ns: int) -> "RootSchedule":
+    def rotated(self, now_ns: int) -> RootSchedule:
         """Return the record after a rotation."""
         old = tuple(filter(None, (*self.replaced, self.outgoing)))
         kept = old[:1] + old[1:][1 - REPLACED_MAX :]
@@ -84,7 +84,7 @@ class RootSchedule(Struct, frozen=True, array_like=True):
             rotated_ns=now_ns,
         )
 
-    def with_settings_of(self, other: "RootSchedule") -> "RootSchedule":
+    def with_settings_of(self, other: RootSchedule) -> RootSchedule:
         """Return the record for this secret in the configuration of `other`."""
         return structs.replace(self, timing=other.timing, is_disabled=other.is_disabled, moved_ns=other.moved_ns)
 

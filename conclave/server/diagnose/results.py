@@ -35,9 +35,9 @@ class Result(Struct, frozen=True):
     status: Status
     message: str = ""
     advice: str = ""
-    children: tuple["Result", ...] = ()
+    children: tuple[Result, ...] = ()
 
-    def walk(self) -> Iterator["Result"]:
+    def walk(self) -> Iterator[Result]:
         """Yield this result and all below it."""
         yield self
         for child in self.children:

@@ -66,7 +66,7 @@ def known_state(config: ServerConfig) -> Stored:
     """Do the same; an unreadable state counts as empty, because `backend` reports it."""
     try:
         return read_state(config)
-    except (OSError, StorageError, ValueError):
+    except OSError, StorageError, ValueError:
         return Stored()
 
 

@@ -11,9 +11,7 @@ import contextlib
 import logging
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from pathlib import Path
-from typing import IO, Final
-
-from typing_extensions import override
+from typing import IO, Final, override
 
 from conclave.cluster.errors import ClusterError
 from conclave.config.addresses import Addresses

@@ -2,9 +2,7 @@
 
 import time
 from collections.abc import Awaitable
-from typing import TypeVar
-
-from typing_extensions import override
+from typing import TypeVar, override
 
 from conclave.cluster.external.stores.store import Change, Store
 from conclave.telemetry.metrics import Metrics, Summary

@@ -13,9 +13,7 @@ import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
-
-from typing_extensions import override
+from typing import Final, NamedTuple, override
 
 from conclave.cluster.membership.records import Identity, Member
 from conclave.cluster.membership.recovery import Survivor, examine, recover

@@ -107,7 +107,7 @@ class Sources:
         try:
             for name in names:
                 found = found[int(name)] if isinstance(found, list) else found[name]
-        except (LookupError, TypeError, ValueError):
+        except LookupError, TypeError, ValueError:
             raise BadValue(f"no earlier {kind} has the field {'.'.join(map(str, names))}") from None
         return found
 

@@ -2,10 +2,9 @@
 
 from difflib import SequenceMatcher, unified_diff
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, override
 
 from msgspec import json, structs
-from typing_extensions import override
 
 from conclave.core.audit.search.periods import to_second
 from conclave.core.audit.search.query import ROWS_MAX, Grouping, Query, Row, query_of

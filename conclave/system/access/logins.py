@@ -62,7 +62,7 @@ class Logins:
         self._by_alias: dict[str, Login] = {}  # by the alias's id
 
     @classmethod
-    async def read(cls, reader: Reader) -> "Logins":
+    async def read(cls, reader: Reader) -> Logins:
         """Read all of them, in steps, once for each reader."""
         if not isinstance(logins := reader.logins, cls):
             logins = cls(reader)

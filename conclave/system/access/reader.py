@@ -2,9 +2,7 @@
 
 import inspect
 from collections.abc import AsyncIterator, Iterable
-from typing import Any, Final
-
-from typing_extensions import override
+from typing import Any, Final, override
 
 from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext
@@ -44,17 +42,17 @@ class Reader:
         self._is_readable: dict[str, bool] = {}  # by the ids of groups
 
     @classmethod
-    async def open(cls, ctx: RequestContext) -> "Reader":
+    async def open(cls, ctx: RequestContext) -> Reader:
         """Return the reader of a request's namespace."""
         return await cls(ctx, {}).at(ctx.view)
 
-    async def at(self, view: StateView) -> "Reader":
+    async def at(self, view: StateView) -> Reader:
         """Return the reader of another namespace. Both share `incomplete`."""
         mounts = [view.router.locate(IDENTITY_PATH).mount, *view.router.auth_mounts.values()]
         await view.load_engines(filter(None, mounts))  # for `permits`
         return type(self)(context_in(self.ctx, view), self._notes)
 
-    async def upwards(self) -> AsyncIterator["Reader"]:
+    async def upwards(self) -> AsyncIterator[Reader]:
         """Yield itself and the namespaces above, whose policies reach into this one."""
         assert self.ctx.token_record is not None, "a reader needs a token"
         yield self
@@ -64,7 +62,7 @@ class Reader:
             else:
                 self.caveat("Namespaces above that of your token can grant access, too. They are left out.")
 
-    async def downwards(self) -> AsyncIterator["Reader"]:
+    async def downwards(self) -> AsyncIterator[Reader]:
         """Yield itself and the namespaces below, where its tokens can create tokens and leases."""
         yield self
         async for namespace in cooperatively(self.view.namespaces.descendants(self.view.namespace), PIECE):
@@ -176,7 +174,7 @@ class Reader:
                 return {}
             outcome = run_handler(engine, match, self.ctx.for_mount(mount), {})
             data = (await outcome if inspect.isawaitable(outcome) else outcome).data
-        except (NotFound, UnsupportedOperation):
+        except NotFound, UnsupportedOperation:
             return {}
         return data if isinstance(data, dict) else {}
 

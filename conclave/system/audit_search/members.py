@@ -108,7 +108,7 @@ async def _ask(node: LocalNode, peer: Peer, query: Query, seconds: float) -> Fou
     try:
         response = await node.peers.call_member(peer.node_id, message, timeout_seconds=seconds + 2 * _GRACE_SECONDS)
         return msgpack.decode(node.reading().barrier.decrypt_record(_LOCATION, response), type=Found)
-    except (ClusterError, StorageError, MsgspecError):
+    except ClusterError, StorageError, MsgspecError:
         return _skipped(peer.node_id, "is sealed" if peer.is_sealed else "did not respond")
 
 
@@ -121,7 +121,7 @@ async def _search_here(node: LocalNode, query: Query, seconds: float) -> Found:
             return msgpack.decode(await _run(msgpack.encode(task)), type=Found)
     except TimeoutError:
         return _skipped(node.node_id, "is too busy")
-    except (OSError, MsgspecError):
+    except OSError, MsgspecError:
         return _skipped(node.node_id, "could not run the search")
 
 

@@ -82,11 +82,11 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
         """What distinguishes its objects from those of other archives."""
         return self.aws.get("aws_s3_endpoint", ""), self.url, self.file_prefix
 
-    def without_findings(self) -> "ArchiveSettings":
+    def without_findings(self) -> ArchiveSettings:
         """Leave out the fields that a writer changes without a restart."""
         return structs.replace(self, may_be_empty=False, reports_loss=False, mark=Mark())
 
-    def keeping(self, interval_seconds: int, retain: int) -> "ArchiveSettings":
+    def keeping(self, interval_seconds: int, retain: int) -> ArchiveSettings:
         """Return settings that also keep all that another owner's `interval` and `retain` keep."""
         interval_seconds, retain = matching_schedule(self.interval_seconds, interval_seconds, retain)
         return structs.replace(self, interval_seconds=interval_seconds, retain=max(self.retain, retain))

@@ -23,7 +23,7 @@ async def keep_seals(node: LocalNode, restored: StateView) -> None:
         await walk(node, _steps(node.reading(), restored))
 
 
-def _steps(live: StateView, restored: StateView) -> Generator[None, None, None]:
+def _steps(live: StateView, restored: StateView) -> Generator[None]:
     for namespace in all_namespaces(restored):
         if namespace.seal is not None:
             with contextlib.suppress(Corrupt):  # A restore must be able to repair the live record.

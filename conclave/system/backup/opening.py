@@ -81,7 +81,7 @@ class StateCopy:
         index, time_ns: of its last entry.
     """
 
-    def __init__(self, vault: Vault, scratch: "Scratch", keyring: Keyring, replayed: "Replayed") -> None:
+    def __init__(self, vault: Vault, scratch: Scratch, keyring: Keyring, replayed: Replayed) -> None:
         self.scratch = scratch
         self.barrier = Barrier(keyring)
         self.index, self.time_ns = replayed.index, replayed.time_ns
@@ -171,7 +171,7 @@ def rejecting(*, takes_other_keys: bool = False) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def replaying(vault: Vault, file: IO[bytes], directory: Path) -> Iterator["Replay"]:
+def replaying(vault: Vault, file: IO[bytes], directory: Path) -> Iterator[Replay]:
     """Yield the reader of a file, for the store's thread."""
     from conclave.storage.archive.replay import Replay
 
@@ -182,9 +182,7 @@ def replaying(vault: Vault, file: IO[bytes], directory: Path) -> Iterator["Repla
         vault.store.in_thread_later(replay.close)
 
 
-async def verify(
-    vault: Vault, replay: "Replay", keys: Keys | None, *, takes_other_keys: bool = False
-) -> Keyring | None:
+async def verify(vault: Vault, replay: Replay, keys: Keys | None, *, takes_other_keys: bool = False) -> Keyring | None:
     """Read a whole file, and return the keyring of its records; None for an accepted one of another cluster.
 
     Args:
@@ -227,7 +225,7 @@ async def verify(
     return keyring
 
 
-def records_with_tag(replay: "Replay") -> Iterator[Pairs]:
+def records_with_tag(replay: Replay) -> Iterator[Pairs]:
     """Yield the records of a verified file whose keys this node lacks. A bundle's tag is added, for the unsealing."""
     from conclave.storage.archive.epochs import restored_tag
 
@@ -242,13 +240,13 @@ def records_with_tag(replay: "Replay") -> Iterator[Pairs]:
     yield [(SEAL_CONFIG_KEY, config)]
 
 
-async def clear_records(vault: Vault, replay: "Replay") -> dict[bytes, bytes]:
+async def clear_records(vault: Vault, replay: Replay) -> dict[bytes, bytes]:
     """Return the records for unsealing a verified file."""
     steps = paced(vault.store, replay.records())
     return {key: value async for pairs in steps for key, value in pairs if key in CLEAR_KEYS}
 
 
-async def _shared_keyring(store: ReplicatedState, replay: "Replay", keyring: Keyring) -> Keyring:
+async def _shared_keyring(store: ReplicatedState, replay: Replay, keyring: Keyring) -> Keyring:
     """Return this cluster's keyring if it opens all of an earlier primary's file, which has another root key."""
     await store.in_thread(partial(replay.authenticate, keyring))
     barrier = Barrier(keyring)
@@ -272,7 +270,7 @@ def _own_keyring(wrapped: bytes, keys: Keys, earlier: Sequence[bytes]) -> Keyrin
     return None
 
 
-async def copy_of(vault: Vault, replay: "Replay", keyring: Keyring, directory: Path) -> StateCopy:
+async def copy_of(vault: Vault, replay: Replay, keyring: Keyring, directory: Path) -> StateCopy:
     """Return the state of a verified file."""
     from conclave.storage.state.scratch import Scratch, no_space
 

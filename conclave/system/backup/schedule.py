@@ -89,7 +89,7 @@ class ScheduledSnapshots:
 
     def __init__(
         self,
-        vault: "Vault",
+        vault: Vault,
         snapshots: Snapshots,
         schedule: Schedule,
         utc_now: Callable[[], dt.datetime] | None = None,

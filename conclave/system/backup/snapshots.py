@@ -145,7 +145,7 @@ class Snapshots:
         seals: the automatic seals of the configuration.
     """
 
-    def __init__(self, vault: "Vault", spool_directory: Path | None = None, seals: Seals | None = None) -> None:
+    def __init__(self, vault: Vault, spool_directory: Path | None = None, seals: Seals | None = None) -> None:
         self._vault = vault
         self._seals = seals or Seals()
         self.spool_directory = spool_directory or _temporary_directory()
@@ -160,7 +160,7 @@ class Snapshots:
         self._status = structs.replace(self._status, **changes)
         self._vault.peers.announce_snapshots(self._status)
 
-    async def download(self, *, is_salvage: bool = False) -> "SavedFile":
+    async def download(self, *, is_salvage: bool = False) -> SavedFile:
         """Like `save`, for a client; the file is reported once it has been read to its end."""
         began_seconds = self._vault.store.wall_ns() // NANOSECONDS
         file = await self.save(is_salvage=is_salvage)
@@ -173,7 +173,7 @@ class Snapshots:
             file.on_complete = lambda: self.report(downloaded_seconds=began_seconds)
         return file
 
-    async def save(self, *, is_salvage: bool = False) -> "SavedFile":
+    async def save(self, *, is_salvage: bool = False) -> SavedFile:
         """Return the current state as a file, to be read piece by piece and closed.
 
         Args:
@@ -234,7 +234,7 @@ class Snapshots:
         is_dry: bool = False,
         token: str = "",
         permit: Callable[[int], Awaitable[None]] | None = None,
-    ) -> "Setbacks":
+    ) -> Setbacks:
         """Replace this cluster's state by that of an uploaded file, and return what that sets back; on the leader.
 
         Args:
@@ -277,7 +277,7 @@ class Snapshots:
                     log.info("restored a snapshot", extra=fields | setbacks.counts)
         return setbacks
 
-    async def found(self, upload: AsyncIterator[bytes], lifecycle: Lifecycle) -> "Replayed":
+    async def found(self, upload: AsyncIterator[bytes], lifecycle: Lifecycle) -> Replayed:
         """Initialise this node with an uploaded file. Until that is checked, an init or a join may come first, and wins.
 
         Raises:
@@ -332,10 +332,10 @@ class Snapshots:
             await verify(self._vault, replay, self._vault.serving_keys())
             return replay.result().count
 
-    def _records(self, replay: "Replay") -> AsyncIterator[Pairs]:
+    def _records(self, replay: Replay) -> AsyncIterator[Pairs]:
         return (_restorable(pairs) async for pairs in unpaced(self._vault.store, records_with_tag(replay)))
 
-    async def _bring_in(self, copy: StateCopy, keys: Keys) -> "Setbacks":
+    async def _bring_in(self, copy: StateCopy, keys: Keys) -> Setbacks:
         """Stage a state of this cluster on every node, then swap."""
         from conclave.core.audit.chain.table import keep_checkpoints  # noqa: PLC0415  (an idle node lacks it)
         from conclave.system.backup.kept_seals import keep_seals  # noqa: PLC0415  (on demand)
@@ -359,7 +359,7 @@ class Snapshots:
             await staging.run(portions_of(_chunks_of(copy), own))
         return setbacks
 
-    async def _replace_keys(self, replay: "Replay", keys: Keys) -> "Setbacks":
+    async def _replace_keys(self, replay: Replay, keys: Keys) -> Setbacks:
         """Do the same with another cluster's state, which seals this node."""
         with replacing_state(self._vault, changes_keys=True) as staging:
             self._require_keys(keys)
@@ -371,7 +371,7 @@ class Snapshots:
             await flush_new_state(self._vault.store)
         return setbacks
 
-    async def _replace_keys_of_all(self, replay: "Replay", keys: Keys, *, is_dry: bool) -> "Setbacks":
+    async def _replace_keys_of_all(self, replay: Replay, keys: Keys, *, is_dry: bool) -> Setbacks:
         """Do the same with several members. Each seals itself at the swap, and its automatic seal unseals it."""
         vault, store, members = self._vault, self._vault.store, self._members()
         clear = await clear_records(vault, replay)
@@ -408,7 +408,7 @@ class Snapshots:
         await flush_new_state(store)
         return setbacks
 
-    async def _brings_its_time(self, replay: "Replay", keys: Keys) -> bool:
+    async def _brings_its_time(self, replay: Replay, keys: Keys) -> bool:
         """Tell whether a state has another name key. Then no token, key or archive refers to this cluster's time."""
         own_key, is_related = cluster_key(keys.barrier, CLUSTER_INFO), False
         async for pairs in unpaced(self._vault.store, replay.records()):
@@ -422,7 +422,7 @@ class Snapshots:
         if self._vault.admitting or self._members().keys() - known.keys():
             raise Unavailable(JOINING)
 
-    async def _compare(self, copy: StateCopy | None, token: str = "") -> "Setbacks":
+    async def _compare(self, copy: StateCopy | None, token: str = "") -> Setbacks:
         from conclave.system.backup.setbacks.survey import find_setbacks  # noqa: PLC0415  (on demand)
 
         return await find_setbacks(self._vault, copy, token=token)
@@ -479,7 +479,7 @@ class SavedFile:
         store: ReplicatedState,
         reader: StateReader,
         content: Iterator[bytes],
-        closed: "Callable[[SavedFile], None]",
+        closed: Callable[[SavedFile], None],
     ) -> None:
         self._store = store
         self._reader = reader
@@ -523,7 +523,7 @@ class SavedFile:
         yield held
         self.on_complete()
 
-    async def _pieces(self) -> AsyncGenerator[bytes, None]:
+    async def _pieces(self) -> AsyncGenerator[bytes]:
         try:
             async for piece in paced(self._store, self._content):
                 if self._store.gate.fault and not self.salvage:

@@ -54,7 +54,7 @@ def replacing_state(
     is_reload: bool = False,
     reason: str = RESTORING,
     broken_off: str = BROKEN_OFF,
-) -> Iterator["Staging"]:
+) -> Iterator[Staging]:
     """Stop all other writes while the block stages a new state.
 
     Args:
@@ -236,5 +236,5 @@ def _check(result: ProposalResult) -> None:
         raise NotLeader("leadership was lost before the swap")
 
 
-def _setter(future: "asyncio.Future[ProposalResult]") -> Callable[[ProposalResult], None]:
+def _setter(future: asyncio.Future[ProposalResult]) -> Callable[[ProposalResult], None]:
     return lambda result: None if future.done() else future.set_result(result)

@@ -14,9 +14,7 @@ import sys
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from time import perf_counter
-from typing import Any, Final
-
-from typing_extensions import override
+from typing import Any, Final, override
 
 from conclave.caching import Cache
 from conclave.cluster.errors import ClusterError

@@ -73,7 +73,7 @@ class EventOperations:
     node: LocalNode
     event_demand: EventDemand
     http_rules: HttpRules
-    _event_hub: "Hub | None" = None
+    _event_hub: Hub | None = None
     unlisted = ("events/subscribe",)
 
     @operation(
@@ -147,7 +147,7 @@ async def _load(name: str) -> None:
     await asyncio.to_thread(importlib.import_module, f"{__package__}.{name}")
 
 
-def _wish_of(ctx: RequestContext, stream: Stream, event_type: str, body: SubscribeFields) -> "Wish":
+def _wish_of(ctx: RequestContext, stream: Stream, event_type: str, body: SubscribeFields) -> Wish:
     from conclave.system.events.selection import Selection  # noqa: PLC0415  (imported in a thread before)
     from conclave.system.events.subscriber import Wish  # noqa: PLC0415  (imported in a thread before)
 

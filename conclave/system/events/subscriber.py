@@ -86,10 +86,10 @@ class Wish(NamedTuple):
 class Owner(Protocol):
     """The hub, as a subscriber sees it."""
 
-    def has_taken(self, subscriber: "Subscriber") -> None:
+    def has_taken(self, subscriber: Subscriber) -> None:
         """Note that a subscriber's queue is empty again."""
 
-    def leave(self, subscriber: "Subscriber") -> None:
+    def leave(self, subscriber: Subscriber) -> None:
         """Forget a subscriber, unless that has happened."""
 
 

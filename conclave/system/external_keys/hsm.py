@@ -13,11 +13,10 @@ import subprocess
 import sys
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final
+from typing import Final, override
 from weakref import WeakValueDictionary
 
 from msgspec import msgpack, structs
-from typing_extensions import override
 
 from conclave.extras import install_advice
 from conclave.sdk.connectors.external_calls import external_call
@@ -180,7 +179,7 @@ class Hsm(Holder):
                 result = await self._process.ask(message)
         except TimeoutError:
             result = Result(fault="session", reason="the library does not respond in time")
-        except (OSError, EOFError):
+        except OSError, EOFError:
             result = Result(fault="session", reason="the library's process has ended, or cannot start")
         if result.fault in ("pin", "session"):
             await self._stop()

@@ -124,7 +124,7 @@ def _result(session: Any, login: Login, call: Call) -> Result:
         return Result(b"" if call.action == "check" else _perform(session, login, call))
     except _Unfit as error:
         return Result(fault="call", reason=str(error))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return Result(fault="call", reason="the input does not fit the key, or the key's type is not supported")
     except pkcs11.PKCS11Error as error:
         return Result(fault=_fault(error, call), reason=_cause(error))

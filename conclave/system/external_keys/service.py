@@ -7,11 +7,10 @@ import logging
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final, TypeVar, override
 
 from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
 from cryptography.hazmat.primitives.hashes import HashAlgorithm
-from typing_extensions import override
 
 from conclave.cluster.errors import ClusterError
 from conclave.core.context.equivalents import permits

@@ -32,7 +32,7 @@ def public_key_of(data: bytes) -> PublicKeyTypes | None:
         if data.startswith(b"-----BEGIN"):
             return serialization.load_pem_public_key(data)
         return _RAW_BY_LENGTH.get(len(data), serialization.load_der_public_key)(data) if data else None
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         raise InvalidRequest("the type of the key is not supported") from None
 
 
@@ -61,7 +61,7 @@ def check(signature: bytes, call: Call, public_key: PublicKeyTypes, algorithm: h
     """Raise `Unavailable` unless the stored public key verifies the result of a prepared call."""
     try:
         _verify(signature, call, public_key, algorithm)
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         raise Unavailable("the signature does not match the stored public key; the holder has another key") from None
 
 

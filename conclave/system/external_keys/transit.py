@@ -7,12 +7,11 @@ import asyncio
 import base64
 from collections.abc import Coroutine
 from contextvars import Context
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar, override
 from urllib.parse import quote
 from weakref import WeakValueDictionary
 
 from msgspec import Struct, structs
-from typing_extensions import override
 
 from conclave.sdk.connectors.http_client import REASON_CHARACTERS_MAX, ConnectionLost, HttpClient, HttpSettings
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
@@ -43,7 +42,7 @@ class _Data(Struct, frozen=True):
     ciphertext: str = ""
     plaintext: bytes | None = None
     error: str = ""
-    batch_results: "tuple[_Data, ...]" = ()
+    batch_results: tuple[_Data, ...] = ()
     keys: dict[str, _Version | int | str] = {}
     derived: bool = False
 

@@ -151,7 +151,7 @@ class ImportJob:
                 if header is None and blocks:
                     header = self._accept(blocks.pop(0), spool)
                 await self._in_thread(partial(self._store, blocks, spool))
-        except (ValueError, msgspec.DecodeError):  # msgspec's messages may quote the stream
+        except ValueError, msgspec.DecodeError:  # msgspec's messages may quote the stream
             raise InvalidRequest(MALFORMED) from None
         if header is None or not frames.has_ended:
             raise InvalidRequest(INCOMPLETE)
@@ -199,7 +199,7 @@ class ImportJob:
         run.audit_rules = self._audit_rules
         try:
             return scratch, await self._in_thread(partial(_translated, run))
-        except (RequestError, Full, OSError):
+        except RequestError, Full, OSError:
             raise
         except Exception as error:  # noqa: BLE001  # its message may quote a secret, so the log gets only its place
             place = "".join(traceback.format_tb(error.__traceback__))

@@ -7,10 +7,9 @@ from array import array
 from collections.abc import Iterator
 from functools import lru_cache
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from typing_extensions import override
 
 from conclave.formats.import_stream import decode_block
 from conclave.sdk.importing.source import SortedRecords

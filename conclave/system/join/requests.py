@@ -90,7 +90,7 @@ async def has_cluster(target: JoinTarget) -> bool:
     try:
         _, response = await asyncio.to_thread(_send, target, "GET", INIT_PATH, None, REQUEST_SECONDS_MAX)
         decoded = msgspec.json.decode(response)
-    except (Unreachable, OSError, ValueError):
+    except Unreachable, OSError, ValueError:
         return False
     return isinstance(decoded, dict) and decoded.get("initialized") is True
 

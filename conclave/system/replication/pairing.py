@@ -54,13 +54,13 @@ class PairingToken(Struct, frozen=True, array_like=True):
         return base64.b64encode(wrap_for(public_key, _PURPOSE, msgpack.encode(self))).decode()
 
     @staticmethod
-    def decrypt(text: str, private_key: bytes) -> "PairingToken":
+    def decrypt(text: str, private_key: bytes) -> PairingToken:
         """Open a pasted token, or raise `InvalidRequest`."""
         try:
             encoded = unwrap_with(X25519PrivateKey.from_private_bytes(private_key), _PURPOSE, _decode(text))
             token = msgpack.decode(encoded, type=PairingToken)
             Keyring.decode(token.keyring.encode())  # checks its keys
-        except (ValueError, DecodeError, StorageError):
+        except ValueError, DecodeError, StorageError:
             raise InvalidRequest(NOT_FOR_THIS_KEY) from None
         return token
 

@@ -75,7 +75,7 @@ class Progress(Struct, frozen=True, array_like=True):
     time_ns: int = 0
 
     @staticmethod
-    def after(segment: "Segment") -> "Progress":
+    def after(segment: Segment) -> Progress:
         """Return the position at the end of a segment."""
         it = segment.header
         return Progress(

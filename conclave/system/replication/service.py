@@ -71,7 +71,7 @@ class Replication:
             self._task.cancel()
             self._task = self._follower = None
 
-    def _new_follower(self) -> "Follower":
+    def _new_follower(self) -> Follower:
         from conclave.system.replication.follower import Follower  # noqa: PLC0415  (on demand)
 
         return Follower(self.vault, self._scope, self.snapshots.spool_directory, self.archives.allowed_paths)
@@ -113,7 +113,7 @@ class Replication:
         common = {"mode": role.mode.value, "cluster_id": role.cluster_id, "archive": role.archive}
         return common | (self._primary_status(written) if role.is_primary else self._secondary_status())
 
-    def _primary_status(self, status: "Status | None") -> dict[str, Any]:
+    def _primary_status(self, status: Status | None) -> dict[str, Any]:
         view = self.vault.reading()
         head = status.head if status else None
         fault = self.vault.health.message(Check.ARCHIVE) if status and status.state != "running" else ""

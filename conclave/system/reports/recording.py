@@ -113,5 +113,5 @@ async def store(node: LocalNode, encoded: bytes) -> bool:
     except Corrupt as error:
         node.failure(error)
         return False
-    except (ClusterError, StorageError, RequestError):  # no longer the leader, overloaded, or restoring a snapshot
+    except ClusterError, StorageError, RequestError:  # no longer the leader, overloaded, or restoring a snapshot
         return False

@@ -129,7 +129,7 @@ class ActivityOperations:
 def _month(name: str, given: str, default: int) -> int:
     try:
         return month_of(parse_time_ns(given.strip())) if given.strip() else default
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise InvalidRequest(f"{name} must be a time in RFC 3339, or seconds since 1970") from None
 
 

@@ -195,7 +195,7 @@ async def _compare(claims: bytes, keys: dict[str, bytes]) -> Response:
     return Response({"invalid": sorted(invalid), **({"epochs": epochs} if epochs else {})})
 
 
-def _checkpoints(ctx: RequestContext) -> "CheckpointTable":
+def _checkpoints(ctx: RequestContext) -> CheckpointTable:
     from conclave.core.audit.chain.table import CheckpointTable  # noqa: PLC0415  (only chained devices need it)
 
     return CheckpointTable(ctx.view)

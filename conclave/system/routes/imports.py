@@ -30,7 +30,7 @@ class ImportOperations:
 
     lifecycle: Lifecycle
     snapshots: Snapshots
-    _import_job: "ImportJob | None" = None
+    _import_job: ImportJob | None = None
     unlisted = ("import",)
 
     @operation("import", read=True, writes=True, sudo=True)  # only the leader knows the progress

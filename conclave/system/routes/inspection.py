@@ -141,7 +141,7 @@ class InspectionOperations:
             raise InvalidRequest(f"invalid encoding {body.encoding!r}: use 'base64' or nothing")
         try:
             value = base64.b64decode(body.value, validate=True) if body.encoding else body.value.encode()
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             raise InvalidRequest("'value' is no base64") from None
         records.put(name, value)
         _invalidate_caches(ctx, path)

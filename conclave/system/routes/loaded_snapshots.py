@@ -29,7 +29,7 @@ from conclave.system.routes.snapshots import upload_to_leader
 if TYPE_CHECKING:
     from conclave.storage.archive.catalog import Archive
 
-_Download: TypeAlias = Callable[[], AsyncGenerator[bytes, None]]
+_Download: TypeAlias = Callable[[], AsyncGenerator[bytes]]
 
 
 class ArchivedState(Struct):
@@ -107,7 +107,7 @@ class LoadedSnapshotOperations:
         self.recovery.loaded.unload(snapshot_id)
         return Response()
 
-    async def _find(self, archive: "Archive", wanted: ArchivedState) -> _Download:
+    async def _find(self, archive: Archive, wanted: ArchivedState) -> _Download:
         from conclave.storage.archive.bundle import fetch_or_advise  # noqa: PLC0415  (many nodes have no archive)
 
         if wanted.url is not None and wanted.time is not None:

@@ -258,7 +258,7 @@ class PrimaryOperations:
         store_role(ctx.view, structs.replace(role, mode=Mode.SECONDARY, is_demoting=False))
         store_pairings(ctx.view, {})
 
-    def _running_writer(self, name: str) -> "Writer":
+    def _running_writer(self, name: str) -> Writer:
         """Return the writer of an archive, or raise a `RequestError`."""
         writer = self.archives.archiver.writers.get(name) if self.archives.archiver else None
         if writer is None:
@@ -287,6 +287,6 @@ def _primary_role(ctx: RequestContext) -> Role:
     return role
 
 
-def _delayed(message: str, writer: "Writer | None") -> Unavailable:
+def _delayed(message: str, writer: Writer | None) -> Unavailable:
     cause = writer and (writer.status.pause or writer.status.fault)
     return Unavailable(f"{message}. The cause: {cause}" if cause else message)

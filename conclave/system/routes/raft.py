@@ -284,7 +284,7 @@ class RaftOperations:
         try:
             proof = base64.b64decode(body.answer, validate=True)
             incarnation = base64.b64decode(body.incarnation, validate=True)
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             raise InvalidRequest("'answer' and 'incarnation' must be base64") from None
         request_pem = body.certificate_request.encode()
         new = NewMember(body.server_id, body.cluster_addr, request_pem, incarnation, body.protocol, not body.non_voter)
@@ -318,7 +318,7 @@ class RaftOperations:
             if len(body.statement) > STATEMENT_CHARACTERS_MAX:
                 raise InvalidRequest(f"a statement has at most {STATEMENT_CHARACTERS_MAX} characters")
             response = discovery.respond(base64.b64decode(body.statement, validate=True))
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             raise InvalidRequest("'statement' must be base64") from None
         except SignedAddressRejected as error:
             raise InvalidRequest(str(error)) from error

@@ -149,7 +149,7 @@ class ToolOperations:
         try:
             unpadded = body.encoded_token.rstrip("=")
             encoded = base64.b64decode(unpadded + "=" * (-len(unpadded) % 4), validate=True)
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             raise InvalidRequest("error decoding base64'd token: illegal base64 data") from None
         password = body.otp.encode()
         if len(encoded) != len(password):

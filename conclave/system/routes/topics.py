@@ -7,9 +7,7 @@ as an `Engine`.
 
 import dataclasses
 from collections.abc import Sequence
-from typing import Any, ClassVar
-
-from typing_extensions import override
+from typing import Any, ClassVar, override
 
 from conclave.sdk.engine import Engine, Operation
 from conclave.sdk.engine.declarations import declared_on

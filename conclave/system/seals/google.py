@@ -53,7 +53,7 @@ def _account(credentials: str) -> dict[str, Any]:
     is_path = not credentials.startswith(("{", "file://", "env://"))
     try:
         account = json.loads(secret_text(f"file://{credentials}" if is_path else credentials, "credentials"))
-    except (TextError, ValueError):  # the message would quote the value, which may be a mangled key
+    except TextError, ValueError:  # the message would quote the value, which may be a mangled key
         account = None
     if not isinstance(account, dict) or account.get("type") != "service_account":
         raise SealFailed(

@@ -34,7 +34,7 @@ class _Login:
         self._owner: Hsm | None = None
         self._session: Any = None
 
-    def run(self, owner: "Hsm", work: Callable[[Any], T]) -> T:
+    def run(self, owner: Hsm, work: Callable[[Any], T]) -> T:
         """Run `work` in the seal's session; in a new one if there is none, or if it fails there."""
         with self._lock:
             if self._owner is owner:

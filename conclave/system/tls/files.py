@@ -39,7 +39,7 @@ def _certificates(path: Path) -> list[x509.Certificate]:
     try:
         found = parse(pem.certificates(path.read_bytes(), str(path)))
         is_ours = all(map(is_managed, found))
-    except (FileNotFoundError, ValueError, x509.InvalidVersion):
+    except FileNotFoundError, ValueError, x509.InvalidVersion:
         return []
     if not is_ours:
         raise ValueError(NOT_OURS.format(path=path))

@@ -62,7 +62,7 @@ class NewToken(Struct, frozen=True):
     fingerprint: str = ""  # of the PGP key that encrypts it
 
     @staticmethod
-    def for_pgp(text: str, encrypted: Encrypted) -> "NewToken":
+    def for_pgp(text: str, encrypted: Encrypted) -> NewToken:
         """Describe a token that is encrypted with a PGP key."""
         return NewToken(text, base64.b64encode(encrypted.message).decode(), encrypted.fingerprint)
 

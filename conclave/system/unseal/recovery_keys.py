@@ -33,12 +33,12 @@ class Recovery(Struct, frozen=True):
     digest: bytes
 
     @staticmethod
-    def of(key: bytes, numbers: SealConfig) -> "Recovery":
+    def of(key: bytes, numbers: SealConfig) -> Recovery:
         """Describe a recovery key that is shared as in `numbers`."""
         return Recovery(numbers.secret_shares, numbers.secret_threshold, _digest(key))
 
     @staticmethod
-    def read(config: SealConfig, current_join_key: bytes) -> "Recovery":
+    def read(config: SealConfig, current_join_key: bytes) -> Recovery:
         """Return the recovery key's data from the configuration of an automatic seal.
 
         Raises:

@@ -93,12 +93,12 @@ class RootKeys(Struct, array_like=True, frozen=True):
     unsealed_before: tuple[UnsealedMembers, ...] = ()
     changed_ns: int = 0
 
-    def replaced(self, root_key: bytes, unsealed: UnsealedMembers, now_ns: int) -> "RootKeys":
+    def replaced(self, root_key: bytes, unsealed: UnsealedMembers, now_ns: int) -> RootKeys:
         """Return a copy with one more replaced root key, and the members unsealed at that time."""
         before = (*self.unsealed_before, self.unsealed)[1 - CHANGES_MAX :]
         return RootKeys((*self.earlier, root_key)[-EARLIER_MAX:], unsealed, before, now_ns)
 
-    def retired(self) -> "RootKeys":
+    def retired(self) -> RootKeys:
         """Return a copy with which no earlier root key fetches a later one."""
         return RootKeys(self.earlier, changed_ns=self.changed_ns)
 
@@ -193,7 +193,7 @@ class RootKeyRotation:
         await_opening: waits for as long as entered key shares may still unseal this node.
     """
 
-    def __init__(self, vault: "Vault", node_id: str, await_opening: Callable[[], Awaitable[None]]) -> None:
+    def __init__(self, vault: Vault, node_id: str, await_opening: Callable[[], Awaitable[None]]) -> None:
         self._vault = vault
         self._await_opening = await_opening
         self._node_id = node_id

@@ -53,7 +53,7 @@ class Url(Struct, frozen=True):
             address = None if is_host_name(host) else ip_address(host)
             port = _PORTS[parts.scheme] if parts.port is None else parts.port
             path, query = quote(parts.path or "/", _UNCHANGED), quote(parts.query, _UNCHANGED)
-        except (ValueError, KeyError):
+        except ValueError, KeyError:
             raise InvalidRequest(_INVALID) from None
         if parts.scheme not in _PORTS or not port or "%" in host or _FORBIDDEN.search(text):
             raise InvalidRequest(_INVALID)

@@ -12,7 +12,7 @@ import ssl
 import threading
 import time
 from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 from urllib.parse import urlsplit
 
 import requests
@@ -23,7 +23,6 @@ from opentelemetry.sdk.resources import OTELResourceDetector, Resource
 from opentelemetry.sdk.trace import ReadableSpan, TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter, SpanExportResult
 from opentelemetry.sdk.trace.sampling import Sampler
-from typing_extensions import override
 
 from conclave.formats.client_tls import adapt_urllib3
 

@@ -4,12 +4,11 @@ A client chooses its trace's id and `sampled` flag, so no ratio limits it. A rat
 """
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, override
 
 from opentelemetry.context import Context
 from opentelemetry.sdk.trace.sampling import Decision, ParentBased, Sampler, SamplingResult, TraceIdRatioBased
 from opentelemetry.trace import get_current_span
-from typing_extensions import override
 
 BURST_SECONDS: Final = 5
 """After a pause, the traces of this many seconds may be recorded at once."""

@@ -13,13 +13,12 @@ import re
 from collections.abc import Callable, Coroutine, Generator, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar, override
 
 from opentelemetry import trace
 from opentelemetry.context import Context
 from opentelemetry.trace import NonRecordingSpan, SpanContext, StatusCode, TraceFlags, Tracer
 from opentelemetry.trace import SpanKind as SpanKind  # noqa: PLC0414  (part of the interface)
-from typing_extensions import override
 
 T = TypeVar("T")
 Attributes: TypeAlias = Mapping[str, str | int | bool]
@@ -28,7 +27,7 @@ CHILDREN_MAX: Final = 128
 """Limit of the spans below a request in one process. Revoking many leases makes a call for each."""
 _TRACEPARENT: Final = re.compile(r"(?!ff)([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-|\Z)")
 
-_current: Final[ContextVar["Span | None"]] = ContextVar("span", default=None)
+_current: Final[ContextVar[Span | None]] = ContextVar("span", default=None)
 
 
 class Span:
@@ -40,7 +39,7 @@ class Span:
 
     __slots__ = ("_children", "_inner", "_tracer", "is_open", "request_id", "root")
 
-    def __init__(self, tracer: Tracer, inner: trace.Span, request_id: str, root: "Span | None" = None) -> None:
+    def __init__(self, tracer: Tracer, inner: trace.Span, request_id: str, root: Span | None = None) -> None:
         self.root: Span = root or self
         self.request_id = request_id
         self.is_open = True
@@ -64,7 +63,7 @@ class Span:
         ids = self._inner.get_span_context()
         return f"00-{ids.trace_id:032x}-{ids.span_id:016x}-{ids.trace_flags.sampled:02x}"
 
-    def child(self, name: str, kind: SpanKind = SpanKind.INTERNAL) -> "Span":
+    def child(self, name: str, kind: SpanKind = SpanKind.INTERNAL) -> Span:
         """Start a span within this one."""
         self.root._children += 1  # noqa: SLF001  (the same class)
         inner: trace.Span

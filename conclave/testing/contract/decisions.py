@@ -94,10 +94,10 @@ class _Call(NamedTuple):
     def path(self) -> str:
         return PLACEHOLDER.sub(lambda found: self.names[found[1]], self.route.pattern)
 
-    def with_name(self, placeholder: str, name: str) -> "_Call":
+    def with_name(self, placeholder: str, name: str) -> _Call:
         return self._replace(names={**self.names, placeholder: name})
 
-    def with_field(self, name: str, value: Any) -> "_Call":
+    def with_field(self, name: str, value: Any) -> _Call:
         """Return the call with a field changed; None leaves it out."""
         return self._replace(fields={key: it for key, it in {**self.fields, name: value}.items() if it is not None})
 

@@ -1,7 +1,5 @@
 """What an author tells the contract test about an engine and its external system."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any

@@ -9,11 +9,10 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from random import Random
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias, override
 from unittest.mock import patch
 
 import msgspec
-from typing_extensions import override
 
 from conclave.core.request.outcomes import Outcome, json_text
 from conclave.core.request.pipeline import Pipeline
@@ -197,7 +196,7 @@ def _note_write(directory: Directory, path: str, record: bytes) -> None:
     if observed := _observed.get():
         try:
             value = msgspec.msgpack.decode(record)
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             value = record
         observed[1].update(_single_values((directory.id, path), value))
 

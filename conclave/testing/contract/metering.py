@@ -7,10 +7,8 @@ import socket
 from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from contextlib import ExitStack, contextmanager
 from itertools import chain
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias, override
 from unittest.mock import patch
-
-from typing_extensions import override
 
 from conclave.core.request.outcomes import Outcome
 from conclave.core.state.view import StateView

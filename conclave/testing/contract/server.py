@@ -5,10 +5,8 @@ import ssl
 import threading
 import time
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, override
 from urllib.parse import urlsplit
-
-from typing_extensions import override
 
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.connectors import deadlines

@@ -62,7 +62,7 @@ class Channel(asyncio.Protocol):
         self._waiting[self._number] = replied
         self._send(self._number, message)
 
-    def call(self, message: Message) -> "asyncio.Future[Reply]":
+    def call(self, message: Message) -> asyncio.Future[Reply]:
         """Send a request, and return its future reply."""
         future: asyncio.Future[Reply] = self._loop.create_future()
         self.request(message, lambda reply: None if future.done() else future.set_result(reply))

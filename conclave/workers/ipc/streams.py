@@ -50,7 +50,7 @@ async def _next_piece(pieces: AsyncIterator[bytes]) -> bytes | None:
     return await anext(pieces, None)
 
 
-def _reply_of(task: "asyncio.Task[bytes | None]", number: int) -> Reply:
+def _reply_of(task: asyncio.Task[bytes | None], number: int) -> Reply:
     if task.cancelled():
         return GONE
     error = task.exception()

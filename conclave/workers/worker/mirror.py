@@ -76,7 +76,7 @@ class Mirror:
             if is_opening:
                 self._open(status)
             self._apply(status.end)
-        except (StorageError, OSError):
+        except StorageError, OSError:
             if is_opening:  # otherwise LMDB may have the missed entries already
                 self._failed_at = (status.epoch, status.durable_index)
             self.close()

@@ -167,7 +167,7 @@ class Worker:
         try:
             while self._local.generation < generation:
                 self._use(*config_sync.receive(self._config_sync))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             os._exit(1)  # no request may be served under outdated rules
 
     def _use(self, generation: int, given: config_sync.WorkerConfig) -> None:

@@ -4,10 +4,9 @@ import asyncio
 import time
 from collections.abc import Coroutine, Iterable
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, override
 
 import msgspec
-from typing_extensions import override
 
 from conclave.core.audit.broker import count_batch
 from conclave.core.request import outcomes

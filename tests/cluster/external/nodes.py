@@ -3,9 +3,7 @@
 import asyncio
 import itertools
 from collections.abc import Callable, Coroutine
-from typing import Any
-
-from typing_extensions import override
+from typing import Any, override
 
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.external import records

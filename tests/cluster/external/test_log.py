@@ -1,7 +1,8 @@
 """Reading a long log from a store."""
 
+from typing import override
+
 import pytest
-from typing_extensions import override
 
 from conclave.cluster.external.log import RANGE_ENTRIES_MAX, StoredLog
 from conclave.cluster.external.records import Batch, Term, batch_key, encode, number_in

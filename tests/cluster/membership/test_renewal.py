@@ -42,7 +42,7 @@ def identity_of(raft_id: int, node_id: str) -> Identity:
 class Party:
     """One side of a renewal."""
 
-    def __init__(self, raft_id: int, node_id: str, authority_key: bytes | None, leader: "Party | None" = None) -> None:
+    def __init__(self, raft_id: int, node_id: str, authority_key: bytes | None, leader: Party | None = None) -> None:
         self.identity = identity_of(raft_id, node_id)
         self.authority_key = authority_key
         self.leader = leader

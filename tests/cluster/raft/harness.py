@@ -47,7 +47,7 @@ class FirstChoice:
 class Member:
     """One core with its disk and its state machine (the list of applied entries)."""
 
-    def __init__(self, cluster: "Cluster", config: RaftConfig, storage: MemoryStorage) -> None:
+    def __init__(self, cluster: Cluster, config: RaftConfig, storage: MemoryStorage) -> None:
         self._cluster = cluster
         self._config = config
         self.storage = storage

@@ -35,7 +35,7 @@ class Pair:
         self.leader = leader
         self.standby = standby
 
-    def start(self, fields: Any = None) -> "asyncio.Future[Outcome]":
+    def start(self, fields: Any = None) -> asyncio.Future[Outcome]:
         """Send a write to the standby."""
         body = {"data": {"v": 1}} if fields is None else fields
         return self.standby.start(request_for(Operation.UPDATE, "secret/data/a", body, token=self.leader.root))

@@ -151,7 +151,7 @@ class World:
         for each in (self.leader, self.standby):
             each.clock.advance(seconds)
 
-    async def settle(self, futures: list["asyncio.Future[Outcome]"]) -> list[Outcome]:
+    async def settle(self, futures: list[asyncio.Future[Outcome]]) -> list[Outcome]:
         """End all faults, and wait until everybody has a response."""
         self.mend_connections()
         self.leader.replica.holds = False

@@ -31,7 +31,7 @@ NAME = b"n" * 16
 class AtOnce(Executor):
     """Does arithmetic without a thread, so that each run takes the same turns of the loop."""
 
-    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> "Future[Any]":
+    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
         future: Future[Any] = Future()
         future.set_result(fn(*args, **kwargs))
         return future

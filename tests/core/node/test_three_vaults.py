@@ -76,7 +76,7 @@ class Member:
         await self.vault.stop()
         await self.store.stop()
 
-    def reborn(self) -> "Member":
+    def reborn(self) -> Member:
         return Member(self.number, self.network, self.log, self.state)
 
     async def ask(self, operation: Operation, path: str, fields: Any = None, **more: Any) -> Outcome:
@@ -108,7 +108,7 @@ class Trio:
     async def write(self, member: Member, path: str, fields: Any = None) -> Outcome:
         return await member.ask(Operation.UPDATE, path, fields, token=self.root)
 
-    def through(self, member: Member) -> "Through":
+    def through(self, member: Member) -> Through:
         """Return this cluster as one member serves it."""
         return Through(self, member)
 

@@ -72,7 +72,7 @@ async def slow_vault() -> AsyncIterator[FakeVault]:
         yield fake
 
 
-def writing(fake: FakeVault, path: str, fields: Any = None, token: str = "", **more: Any) -> "asyncio.Future[Outcome]":
+def writing(fake: FakeVault, path: str, fields: Any = None, token: str = "", **more: Any) -> asyncio.Future[Outcome]:
     """Begin a write; with the root token unless another is given."""
     return fake.start(request_for(Operation.UPDATE, path, fields, token=token or fake.root, **more))
 
@@ -83,7 +83,7 @@ async def new_token(fake: FakeVault, by: str = "", **fields: Any) -> str:
     return auth_of(made).client_token
 
 
-def outcome_now(future: "asyncio.Future[Outcome]") -> Any:
+def outcome_now(future: asyncio.Future[Outcome]) -> Any:
     """Return what has been answered before anything could wait."""
     assert future.done(), "it should have been answered at once"
     return future.result()

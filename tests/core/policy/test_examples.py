@@ -48,7 +48,7 @@ def outcome(vault, policies, operation, path):
         return "needs approval" if send(path, fields).wrap_info else "permitted"
     except PermissionDenied:
         return "denied"
-    except (NotFound, InvalidRequest):
+    except NotFound, InvalidRequest:
         return "permitted"
 
 

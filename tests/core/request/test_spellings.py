@@ -45,7 +45,7 @@ def outcome(client, method, path, fields=None):
         response = getattr(client, method)(path, fields)
     except PermissionDenied:
         return "denied"
-    except (NotFound, InvalidRequest):
+    except NotFound, InvalidRequest:
         return "allowed"
     return "held" if response.wrap_info else "allowed"
 

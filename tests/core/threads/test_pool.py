@@ -28,7 +28,7 @@ async def test_a_burst_of_guesses_is_limited_and_blocks_nobody_else(monkeypatch:
             await fake.write(f"{namespace}sys/auth/userpass", {"type": "userpass"})
             await fake.write(f"{namespace}auth/userpass/users/alice", ALICE)
 
-        def login(path: str, password: str, **more: Any) -> "asyncio.Future[Any]":
+        def login(path: str, password: str, **more: Any) -> asyncio.Future[Any]:
             return asyncio.ensure_future(fake.write(path, {"password": password}, token="", **more))
 
         try:

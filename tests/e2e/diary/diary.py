@@ -37,8 +37,8 @@ class Secret:
     versions: list[Version] = field(default_factory=list)
     last_data: dict[str, str] = field(default_factory=dict)  # It outlasts a deletion, because it is still in use.
     was_deleted: bool = False
-    origin: "Secret | None" = None  # before `kv move`
-    moved_to: list["Secret"] = field(default_factory=list)
+    origin: Secret | None = None  # before `kv move`
+    moved_to: list[Secret] = field(default_factory=list)
 
     def __str__(self):
         return f"{self.mount.path}/{self.name}"
@@ -84,7 +84,7 @@ class Person:
 
     logins: list[str]  # as MOUNT/NAME
     entity_id: str = ""
-    twin: "Person | None" = None
+    twin: Person | None = None
     tokens: list[str] = field(default_factory=list)
     rights: dict[tuple[Mount, str], set[str]] = field(default_factory=dict)  # by folder
     seen: dict[Secret, set[str]] = field(default_factory=dict)

@@ -46,7 +46,7 @@ class Plugin:
         self._run = contextlib.ExitStack()
 
     @contextlib.contextmanager
-    def started(self) -> Iterator["Plugin"]:
+    def started(self) -> Iterator[Plugin]:
         with self._run:
             self.restart()
             yield self

@@ -41,7 +41,7 @@ class Traffic:
         self._ended = threading.Event()
 
     @contextlib.contextmanager
-    def running(self) -> Iterator["Traffic"]:
+    def running(self) -> Iterator[Traffic]:
         threads = [threading.Thread(target=self._repeat, args=[client]) for client in self._clients]
         for thread in threads:
             thread.start()

@@ -5,8 +5,7 @@ import signal
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from types import SimpleNamespace
-
-from typing_extensions import override
+from typing import override
 
 from tests.e2e.kubernetes.control_plane import running
 from tests.e2e.kubernetes.vaults import Vault

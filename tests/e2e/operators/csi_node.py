@@ -78,7 +78,7 @@ class Node:
         self._sidecar = contextlib.ExitStack()
 
     @contextlib.contextmanager
-    def running(self) -> Iterator["Node"]:
+    def running(self) -> Iterator[Node]:
         self.update_volumes()
         provider, *sidecars = self._spec["containers"]
         health = f"--health-addr=127.0.0.1:{free_ports(1)[0]}"

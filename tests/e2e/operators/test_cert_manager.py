@@ -4,13 +4,13 @@ import base64
 import datetime as dt
 import json
 import os
+from typing import override
 
 import dns.message
 import dns.opcode
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
-from typing_extensions import override
 
 from tests.e2e.acme import recording
 from tests.e2e.acme.client import names_of

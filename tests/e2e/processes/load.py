@@ -119,7 +119,7 @@ class Connection:
         except TimeoutError:
             await self.close()
             raise Unanswered(f"no response within {RESPONSE_SECONDS_MAX:.0f} s") from None
-        except (Unanswered, asyncio.CancelledError):
+        except Unanswered, asyncio.CancelledError:
             await self.close()
             raise
 

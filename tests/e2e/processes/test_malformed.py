@@ -68,7 +68,7 @@ def exchange(port: int, sent: bytes) -> bytes:
             client.shutdown(socket.SHUT_WR)
             while piece := client.recv(65536):
                 received += piece
-        except (ConnectionError, BrokenPipeError):
+        except ConnectionError, BrokenPipeError:
             pass  # rejected while it was still being sent
     return received
 

@@ -25,7 +25,7 @@ def exchange(cluster: Cluster, node: Node, method: str, body: bytes | None = Non
         connection.request(method, PATH, body, {"X-Vault-Token": cluster.token})
         response = connection.getresponse()
         return response.status, response.read()
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return 0, b""
     finally:
         connection.close()

@@ -102,7 +102,7 @@ def test_shares_are_encrypted_for_their_holders(box):
     messages = box.setup(*FOUND, "-pgp-keys=a,b")["unseal_keys_b64"]
 
     box.machine.stop()
-    shares = "\n".join(map(Holder.decrypt, holders.values(), messages))
+    shares = "\n".join(map(Holder.decrypt, holders.values(), messages, strict=False))
     assert not box.setup("-shares-file=-", stdin=shares)["sealed"]
 
 

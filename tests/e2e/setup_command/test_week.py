@@ -73,7 +73,9 @@ def on_tuesday_the_teams_get_their_folders(company):
     alice.follow(recipe(IDENTITY, "policy write staff", names))
     alice.run("conclave kv put secret/shop/db password=first; conclave kv put secret/bank/db password=of-the-bank")
     alice.run("conclave kv put secret/payments/api key=first")
-    company.carol, company.dave, company.erin = map(company.laptop_of, teams, [f"of-{name}" for name in teams])
+    company.carol, company.dave, company.erin = map(
+        company.laptop_of, teams, [f"of-{name}" for name in teams], strict=False
+    )
     for person in (company.carol, company.dave, company.erin):
         person.run(f"conclave kv put secret/users/{person.name}/notes text=private")
     company.child_token = company.dave.run("conclave token create -field=token")
@@ -112,7 +114,9 @@ def on_wednesday_a_new_team_gets_its_folder_by_a_grant(company):
     alice.follow(recipe(GRANTS, "-create payments"))
 
     groups = {"dave": "team-payments", "frank": "team-payments", "grace": "team-sales"}
-    company.dave_by_sso, company.frank, company.grace = map(company.user_of_the_provider, groups, groups.values())
+    company.dave_by_sso, company.frank, company.grace = map(
+        company.user_of_the_provider, groups, groups.values(), strict=False
+    )
     assert company.can_read(dave.token, "payments/api")
     assert company.readable_by(company.dave_by_sso.token) == {"payments/api"}
     assert company.readable_by(company.frank.token) == {"payments/api"}

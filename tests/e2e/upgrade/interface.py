@@ -107,7 +107,7 @@ def signature(name: str) -> dict[str, Any] | None:
         found = pkgutil.resolve_name(name)
     try:
         parameters = [each for each in inspect.signature(found).parameters.values() if each.name not in {"self", "_"}]
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
     return {
         "is_async": inspect.iscoroutinefunction(found),

@@ -55,7 +55,7 @@ def broken_call(before: dict[str, Any], now: dict[str, Any] | None, code: str) -
 def broken_name(name: str, before: dict[str, Any] | None, code: str) -> str:
     try:
         now = interface.signature(name)
-    except (AttributeError, ImportError):
+    except AttributeError, ImportError:
         return "is missing"
     return broken_call(before, now, code) if before else ""
 

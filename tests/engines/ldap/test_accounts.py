@@ -335,7 +335,7 @@ def test_overlapping_rotations_are_queued(world):
 
     async def overlap():
         return await asyncio.gather(
-            *map(world.vault.fake.write, ["ldap/rotate-root", "ldap/rotate-role/web"] * 4, [{}] * 8)
+            *map(world.vault.fake.write, ["ldap/rotate-root", "ldap/rotate-role/web"] * 4, [{}] * 8, strict=False)
         )
 
     assert all(map(is_done, world.vault.run(overlap())))

@@ -222,7 +222,7 @@ def _admits_one(wide: str, narrow: str) -> bool:
     if not (inner and other_inner and kind == other_kind):
         return wide == narrow
     items, other_items = _split(inner[:-1], ", "), _split(other_inner[:-1], ", ")
-    return len(items) == len(other_items) and all(map(_admits, items, other_items))
+    return len(items) == len(other_items) and all(map(_admits, items, other_items, strict=False))
 
 
 def _split(text: str, separator: str) -> list[str]:

@@ -6,9 +6,7 @@ from enum import Enum
 from functools import partial
 from pathlib import PurePath
 from random import Random
-from typing import Final, TypeVar
-
-from typing_extensions import override
+from typing import Final, TypeVar, override
 
 from conclave.storage.archive.objects import STEP_SECONDS_MAX, ObjectStore, Stamp
 from conclave.storage.archive.segment import Segment
@@ -68,7 +66,7 @@ class Bucket(ObjectStore):
     def _latency(self) -> float:
         return self._random.uniform(0.001, LATENCY_SECONDS_MAX)
 
-    def copy(self) -> "Bucket":
+    def copy(self) -> Bucket:
         """Return the objects of this moment, for a checker. Requests to them take no time."""
         copy = _InstantBucket(self._loop, self._random, self._link, self._on_segment)
         copy.objects, copy._stamps = dict(self.objects), dict(self._stamps)
@@ -111,7 +109,7 @@ class Bucket(ObjectStore):
         await self.read(name)
 
     @override
-    async def stream(self, name: str) -> AsyncGenerator[bytes, None]:
+    async def stream(self, name: str) -> AsyncGenerator[bytes]:
         if (content := await self.read(name)) is None:
             raise ObjectStoreError(f"{self.url(name)} does not exist")
         yield content
@@ -121,7 +119,7 @@ class Bucket(ObjectStore):
         return await self._call(lambda: {it: len(self.objects[it]) for it in self._names(directory, after, before)})
 
     @override
-    async def pages(self, directory: str = "", *, after: str = "") -> AsyncGenerator[dict[str, Stamp], None]:
+    async def pages(self, directory: str = "", *, after: str = "") -> AsyncGenerator[dict[str, Stamp]]:
         yield await self._call(lambda: {name: self._stamps[name] for name in self._names(directory, after)})
 
     @override

@@ -25,7 +25,7 @@ class Machine(VaultServer):
         damage: a storage key and its wrong value, which is None for a missing record.
     """
 
-    cluster: "Cluster"
+    cluster: Cluster
     external: ExternalSystem
     check_seconds = 0.0
     was_frozen = False
@@ -42,7 +42,7 @@ class Machine(VaultServer):
         super()._assemble()
         checker, usual_round = self.vault.scrubber, self.vault.scrubber._round
 
-        def long_round() -> Generator[float, None, None]:
+        def long_round() -> Generator[float]:
             """Begin like the round of a large state. Without that, unsealing includes the whole check."""
             if self.check_seconds and not checker.rounds:
                 yield from [scrubber.STEP_SECONDS] * scrubber.AT_ONCE_STEPS

@@ -41,7 +41,7 @@ async def set_up(world: ClusterWorld) -> None:
     world.counted_token = auth_of(await world.insist(east, "auth/token/create", {"num_uses": 10**6})).client_token
     await make_primary(world, east, ARCHIVE)
     await pair(world, "enable", west_token)
-    await asyncio.gather(*map(world.grow, world.clusters, world.sizes))
+    await asyncio.gather(*map(world.grow, world.clusters, world.sizes, strict=False))
 
 
 async def mount_engines(world: Regions, cluster: Cluster) -> None:

@@ -36,7 +36,7 @@ class Ownership:
         stored: every segment that the bucket has ever had, by its checksum.
     """
 
-    def __init__(self, world: "DisasterWorld") -> None:
+    def __init__(self, world: DisasterWorld) -> None:
         self.generations: list[Generation] = []
         self.stored: dict[bytes, Stored] = {}
         self._world = world

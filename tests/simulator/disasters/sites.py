@@ -28,11 +28,11 @@ class Generation:
     """
 
     name: str
-    older: set["Generation"] = field(default_factory=set)
+    older: set[Generation] = field(default_factory=set)
     secrets: dict[str, float] = field(default_factory=dict)
 
     @property
-    def lineage(self) -> set["Generation"]:
+    def lineage(self) -> set[Generation]:
         return {self, *self.older}
 
     def secrets_until(self, seconds: float) -> dict[str, float]:

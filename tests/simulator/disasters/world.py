@@ -40,7 +40,7 @@ class DisasterWorld(Regions):
     def __init__(self, seed: int, trace: Callable[[str], None] | None = None) -> None:
         super().__init__(seed, trace)
         self.faults = Faults()
-        self.clusters = list(map(Site, ("east", "west", "north"), self.draw(SIZES)))
+        self.clusters = list(map(Site, ("east", "west", "north"), self.draw(SIZES), strict=False))
         self.bucket = Bucket(self.loop, Random(self.random.random()), lambda: self.calling_site.link, self._stored)
         self.ownership = Ownership(self)
         self.interruptions = self.loss_seconds = 0.0

@@ -58,7 +58,7 @@ class Process:
         offset_seconds: what its clock shows at the world's beginning.
     """
 
-    def __init__(self, loop: "VirtualLoop", rate: float = 1.0, offset_seconds: float = 0.0) -> None:
+    def __init__(self, loop: VirtualLoop, rate: float = 1.0, offset_seconds: float = 0.0) -> None:
         self.is_frozen = False
         self.is_dead = False
         self.held: list[Callable[[], None]] = []

@@ -101,7 +101,7 @@ class Network:
 class _Way:
     """One direction of a connection: frames arrive in their order, or never."""
 
-    def __init__(self, connection: "_Connection", source: "SimulatedTransport", to: "SimulatedTransport") -> None:
+    def __init__(self, connection: _Connection, source: SimulatedTransport, to: SimulatedTransport) -> None:
         self._connection = connection
         self._source = source
         self._to = to
@@ -148,7 +148,7 @@ class _Way:
 class _Connection:
     """One connection, dialed by one side; it is open for a side once that has heard of it."""
 
-    def __init__(self, dialer: "SimulatedTransport", acceptor: "SimulatedTransport", channel: Channel) -> None:
+    def __init__(self, dialer: SimulatedTransport, acceptor: SimulatedTransport, channel: Channel) -> None:
         self.dialer = dialer
         self.acceptor = acceptor
         self.channel = channel
@@ -222,13 +222,13 @@ class _Connection:
         """Send a reply."""
         return self._send(self.back, self.acceptor, self.dialer, frame)
 
-    def _send(self, way: _Way, source: "SimulatedTransport", to: "SimulatedTransport", frame: Frame) -> bool:
+    def _send(self, way: _Way, source: SimulatedTransport, to: SimulatedTransport, frame: Frame) -> bool:
         if self.is_closed or source.process.is_dead:
             return False
         data = encode(frame)
         return source.emit(frame, lambda: way.send(lambda: self._deliver(data, source, to)))
 
-    def _deliver(self, data: bytes, source: "SimulatedTransport", to: "SimulatedTransport") -> None:
+    def _deliver(self, data: bytes, source: SimulatedTransport, to: SimulatedTransport) -> None:
         if self.is_closed or to.receiver is None:
             return
         decoder = Decoder(BULK_BYTES_MAX)
@@ -322,11 +322,11 @@ class SimulatedTransport:
         """See `Transport`."""
         return self._drains > 0
 
-    def trusts(self, other: "SimulatedTransport") -> bool:
+    def trusts(self, other: SimulatedTransport) -> bool:
         """Tell whether a peer's certificate leads to a trusted authority, whatever the date."""
         return self.authority_pem == other.authority_pem or _leads_to(other.certificate_pem, self.authority_pem)
 
-    def _shakes_hands(self, acceptor: "SimulatedTransport", peer: int, address: PeerAddress) -> bool:
+    def _shakes_hands(self, acceptor: SimulatedTransport, peer: int, address: PeerAddress) -> bool:
         if (acceptor.local.raft_id, acceptor.local.incarnation) != (peer, address.incarnation) or not self.trusts(
             acceptor
         ):
@@ -397,7 +397,7 @@ class SimulatedTransport:
                 async with asyncio.timeout(pause * network.random.random()):
                     await awake.wait()
 
-    async def _reach(self, where: str) -> "SimulatedTransport | None":
+    async def _reach(self, where: str) -> SimulatedTransport | None:
         """Wait until somebody answers at an address; return None if the machine is there, but no process listens."""
         network = self.network
         to = network.names[where]

@@ -16,7 +16,7 @@ class VirtualThreads(Executor):
     def __init__(self, _count: int = 1, _name: str = "") -> None:
         self._waiting: deque[tuple[Future[Any], Callable[[], Any]]] = deque()
 
-    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> "Future[Any]":
+    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
         """See `Executor`."""
         future: Future[Any] = Future()
         self._waiting.append((future, partial(fn, *args, **kwargs)))

@@ -46,7 +46,7 @@ DEPOSE_SHARE: Final = 0.01
 class StandbyServer(VaultServer):
     """One machine whose world hears what becomes of batches."""
 
-    world: "StandbyWorld"
+    world: StandbyWorld
 
     def _build(self) -> None:
         super()._build()

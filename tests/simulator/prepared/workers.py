@@ -46,7 +46,7 @@ DEATH_CHANCE: Final = 0.01
 """Each for one frame."""
 LATE_SECONDS_MAX: Final = 0.5
 
-_machine: ContextVar["WorkerServer"] = ContextVar("machine")
+_machine: ContextVar[WorkerServer] = ContextVar("machine")
 _TIME: Final = SimpleNamespace(
     monotonic=lambda: asyncio.get_running_loop().time(),
     time_ns=lambda: int(_machine.get().runtime.utc_now().timestamp() * 1e9),
@@ -57,7 +57,7 @@ _TIME: Final = SimpleNamespace(
 class Wire:
     """One direction of a worker's channel. Frames arrive in order, also after the death of their sender."""
 
-    def __init__(self, worker: "Worker", process: Process, receiver: Channel) -> None:
+    def __init__(self, worker: Worker, process: Process, receiver: Channel) -> None:
         self._worker = worker
         self._process = process
         self._receiver = receiver
@@ -89,7 +89,7 @@ class Wire:
 class Worker:
     """One life of a worker, with its host in the main process."""
 
-    def __init__(self, server: "WorkerServer") -> None:
+    def __init__(self, server: WorkerServer) -> None:
         self.world, self._server, self._main = server.world, server, server.process
         self._process = Process(self.world.loop)
         self._process.context.run(_machine.set, server)

@@ -11,7 +11,7 @@ class Promises(Struct):
     numbers: dict[str, int] = {}
     tokens: list[tuple[str, str]] = []
 
-    def copy(self) -> "Promises":
+    def copy(self) -> Promises:
         return Promises(dict(self.numbers), list(self.tokens))
 
 

@@ -1,10 +1,9 @@
 """A machine with key shares or an automatic seal, on Raft or on an external store."""
 
 from collections.abc import Callable
-from typing import Final, cast
+from typing import Final, cast, override
 
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.cluster.external.node import ExternalNode, StoreSettings
 from conclave.cluster.external.timing import StoreTiming

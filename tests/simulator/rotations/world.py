@@ -4,9 +4,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Callable
 from random import Random
-from typing import Any, Final
-
-from typing_extensions import override
+from typing import Any, Final, override
 
 from conclave.cluster.node.dispatch import LEFT_BEHIND_TEXT
 from conclave.cluster.replica import NodeState

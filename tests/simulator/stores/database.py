@@ -9,9 +9,7 @@ A store with a history is like etcd instead: reads show only what the standby ha
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Final
-
-from typing_extensions import override
+from typing import Any, Final, override
 
 from conclave.cluster.external import records
 from conclave.cluster.external.records import HEAD_KEY, Head

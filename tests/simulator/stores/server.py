@@ -1,9 +1,8 @@
 """One machine without a disk: each process starts with an empty state, and loads it from the store."""
 
-from typing import Final
+from typing import Final, override
 
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.cluster.external.node import ExternalNode, StoreSettings
 from conclave.cluster.external.timing import StoreTiming
@@ -28,7 +27,7 @@ class StoreCheckers(Checkers):
     """
 
     database: Database
-    servers: list["StoreServer"]
+    servers: list[StoreServer]
     acknowledged_index = 0
 
     @override

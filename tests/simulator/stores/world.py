@@ -4,10 +4,9 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 from random import Random
-from typing import cast
+from typing import cast, override
 
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.external.records import DATA_KEYS, NUMBER_MAX

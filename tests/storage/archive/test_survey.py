@@ -33,7 +33,7 @@ def seconds_of(survey):
 def can_fetch(history, seconds):
     try:
         return bool(history.fetch(START + seconds * SECOND))
-    except (Corrupt, NotArchived):
+    except Corrupt, NotArchived:
         return False
 
 

@@ -207,7 +207,10 @@ async def test_concurrent_listings_share_the_work_and_take_one_step_at_a_time(de
 
     assert waiting.result() == 30 * [names(node.committed, "a/")]
     assert len(decrypted) == 40
-    assert max(map(int.__sub__, counts[1:], counts)) <= sorted_names.READ_AT_ONCE + sorted_names.SCANNED_AT_ONCE
+    assert (
+        max(map(int.__sub__, counts[1:], counts, strict=False))
+        <= sorted_names.READ_AT_ONCE + sorted_names.SCANNED_AT_ONCE
+    )
 
 
 @on_loop

@@ -40,7 +40,7 @@ class DictView:
     def has_records(self, prefix: bytes) -> bool:
         return any(key.startswith(prefix) for key in self.records)
 
-    def committed(self) -> "DictView":
+    def committed(self) -> DictView:
         return self
 
     def followers(self) -> None:

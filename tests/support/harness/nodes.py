@@ -63,7 +63,7 @@ class Node:
     """Issues the listener's certificate; by default plain HTTP."""
     workers: int | str | None = None
     """A number, or `DEFAULT_WORKERS`. By default one, which starts sooner, unless a variable or `more_config` sets them."""
-    retry_join: Sequence["Node"] = ()
+    retry_join: Sequence[Node] = ()
     host: str = "127.0.0.1"
     known_address: str = ""
     """The cluster address that it advertises, such as that of a relay."""

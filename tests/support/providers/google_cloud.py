@@ -265,7 +265,7 @@ class GoogleCloud:
         try:
             public = x509.load_pem_x509_certificate(key["pem"].encode() if key else b"").public_key()
             jwt.PyJWS().decode(form["assertion"], jwt.Key.load(public, "RS256"))
-        except (ValueError, jwt.PyJWTError):
+        except ValueError, jwt.PyJWTError:
             failure = Failure(400, "")
             failure.response = 400, {"error": "invalid_grant", "error_description": "Invalid JWT Signature."}
             raise failure from None

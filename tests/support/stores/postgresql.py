@@ -66,7 +66,7 @@ class PostgresStore(PostgresServer):
         self.crash()
         super().remove()
 
-    def follow(self, primary: "PostgresStore", port: int = 0) -> None:
+    def follow(self, primary: PostgresStore, port: int = 0) -> None:
         """Drop the data, and become a standby of another server; `port` is that of a proxy in front of it."""
         self.crash()
         shutil.rmtree(self.directory / "data", ignore_errors=True)

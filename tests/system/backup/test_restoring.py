@@ -34,7 +34,7 @@ async def saved(cluster: Trio, through: Member) -> bytes:
     return content
 
 
-def restoring(cluster: Trio, through: Member, content: bytes, path: str = PATH) -> "asyncio.Future[Outcome]":
+def restoring(cluster: Trio, through: Member, content: bytes, path: str = PATH) -> asyncio.Future[Outcome]:
     request = request_for(Operation.UPDATE, path, token=cluster.root)
     request.upload = pieces_of(content)
     future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()

@@ -28,7 +28,7 @@ def shares_of(fake: FakeVault) -> list[str]:
     return fake.made.shares_hex[: len(fake.made.shares) // 2 + 1]
 
 
-def started(fake: FakeVault, path: str, fields: Any) -> "asyncio.Future[Outcome]":
+def started(fake: FakeVault, path: str, fields: Any) -> asyncio.Future[Outcome]:
     return fake.start(request_for(Operation.UPDATE, path, fields, token=fake.root))
 
 

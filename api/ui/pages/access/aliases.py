@@ -25,7 +25,7 @@ class AliasForm(Form):
         self.methods, self.accessors = methods, accessors
 
     @classmethod
-    async def fetch(cls, ctx: PageContext) -> "AliasForm":
+    async def fetch(cls, ctx: PageContext) -> AliasForm:
         """Return the form, with the auth methods that the token sees."""
         can_list = (await ctx.api.permissions(["sys/auth"])).allows("sys/auth", "read")
         table = await ctx.api.try_read("sys/auth") if can_list else None

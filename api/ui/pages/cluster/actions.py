@@ -2,11 +2,11 @@
 
 import datetime as dt
 import re
+from typing import override
 
 from starlette.requests import Request as HttpRequest
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
-from typing_extensions import override
 
 from conclave.api.downloads import send_download
 from conclave.api.ui.addresses import UNSEAL_PATH

@@ -80,7 +80,7 @@ async def live_part(ctx: PageContext) -> Response:
         if ctx.is_sealed or needs_session or was_demoted:
             return ctx.redirect(whole_page)
         status = await with_details(api, status, rights)
-    except (PermissionDenied, Sealed):
+    except PermissionDenied, Sealed:
         return ctx.redirect(whole_page)
     return rendering.Page("cluster/live.html", {"ctx": ctx, **_values(ctx, status, rights)})
 

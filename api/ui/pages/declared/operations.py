@@ -29,7 +29,7 @@ class Result(NamedTuple):
     warnings: list[str]
 
     @classmethod
-    def of(cls, reply: Reply) -> "Result":
+    def of(cls, reply: Reply) -> Result:
         lease = {"lease_id": reply.lease_id, "lease_duration": reply.lease_duration, "renewable": reply.renewable}
         parts = (reply.data, reply.auth, reply.wrap_info, lease if reply.lease_id else None, _raw(reply.raw))
         return cls([row for part in parts for row in rows_of(part or {})], reply.warnings)

@@ -114,7 +114,7 @@ class Place:
         """Return a record; it is empty if there is none. Some engines report that as an invalid request."""
         try:
             return await self.read(endpoint, path)
-        except (InvalidRequest, NotFound):
+        except InvalidRequest, NotFound:
             if self._is_only_in_root(path, Operation.READ):
                 raise
             return {}

@@ -28,7 +28,7 @@ class Summary(NamedTuple):
     is_ca: bool
 
     @classmethod
-    def of_listed(cls, serial: str, details: dict[str, Any]) -> "Summary":
+    def of_listed(cls, serial: str, details: dict[str, Any]) -> Summary:
         """Return the summary of an entry in `LIST certs?order=expiry`."""
         hosts = details["dns_names"] or []
         start, end = (dt.datetime.fromisoformat(details[name]).timestamp() for name in ("not_before", "not_after"))
@@ -116,7 +116,7 @@ def describe_ssh(line: str) -> SshDescription:
     kind += "_sk" * type_name.startswith("sk-")
     try:
         certificate = load_ssh_public_identity(line.strip().encode())
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         return SshDescription(kind)
     assert isinstance(certificate, SSHCertificate), "the engine signs certificates"
     principals = tuple(each.decode() for each in certificate.valid_principals)

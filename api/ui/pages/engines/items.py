@@ -127,7 +127,7 @@ async def item_for(
     rights.require(f"{directory}/{name}", *capabilities)
     try:
         record = await _record(ctx, rights, f"{collection.directory}/{name}")
-    except (NotFound, InvalidRequest):  # the API has both for a missing record
+    except NotFound, InvalidRequest:  # the API has both for a missing record
         raise NotFound(f'there is no {collection.noun} "{name}" in {ctx.mount.path}') from None
     if use is None and not record:
         raise Denied("read", ctx.path, ctx.namespace)
@@ -181,7 +181,7 @@ def _named(collection: Collection, paths: Iterable[str], after: str, limit: int)
 async def _item(ctx: PageContext, rights: Rights, collection: Collection, name: str, info: dict[str, Any]) -> Item:
     try:
         record = await _record(ctx, rights, f"{collection.directory}/{name}")
-    except (NotFound, InvalidRequest):  # a policy names it, or it has just been deleted
+    except NotFound, InvalidRequest:  # a policy names it, or it has just been deleted
         return Item(name, {}, "", {})
     item = _with_links(rights, collection, name, info | record)
     return item if record else item._replace(address="")

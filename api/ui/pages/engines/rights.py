@@ -14,7 +14,7 @@ class Rights:
         self._permissions = permissions
 
     @classmethod
-    async def of(cls, ctx: PageContext, paths: Iterable[str]) -> "Rights":
+    async def of(cls, ctx: PageContext, paths: Iterable[str]) -> Rights:
         """Return the capabilities at these paths, from one call."""
         return cls(ctx, await ctx.api.permissions(_whole(ctx, path) for path in paths))
 

@@ -99,7 +99,7 @@ async def _create(api: PageApi, form: Form, values: dict[str, Any]) -> Response:
         for mount, body in enabling.items():
             await api.write(mount, body)
         await api.write(GRANT, {"group": name, "level": values["level"], "path": folder})
-    except (InvalidRequest, PermissionDenied):
+    except InvalidRequest, PermissionDenied:
         if not saved:  # The next attempt has other values, so it would not recognize the group.
             with suppress(PermissionDenied):
                 await api.ctx.api.delete(path)

@@ -51,7 +51,7 @@ class Row(Struct):
     exact: str = ""
 
     @classmethod
-    def kept(cls, origin: str, value: Any, note: str = "") -> "Row":
+    def kept(cls, origin: str, value: Any, note: str = "") -> Row:
         return cls(origin, origin, None, needs_json(value), note)
 
     @property
@@ -90,7 +90,7 @@ class Draft:
         self.rows = rows
 
     @classmethod
-    def of(cls, fingerprint_key: bytes, stored: Mapping[str, Any]) -> "Draft":
+    def of(cls, fingerprint_key: bytes, stored: Mapping[str, Any]) -> Draft:
         """Return the draft that changes nothing."""
         draft = cls(fingerprint_key, {}, [Row.kept(key, value) for key, value in stored.items()])
         draft.base = draft._fingerprints(stored)

@@ -67,7 +67,7 @@ class Editor:
         self._salt = start.salt
 
     @classmethod
-    def opened(cls, store: Store, secret: Secret | None, snapshot: Snapshot) -> "Editor":
+    def opened(cls, store: Store, secret: Secret | None, snapshot: Snapshot) -> Editor:
         """Begin an edit."""
         _check_size(snapshot.data)
         salt = new_salt(store.ctx)
@@ -77,7 +77,7 @@ class Editor:
         return cls(store, secret, start, draft)
 
     @classmethod
-    def submitted(cls, store: Store, secret: Secret | None, start: Start) -> "Editor":
+    def submitted(cls, store: Store, secret: Secret | None, start: Start) -> Editor:
         """Continue an edit; `errors` has what is not understood."""
         editor = cls(store, secret, start, Draft(fingerprint_key(store.ctx, start.salt), start.base, []))
         if start.mode == "json":

@@ -32,7 +32,7 @@ class Place(NamedTuple):
     def tree(self) -> Folder:
         return Folder(self.store.mount.path.removesuffix("/"), self.name.removesuffix("/"), self.store.is_versioned)
 
-    def like(self, other: "Place") -> "Place":
+    def like(self, other: Place) -> Place:
         """Return this as the counterpart of another place: a folder for a folder; for a secret, a folder gets its name."""
         if is_folder(self.name) == is_folder(other.name):
             return self

@@ -181,7 +181,7 @@ class Store:
                 return await self.read(self.probe.masked(), area, name)
         return Snapshot("unknown")
 
-    async def secret(self, name: str, *more_paths: str) -> "Secret":
+    async def secret(self, name: str, *more_paths: str) -> Secret:
         """Return a secret; its `permissions` also cover `more_paths`."""
         paths = [*self.paths_of(name), *self.paths_above(name), self.path("metadata", f"{name}/"), *more_paths]
         return Secret(self, name, await self.ctx.api.permissions(paths))

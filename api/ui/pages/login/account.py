@@ -127,6 +127,6 @@ async def _methods(api: ApiClient) -> dict[str, str] | None:
     """Return the names of the TOTP methods by id; None if the token may not list them."""
     try:
         listing = await api.listing(_METHODS)
-    except (NotFound, PermissionDenied):
+    except NotFound, PermissionDenied:
         return None
     return {each: listing.info[each]["name"] or listing.info[each]["issuer"] for each in listing.names}

@@ -35,7 +35,7 @@ async def findings_of(api: ApiClient, text: str) -> list[Finding] | None:
         found = (await api.write("sys/policies/check", {"policy": text})).data
     except (InvalidRequest, TooLarge) as error:
         return [Finding("error", 0, filters.message(error))]
-    except (NotFound, PermissionDenied):
+    except NotFound, PermissionDenied:
         return None
     errors = [_error(lines_of(text), each["line"], each["message"]) for each in found["errors"]]
     return errors + [Finding("warning", each["line"], each["message"]) for each in found["warnings"]]

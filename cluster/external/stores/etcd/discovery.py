@@ -27,11 +27,11 @@ async def _urls(scheme: str, service: str, settings: EtcdSettings) -> list[str]:
     suffix = f"-{settings.discovery_srv_name}" if settings.discovery_srv_name else ""
     try:
         found = await dns.asyncresolver.resolve(f"{service}{suffix}._tcp.{settings.discovery_srv}", "SRV", search=True)
-    except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+    except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
         return []
-    except (dns.exception.SyntaxError, dns.exception.FormError):
+    except dns.exception.SyntaxError, dns.exception.FormError:
         raise StoreMisconfigured("discovery_srv: this is not a domain name") from None
-    except (dns.exception.DNSException, OSError):
+    except dns.exception.DNSException, OSError:
         raise StoreError("discovery_srv: the DNS query has failed") from None
     records = sorted(found, key=lambda record: record.priority)
     return [f"{scheme}://{each.target.to_text(omit_final_dot=True)}:{each.port}" for each in records if each.port]

@@ -6,10 +6,9 @@ Neither uses a watch, lease or past revision, so compaction by others does not a
 import contextlib
 import logging
 from collections.abc import Callable
-from typing import Final
+from typing import Final, override
 
 from aetcd import rpc
-from typing_extensions import override
 
 from conclave.cluster.external.stores.etcd.compactor import Compactor
 from conclave.cluster.external.stores.etcd.connection import RANGE, TXN, Connection

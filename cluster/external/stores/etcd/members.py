@@ -66,7 +66,7 @@ class Members:
             connection = await self._connect()
         try:
             return await connection.call(method, request)
-        except (MemberFailed, asyncio.CancelledError):
+        except MemberFailed, asyncio.CancelledError:
             await connection.close()
             raise
 
@@ -100,7 +100,7 @@ class Members:
             try:
                 async with asyncio.timeout(4 * HEAD_START_SECONDS if self._configured else None):
                     self._configured = await discover(self._settings)
-            except (StoreError, TimeoutError):
+            except StoreError, TimeoutError:
                 if not self._configured:  # Otherwise, the earlier records are better than none.
                     raise
         return list(dict.fromkeys([*self._configured, *self._advertised]))

@@ -1,10 +1,9 @@
 """The settings of the driver, and the keys that follow from them. Pure."""
 
 import posixpath
-from typing import Final
+from typing import Final, override
 
 from msgspec import Struct
-from typing_extensions import override
 
 PREFIX_END: Final = b"//conclave/"
 COMPACTION_SECONDS: Final = 300.0

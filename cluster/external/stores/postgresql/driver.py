@@ -1,10 +1,9 @@
 """The store's calls, and the connections that they reuse."""
 
 import asyncio
-from typing import Final
+from typing import Final, override
 
 import asyncpg
-from typing_extensions import override
 
 from conclave.cluster.external.stores.postgresql import failures, statements
 from conclave.cluster.external.stores.postgresql.hosts import Hosts, address_of

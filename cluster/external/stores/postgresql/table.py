@@ -116,7 +116,7 @@ class Table:
         try:
             with contextlib.suppress(*lost_race):
                 await connection.execute(_LIMIT_WAITS + DEFINITION.format(table=self._name))
-        except (asyncpg.InsufficientPrivilegeError, asyncpg.InvalidSchemaNameError):
+        except asyncpg.InsufficientPrivilegeError, asyncpg.InvalidSchemaNameError:
             raise StoreMisconfigured(
                 f"the table {self._name} does not exist, and the user may not create it; grant CREATE on a schema in "
                 "the user's search_path, or create the table"

@@ -3,9 +3,7 @@
 import copy
 from collections.abc import Callable
 from itertools import zip_longest
-from typing import Any, Final
-
-from typing_extensions import override
+from typing import Any, Final, override
 
 from conclave.agent.templates.functions.tables import Function, Table, of_list
 from conclave.formats.gotemplate.values import Receiver, Record, is_true, printed, type_name

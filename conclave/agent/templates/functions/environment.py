@@ -8,9 +8,7 @@ import string
 import subprocess
 import time
 import uuid
-from typing import Any, Final
-
-from typing_extensions import override
+from typing import Any, Final, override
 
 from conclave.agent.templates.functions.tables import Function, Table, bounded, of_text, of_two_strings
 from conclave.config import address_templates

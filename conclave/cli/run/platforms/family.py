@@ -47,5 +47,5 @@ def _parents_by_ps() -> dict[int, int]:
         )
         rows = map(bytes.split, table.splitlines())
         return {int(pid): int(parent) for pid, parent, state in rows if not state.startswith(b"Z")}
-    except (OSError, ValueError, subprocess.SubprocessError):
+    except OSError, ValueError, subprocess.SubprocessError:
         return {}

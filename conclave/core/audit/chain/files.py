@@ -7,11 +7,9 @@ import json
 import os
 import stat
 import zlib
-from collections.abc import Iterator
+from collections.abc import Buffer, Iterator
 from compression import zstd
-from typing import IO, Final
-
-from typing_extensions import Buffer, override
+from typing import IO, Final, override
 
 from conclave.formats.text import TextError
 

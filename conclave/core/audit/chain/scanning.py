@@ -231,7 +231,7 @@ def _time_of(text: bytes) -> str:
         return _ILLEGIBLE
     try:
         time = msgspec.json.decode(text[first.start() :], type=_Dated).time
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return _ILLEGIBLE
     return time if time.encode() == first[1] and time.endswith("Z") else _ILLEGIBLE
 
@@ -247,7 +247,7 @@ def _record_in(text: bytes) -> Any:
     start = text.find(_RECORD_START)
     try:
         record, _ = json.JSONDecoder().raw_decode(text[max(start, 0) :].decode(errors="replace"))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return record
 

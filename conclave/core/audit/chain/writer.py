@@ -5,10 +5,9 @@ the checkpoint of a running chain. Otherwise each verification of a copy would m
 """
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import Protocol, override
 
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.core.audit.chain.links import Checkpoint, Linker, link_to, node_tag
 from conclave.core.audit.devices import Chain, Device, LineTorn, Tail, WriteTimedOut, joined
@@ -84,7 +83,7 @@ class Writer(Chain):
             run = self._run = self._new_run()
         try:
             run.write(device, lines, is_verification=is_verification)
-        except (LineTorn, WriteTimedOut):
+        except LineTorn, WriteTimedOut:
             self.end_run()  # A verifier accepts a torn or uncounted line only before the start of a run.
             raise
         if not self._keeper.is_awake and not is_verification:

@@ -20,7 +20,7 @@ def logged_in(line: bytes) -> tuple[str, ...]:
         data = response if request["operation"] == "read" else request.get("data")
         if response and "created_time" in response.get("metadata", response) and "/data/" in request["path"]:
             data = data["data"]
-    except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
+    except ValueError, LookupError, TypeError, AttributeError, RecursionError:
         return ()
     found = set(fingerprints(data))
     return tuple(found) if len(found) <= FINGERPRINTS_MAX else ()

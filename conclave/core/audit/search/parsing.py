@@ -259,7 +259,7 @@ def record_of(line: bytes) -> Record | None:
     """Return the record at the end of a line, after any prefix or syslog header; None if there is none."""
     try:
         return _decode(line[line.find(b"{") :])
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         text = line.decode(errors="replace")
     for start in islice(_START.finditer(text), _STARTS_MAX):
         with suppress(ValueError, RecursionError):

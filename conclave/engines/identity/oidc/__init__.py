@@ -6,7 +6,7 @@ sign-in at the provider passes through `authorize.py`, then through the token en
 Source: Vault's pages "Identity tokens" and "OIDC provider"; OpenID Connect Core 1.0; JSON measured on a real server.
 """
 
-from typing_extensions import override
+from typing import override
 
 from conclave.engines.identity.oidc.authorize import AuthorizeOperations
 from conclave.engines.identity.oidc.clients import ClientOperations

@@ -5,10 +5,9 @@ token lives longer than that.
 """
 
 from collections.abc import Callable
-from typing import Annotated, Final
+from typing import Annotated, Final, override
 
 from msgspec import Meta, Struct, field, structs
-from typing_extensions import override
 
 from conclave.engines.identity.oidc.records import Client, Key, Role
 from conclave.engines.identity.settings import Duration, Name, Names, shown, updated

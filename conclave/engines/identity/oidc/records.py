@@ -109,7 +109,7 @@ class Named(Struct, frozen=True, array_like=True):
         ctx.storage.put(f"oidc/{self.kind}/{self.name}", self)
         return Response()
 
-    def references(self) -> "Sequence[tuple[type[Named], str]]":
+    def references(self) -> Sequence[tuple[type[Named], str]]:
         """Return the kinds and names of the records that this one needs."""
         return ()
 
@@ -117,11 +117,11 @@ class Named(Struct, frozen=True, array_like=True):
         """Return the paths of the index entries that lead to this record."""
         return {f"oidc/used/{kind.kind}/{name}/{self.kind}/{self.name}" for kind, name in self.references()}
 
-    def users(self, ctx: Context, kind: "type[Named]") -> list[str]:
+    def users(self, ctx: Context, kind: type[Named]) -> list[str]:
         """Return the names of the records of one kind that need this one."""
         return ctx.storage.list(f"oidc/used/{self.kind}/{self.name}/{kind.kind}")
 
-    def is_used_by(self, ctx: Context, kind: "type[Named]") -> bool:
+    def is_used_by(self, ctx: Context, kind: type[Named]) -> bool:
         """Whether any record of one kind needs this one."""
         return ctx.storage.exists(f"oidc/used/{self.kind}/{self.name}/{kind.kind}/")
 

@@ -54,7 +54,7 @@ class Key(Struct, frozen=True, array_like=True):
     json: bytes
 
     @classmethod
-    def of(cls, jwk: Mapping[str, Any]) -> "Key":
+    def of(cls, jwk: Mapping[str, Any]) -> Key:
         """Return the key of a JSON Web Key; `public` validates its numbers.
 
         Raises:

@@ -21,14 +21,14 @@ class Usage(Struct, frozen=True, array_like=True):
     names: int = 0
 
     @classmethod
-    def of(cls, order: Order) -> "Usage":
+    def of(cls, order: Order) -> Usage:
         """Return what an order uses."""
         return cls(0, 0 if order.serial else len(order.authorizations), len(order.authorizations))
 
-    def __add__(self, other: "Usage") -> "Usage":
+    def __add__(self, other: Usage) -> Usage:
         return Usage(self.accounts + other.accounts, self.open_names + other.open_names, self.names + other.names)
 
-    def __neg__(self) -> "Usage":
+    def __neg__(self) -> Usage:
         return Usage(-self.accounts, -self.open_names, -self.names)
 
 

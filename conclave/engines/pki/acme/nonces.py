@@ -33,7 +33,7 @@ class Nonces:
         self._latest = 0
 
     @classmethod
-    def of(cls, ctx: MountContext) -> "Nonces":
+    def of(cls, ctx: MountContext) -> Nonces:
         """Return the nonces of a mount; only on the leader."""
         return ctx.resource("acme-nonces", _Window(WINDOW), lambda window: cls(ctx.random(32), window.size))
 

@@ -65,7 +65,7 @@ class Account(Struct, array_like=True):
         """The group in which it counts, and its new orders."""
         return BOUND if self.binding_id else PROVEN if self.is_promoted else UNBOUND
 
-    def orders(self, storage: Storage) -> list["Order"]:
+    def orders(self, storage: Storage) -> list[Order]:
         """Return its latest orders."""
         return [order for each in self.recent_orders if (order := storage.get(ORDERS + each, Order))]
 

@@ -36,7 +36,7 @@ class _Subtrees(NamedTuple):
     host_parents: set[str]  # a wildcard below one of these covers one of its hosts
 
     @classmethod
-    def of(cls, bases: Iterable[x509.GeneralName] | None) -> "_Subtrees":
+    def of(cls, bases: Iterable[x509.GeneralName] | None) -> _Subtrees:
         subtrees = cls({}, set(), set())
         for base in bases or ():
             subtrees.by_kind.setdefault(_kind(base), set()).add(_key(base))

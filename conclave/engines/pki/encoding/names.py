@@ -149,7 +149,7 @@ class Names(Struct):
                 names += map(x509.IPAddress, dict.fromkeys(self.addresses))
             if self.uris:
                 names += map(x509.UniformResourceIdentifier, dict.fromkeys(self.uris))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise InvalidRequest("an alternative name is malformed, or has characters outside ASCII") from None
         return [extension(x509.SubjectAlternativeName(names), is_critical=not subject.rdns)] if names else []
 
@@ -169,7 +169,7 @@ def _only_mentions_address(name: str) -> bool:
         return False
     try:
         x509.RFC822Name(name)
-    except (ValueError, RecursionError):  # The parser of addresses recurses into parentheses.
+    except ValueError, RecursionError:  # The parser of addresses recurses into parentheses.
         return name.isascii() or " " in name  # An international address is rejected later, not dropped in silence.
     return False
 

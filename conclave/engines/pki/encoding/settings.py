@@ -55,7 +55,7 @@ class Locations(Struct):
         """Return the lists that are not empty."""
         return {name: urls for name in Locations.__struct_fields__ if (urls := getattr(self, name))}
 
-    def filled(self, cluster: Cluster, issuer_id: str) -> "Locations":
+    def filled(self, cluster: Cluster, issuer_id: str) -> Locations:
         """Return the URLs with values in place of their templates.
 
         Raises:

@@ -49,7 +49,7 @@ class Domains(Struct, frozen=True):
     globs: list[str]
 
     @classmethod
-    def of(cls, domains: Iterable[str]) -> "Domains":
+    def of(cls, domains: Iterable[str]) -> Domains:
         """Prepare the entries of `allowed_domains`; an empty one allows nothing."""
         names = frozenset(folded(domain) for domain in domains if domain)
         return cls(names, [name for name in names if "*" in name])

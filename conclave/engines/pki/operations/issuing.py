@@ -5,10 +5,9 @@ Only the leader signs with an external key.
 """
 
 from collections.abc import Callable, Coroutine, Iterable
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final, TypeAlias, override
 
 from msgspec import Meta, Struct, field, structs
-from typing_extensions import override
 
 from conclave.engines.pki.encoding import fields
 from conclave.engines.pki.encoding.algorithms import KEY_TYPES, KeyKind, PublicKey, key_kind

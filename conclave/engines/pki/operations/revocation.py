@@ -1,10 +1,9 @@
 """Revocation of certificates: by serial number, by certificate, by proof of the private key, and with their lease."""
 
 from functools import partial
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, override
 
 from msgspec import Meta, Struct
-from typing_extensions import override
 
 from conclave.engines.pki.encoding import der
 from conclave.engines.pki.encoding.fields import String

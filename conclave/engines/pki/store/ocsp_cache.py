@@ -45,7 +45,7 @@ class OcspCache:
         self._waiting: Counter[bool] = Counter()
 
     @classmethod
-    def of(cls, ctx: MountContext, reference: str) -> "OcspCache":
+    def of(cls, ctx: MountContext, reference: str) -> OcspCache:
         """Return the cache of an external key."""
         return ctx.resource(f"ocsp/{reference}", _NoSettings(), lambda _: cls())
 

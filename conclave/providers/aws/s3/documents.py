@@ -38,7 +38,7 @@ def parse(body: bytes, tag: str) -> ET.Element:
     text = _NOT_IN_XML.sub(lambda found: " " if found[0] == "\r" else "\ufffd", body.decode(errors="replace").strip())
     try:
         root = ET.fromstring(text)  # noqa: S314  (expat limits entities, and loads no files)
-    except (ET.ParseError, ValueError):
+    except ET.ParseError, ValueError:
         raise NotS3 from None
     if not root.tag.rpartition("}")[2].startswith(tag):
         raise NotS3

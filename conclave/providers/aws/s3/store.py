@@ -13,9 +13,7 @@ import os
 import re
 import time
 from collections.abc import AsyncGenerator, AsyncIterable, Iterator, Mapping, Sequence
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.providers.aws.s3.client import NOT_S3, Call, S3Client, is_unsupported, joined
 from conclave.providers.aws.s3.documents import NotS3, Page, completion, deletion, error_codes, parse, parse_page
@@ -180,7 +178,7 @@ class S3Store(ObjectStore):
         await self._get(self._call("read", "GET", name)._replace(headers={"range": "bytes=0-0"}))
 
     @override
-    async def stream(self, name: str) -> AsyncGenerator[bytes, None]:
+    async def stream(self, name: str) -> AsyncGenerator[bytes]:
         call, offset, size_bytes = self._call("read", "GET", name), 0, 1
         while offset < size_bytes:  # In ranges, so that a broken connection repeats only one of them.
             reply = await self._get(call._replace(headers={"range": f"bytes={offset}-{offset + PART_BYTES - 1}"}))
@@ -229,10 +227,10 @@ class S3Store(ObjectStore):
         return sizes
 
     @override
-    def pages(self, directory: str = "", *, after: str = "") -> AsyncGenerator[dict[str, Stamp], None]:
+    def pages(self, directory: str = "", *, after: str = "") -> AsyncGenerator[dict[str, Stamp]]:
         return self._pages(directory and f"{directory}/", after)
 
-    async def _pages(self, start: str, after: str) -> AsyncGenerator[dict[str, Stamp], None]:
+    async def _pages(self, start: str, after: str) -> AsyncGenerator[dict[str, Stamp]]:
         """Yield the objects whose names have this start, and no further slash."""
         failure, prefix, folder = f"cannot list {self.url(start)}", self._prefix + start, start[: start.rfind("/") + 1]
         fields = {"list-type": "2", "delimiter": "/", "encoding-type": "url", "prefix": prefix}
@@ -312,7 +310,7 @@ def _whole_size(reply: Reply, offset: int) -> int:
     return int(found[1])
 
 
-async def _parts(pieces: AsyncIterable[bytes]) -> AsyncGenerator[bytes, None]:
+async def _parts(pieces: AsyncIterable[bytes]) -> AsyncGenerator[bytes]:
     """Yield parts of one size, as Cloudflare R2 requires, and then the rest."""
     held, missing_bytes = [], PART_BYTES
     async for piece in pieces:

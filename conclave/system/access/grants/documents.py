@@ -64,7 +64,7 @@ class Grant(Struct, frozen=True):
         shorter, longer = sorted((self.header.path.rstrip("/") + "/", path.rstrip("/") + "/"), key=len)
         return longer.startswith(shorter)
 
-    def repeating(self, rules: Iterable[tuple[str, Rule]]) -> "Grant":
+    def repeating(self, rules: Iterable[tuple[str, Rule]]) -> Grant:
         """Return it with further rules, each after the name of the policy that makes it necessary."""
         repeats = {f"{REPEATED}{dumps(cause)}.\n{paragraph(rule)}" for cause, rule in rules}
         repeats.update(each for each in self.paragraphs if each.startswith(REPEATED))
@@ -72,7 +72,7 @@ class Grant(Struct, frozen=True):
             self, paragraphs=(*(it for it in self.paragraphs if it not in repeats), *sorted(repeats))
         )
 
-    def without_repeats(self, is_gone: Callable[[str], bool]) -> "Grant":
+    def without_repeats(self, is_gone: Callable[[str], bool]) -> Grant:
         """Return it without the repeats that some policies have caused."""
 
         def stays(text: str) -> bool:

@@ -7,10 +7,9 @@ where both rules merge. Otherwise the new grant is refused.
 
 from collections.abc import AsyncIterator, Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 from itertools import islice, takewhile
-from typing import Any, Final
+from typing import Any, Final, override
 
 from msgspec import Struct, json, structs
-from typing_extensions import override
 
 from conclave.core.context.equivalents import judged
 from conclave.core.context.permissions import AclInputs

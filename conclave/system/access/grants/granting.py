@@ -68,7 +68,7 @@ class Change:
         self.writes: list[Planned] = []
 
     @classmethod
-    async def open(cls, reader: Reader, name: str, group: str, path: str) -> "Change":
+    async def open(cls, reader: Reader, name: str, group: str, path: str) -> Change:
         """Find the subject. The checks must see every rule, so nothing else is shown before `_require`."""
         path, unrestricted = checked_path(path), await Unrestricted.open(reader.ctx)
         may_assign = reader.permits(f"identity/group/name/{GRANT_GROUPS}", Operation.UPDATE)

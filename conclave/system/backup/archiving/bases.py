@@ -152,7 +152,7 @@ class Bases:
         if await self.digest(fetch(self._archive, plan)) != digest:
             raise SnapshotMismatch(f"the replay of {head.base.name} differs from the state at entry {index}")
 
-    async def _download(self, base: Base) -> AsyncGenerator[bytes, None]:
+    async def _download(self, base: Base) -> AsyncGenerator[bytes]:
         digest = hashlib.sha256()
         async with contextlib.aclosing(self._archive.store.stream(base.name)) as pieces:
             async for piece in pieces:
@@ -160,7 +160,7 @@ class Bases:
                 yield piece
         check_base(base, digest.digest())
 
-    async def digest(self, pieces: AsyncGenerator[bytes, None]) -> bytes:
+    async def digest(self, pieces: AsyncGenerator[bytes]) -> bytes:
         """Return a hash of the records that a restore of this file would give."""
         store, directory, digest = self._vault.store, self._spool_directory, hashlib.sha256()
         async with contextlib.aclosing(pieces):

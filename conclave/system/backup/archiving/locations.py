@@ -5,10 +5,9 @@ import os
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from msgspec import convert, structs
-from typing_extensions import override
 
 from conclave.core.node.vault import Vault
 from conclave.providers.aws.s3.settings import S3Settings
@@ -169,7 +168,7 @@ class _LimitedDirectory(DirectoryStore):
         return sizes
 
     @override
-    async def pages(self, directory: str = "", *, after: str = "") -> AsyncGenerator[dict[str, Stamp], None]:
+    async def pages(self, directory: str = "", *, after: str = "") -> AsyncGenerator[dict[str, Stamp]]:
         await self.check()
         async for page in super().pages(directory, after=after):
             yield page

@@ -98,7 +98,7 @@ class Archives:
         if self.archiver is not None:
             await self.archiver.await_last_uploads()
 
-    async def open(self, view: StateView, name: str) -> "Archive":
+    async def open(self, view: StateView, name: str) -> Archive:
         """Return an archive for reading, or raise `InvalidRequest`."""
         from conclave.system.backup.archiving.locations import open_archive  # noqa: PLC0415  (on demand)
 

@@ -85,7 +85,7 @@ class Trial:
             try:
                 call = self._node.peers.call_member(member.node_id, message, timeout_seconds=RESPONSE_SECONDS_MAX)
                 response = msgpack.decode(await call, type=TrialResponse)
-            except (ClusterError, MsgspecError):
+            except ClusterError, MsgspecError:
                 obstacle = _UNREACHABLE
             else:
                 self.warnings += [each for each in response.warnings if each not in self.warnings]

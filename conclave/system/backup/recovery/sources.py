@@ -7,10 +7,9 @@ Today's policies name paths, and a path may have had another owner. So beyond th
 * A namespace that is locked or sealed today is so in the snapshot, too.
 """
 
-from typing import Final
+from typing import Final, override
 
 from msgspec import structs
-from typing_extensions import override
 
 from conclave.core.context.equivalents import permits
 from conclave.core.context.permissions import acl_of, acl_within

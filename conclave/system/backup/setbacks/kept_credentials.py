@@ -77,7 +77,7 @@ def update_copies(restored: StateView) -> Steps:
                 yield None
 
 
-def _pairs(view: StateView, mount: Mount, source: Records, target: Records) -> Iterator["_Pair | None"]:
+def _pairs(view: StateView, mount: Mount, source: Records, target: Records) -> Iterator[_Pair | None]:
     """Yield each credential of `source`; None if `target` lacks it."""
     engine = view.engine_of(mount)
     for compared in engine.compared if engine else ():

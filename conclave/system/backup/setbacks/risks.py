@@ -34,7 +34,7 @@ async def find_risks(node: LocalNode, *, is_lossless: bool) -> Setbacks:
     try:
         async with asyncio.timeout(SECONDS_MAX):
             await walk(node, tolerating(risks, "the list of namespaces", everything()))
-    except (TimeoutError, RequestError, StorageError):
+    except TimeoutError, RequestError, StorageError:
         risks.add(Kind.NOT_COMPARED, "the remaining mounts and namespaces")
     return risks
 

@@ -24,9 +24,7 @@ Steps: TypeAlias = Iterator[Mount | None]
 """A walk. The engine of a yielded mount is imported before the next step."""
 
 
-async def walk(
-    node: LocalNode, steps: Generator[Mount | None, None, None], on_pause: Callable[[], None] | None = None
-) -> None:
+async def walk(node: LocalNode, steps: Generator[Mount | None], on_pause: Callable[[], None] | None = None) -> None:
     """Run a walk to its end. It uses at most half of one core, unless writers wait for it.
 
     Raises:
@@ -48,7 +46,7 @@ async def walk(
             began = loop.time()
 
 
-def tolerating(setbacks: Setbacks, part: str, steps: Steps) -> Generator[Mount | None, None, None]:
+def tolerating(setbacks: Setbacks, part: str, steps: Steps) -> Generator[Mount | None]:
     """Walk through one part, and name it if that fails."""
     try:
         with no_space():

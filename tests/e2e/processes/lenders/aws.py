@@ -4,9 +4,7 @@ import asyncio
 import contextlib
 import math
 from collections.abc import Iterator, Mapping
-from typing import Any
-
-from typing_extensions import override
+from typing import Any, override
 
 from tests.e2e.processes.lenders.base import MAX_TTL_SECONDS, TTLS, Away, Lender, Outage, Rejected
 from tests.support.providers.aws_front import Front, Key

@@ -4,11 +4,10 @@ import contextlib
 import math
 import signal
 from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, override
 
 from pymongo import AsyncMongoClient
 from pymongo.errors import OperationFailure, PyMongoError
-from typing_extensions import override
 
 from tests.e2e.processes.lenders.base import MAX_TTL_SECONDS, TTLS, Away, Lender, Outage, Rejected
 from tests.support.database_servers import running

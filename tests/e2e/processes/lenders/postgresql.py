@@ -3,10 +3,9 @@
 import contextlib
 import signal
 from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, override
 
 import asyncpg
-from typing_extensions import override
 
 from tests.e2e.processes.lenders.base import MAX_TTL_SECONDS, TTLS, Away, Lender, Outage, Rejected
 from tests.support.servers import PostgresServer, postgres_server

@@ -35,7 +35,7 @@ async def _read(storage: ExternalStorage) -> tuple[records.Head, int] | None:
         async with asyncio.timeout(CALL_SECONDS):
             head = await StoredLog(store, CALL_SECONDS).head()
             oldest = await store.read(records.batch_key(0), records.batch_key(records.NUMBER_MAX), 1)
-    except (StoreError, TimeoutError):
+    except StoreError, TimeoutError:
         return None
     finally:
         await store.close()

@@ -5,9 +5,7 @@ import shutil
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import ClassVar, Final
-
-from typing_extensions import override
+from typing import ClassVar, Final, override
 
 from tests.e2e.processes.wires import End, Way, Wires, both_ways
 from tests.support.harness import wait_until

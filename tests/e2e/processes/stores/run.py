@@ -17,9 +17,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Final
-
-from typing_extensions import override
+from typing import Final, override
 
 from conclave.cluster.external.compaction import LOG_BYTES_MIN
 from conclave.cluster.external.timing import StoreTiming

@@ -78,7 +78,7 @@ class Prober:
                 await probe(host, key_authorization)
         except TimeoutError:
             raise Problem("connection", f"{host} did not respond within {ATTEMPT_SECONDS_MAX:g} seconds") from None
-        except (aiohttp.ClientError, OSError, ValueError):
+        except aiohttp.ClientError, OSError, ValueError:
             raise Problem("connection", f"{host} sent an invalid response or redirect") from None
 
     async def _http_01(self, host: str, expected: str) -> None:
@@ -154,7 +154,7 @@ class Prober:
                 return await connect(address)
             except ssl.SSLError:
                 problem = Problem("tls", f"the TLS handshake with {host} failed")
-            except (OSError, NotConnected):
+            except OSError, NotConnected:
                 problem = Problem("connection", f"cannot connect to {host} at {address}, port {port}")
         raise problem
 
@@ -182,7 +182,7 @@ class Prober:
                 address, resolver.port = resolver_address(self._resolver)
                 resolver.nameservers = [address]
             return list(await resolver.resolve(name, kind, search=False, lifetime=CONNECT_SECONDS_MAX))
-        except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+        except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
             return []
         except (dns.exception.DNSException, OSError) as error:
             raise Problem("dns", f"the {kind} query for {name} failed ({type(error).__name__})") from None

@@ -111,13 +111,13 @@ async def run(ctx: MountContext, task: str) -> Step:
     return record
 
 
-def _prober(current: settings.Settings, call: _Call) -> "Prober":
+def _prober(current: settings.Settings, call: _Call) -> Prober:
     from conclave.engines.pki.acme.challenges.probes import Prober  # noqa: PLC0415  # its libraries take half a second to import
 
     return Prober(current, call)
 
 
-async def _attempt(ctx: MountContext, prober: "Prober", waiting: _Waiting) -> Problem | None:
+async def _attempt(ctx: MountContext, prober: Prober, waiting: _Waiting) -> Problem | None:
     order = _pending(ctx, waiting)
     account = None if order is None else order.owner(ctx.storage)
     if order is None or account is None or account.status is not Status.VALID or not settings.load(ctx).enabled:

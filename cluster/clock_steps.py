@@ -3,9 +3,9 @@
 A lifetime that began before a step ends earlier by its length. No stored lifetime changes, so a correction undoes that.
 """
 
-from typing import Final, TypeAlias
+from typing import Final
 
-Steps: TypeAlias = tuple[tuple[int, int], ...]
+type Steps = tuple[tuple[int, int], ...]
 """The cluster's time of each step and its length in nanoseconds, oldest first."""
 
 STEP_NS_MIN: Final = 10**9

@@ -3,12 +3,10 @@
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from conclave.cluster.errors import ClusterError
 
 Condition = Callable[[], bool]
-T = TypeVar("T")
 
 
 class Watch:
@@ -49,7 +47,7 @@ class Watch:
                 future.set_exception(error)
 
 
-async def to_the_end(work: Awaitable[T]) -> T:
+async def to_the_end[T](work: Awaitable[T]) -> T:
     """Await work in a thread. If this task is cancelled, wait all the same, because the thread still uses its data."""
     running = asyncio.ensure_future(work)
     try:

@@ -10,11 +10,8 @@ import threading
 from collections.abc import Callable
 from operator import attrgetter
 from random import random, randrange
-from typing import Final, TypeVar, override
+from typing import Final, override
 from weakref import WeakValueDictionary
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 DEFAULT_BYTES: Final = 64 << 20
 ENTRY_BYTES: Final = 130
@@ -50,7 +47,7 @@ class Budget:
         self._caches: WeakValueDictionary[int, Cache[object, object]] = WeakValueDictionary()
         self.lock = threading.RLock()
 
-    def add(self, cache: Cache[K, V]) -> None:
+    def add[K, V](self, cache: Cache[K, V]) -> None:
         """Count a cache for as long as it exists."""
         with self.lock:
             self._caches[id(cache)] = cache  # type: ignore[assignment]  # Entries are only removed here.
@@ -89,13 +86,13 @@ BUDGET: Final = Budget()
 """The budget of this process."""
 
 
-class _Sizes(dict[K, int]):
+class _Sizes[K](dict[K, int]):
     """A plain dictionary leaves the garbage collector and returns to it. So it is never frozen, and slows each collection."""
 
     __slots__ = ()
 
 
-class Cache(dict[K, V]):
+class Cache[K, V](dict[K, V]):
     """A dictionary within a budget. Read it with `get`; change it only with `put`, `drop` and `clear`."""
 
     __slots__ = ("__weakref__", "_budget", "_misses", "_sizes", "_victims", "size_bytes")
@@ -167,7 +164,7 @@ class Cache(dict[K, V]):
         return count - len(self)
 
 
-class Memo(Cache[K, V]):
+class Memo[K, V](Cache[K, V]):
     """The results of a pure function: `memo[key]` calls it on a miss.
 
     Args:

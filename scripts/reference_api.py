@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from msgspec import NODEFAULT, Struct, structs
 
@@ -26,7 +26,7 @@ from conclave.sdk.fields.root_rotation import ScheduleFields
 from conclave.sdk.listing import Page
 from conclave.system.routes.whole import System
 
-Lines: TypeAlias = Mapping[str, str]
+type Lines = Mapping[str, str]
 """The list item of each field, by the field's name."""
 
 SAME_METHODS: Final = {"oidc": "jwt"}

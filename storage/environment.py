@@ -21,7 +21,7 @@ import fcntl
 import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import lmdb
 
@@ -50,8 +50,8 @@ _SIGNS_OF_DAMAGE: Final = (
     lmdb.VersionMismatchError,
 )
 
-Table: TypeAlias = "lmdb._Database"  # noqa: SLF001  (the only name py-lmdb has for it)
-Transaction: TypeAlias = "lmdb.Transaction[bytes]"
+type Table = lmdb._Database  # noqa: SLF001  (the only name py-lmdb has for it)
+type Transaction = lmdb.Transaction[bytes]
 
 
 class Environment:

@@ -12,7 +12,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Hashable, Sized
 from functools import partial
 from time import perf_counter
-from typing import Final, TypeAlias
+from typing import Final
 
 from conclave.api.handler import Handler
 from conclave.core.request.outcomes import Outcome
@@ -35,8 +35,8 @@ ESSENTIAL_PATHS: Final = PLACES.paths(Works.UNDER_OVERLOAD)
 OVERLOADED: Final = "this node is overloaded, and has not started the request; try again later"
 
 _READ: Final = Operation.READ
-_Done: TypeAlias = Callable[[Outcome], None]
-_Work: TypeAlias = Callable[[], None]
+type _Done = Callable[[Outcome], None]
+type _Work = Callable[[], None]
 
 
 def is_overloaded(length: int, waited_seconds: float) -> bool:

@@ -8,7 +8,6 @@ Source: Vault's documentation of the listener, `x_forwarded_for_…`.
 from collections.abc import Sequence
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from sys import getsizeof
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -16,7 +15,7 @@ from conclave.api.protocol.proxy_protocol import plain_address
 from conclave.caching import Memo
 from conclave.sdk.errors import InvalidRequest
 
-Address: TypeAlias = tuple[str, int]
+type Address = tuple[str, int]
 """An address and a port."""
 
 

@@ -13,7 +13,7 @@ import os
 import re
 import time
 from collections.abc import Callable, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from cryptography.exceptions import InvalidTag
@@ -30,8 +30,6 @@ VALUE_CHARACTERS_MAX: Final = 4000
 
 _NONCE_BYTES: Final = 12
 _PREFIX: Final = "conclave-"
-
-S = TypeVar("S", bound=Struct)
 
 
 class Cookies:
@@ -74,11 +72,11 @@ class Cookies:
         if kept_seconds:
             self._lifetimes_seconds[_PREFIX + name] = kept_seconds
 
-    def get(self, name: str, as_type: type[S]) -> S | None:
+    def get[S: Struct](self, name: str, as_type: type[S]) -> S | None:
         """Return a record; None if it is missing, expired, changed, from another cluster, or has an ended key."""
         return self.decrypt(name, self.get_text(name + self._suffix), as_type)
 
-    def decrypt(self, name: str, encrypted: str, as_type: type[S]) -> S | None:
+    def decrypt[S: Struct](self, name: str, encrypted: str, as_type: type[S]) -> S | None:
         """Return a record from `encrypt`, or None like `get`."""
         epoch, _, text = encrypted.rpartition(".")
         key = keys.by_epoch.get(epoch) if text and (keys := self.keys) else None

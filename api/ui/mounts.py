@@ -4,7 +4,7 @@ import ast
 from collections.abc import AsyncGenerator, Iterable, Mapping
 from functools import cache
 from pathlib import Path
-from typing import Any, Final, Literal, NamedTuple, TypeAlias
+from typing import Any, Final, Literal, NamedTuple
 
 from conclave import engines, methods
 from conclave.api.ui.client import ApiClient
@@ -20,7 +20,7 @@ FETCHED_AT_ONCE: Final = 250
 """Mounts in one response, which takes about 2 ms to decode."""
 _VISIBLE: Final = "sys/internal/ui/mounts"
 
-TableName: TypeAlias = Literal["auth", "secret"]
+type TableName = Literal["auth", "secret"]
 
 
 class Mount(NamedTuple):

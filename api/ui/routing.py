@@ -13,7 +13,7 @@ the patterns of the mount's engine, then those of any engine.
 
 import re
 from collections.abc import Awaitable, Callable
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple
 
 from starlette.responses import Response
 
@@ -24,8 +24,7 @@ ANY_ENGINE: Final = "*"
 NO_MOUNT: Final = "-"
 FOREIGN_POST: Final = "foreign POST"
 
-Handler: TypeAlias = Callable[..., Awaitable[Response]]
-H = TypeVar("H", bound=Handler)
+type Handler = Callable[..., Awaitable[Response]]
 
 
 class Route(NamedTuple):
@@ -40,7 +39,7 @@ _routes: Final[dict[tuple[str, str, str], list[Route]]] = {}
 """By engine, method, and the name of the view or action."""
 
 
-def page(
+def page[H: Handler](
     pattern: str, *, view: str = "", engine: str = WHOLE_PATH, authenticated: bool = True, while_sealed: bool = False
 ) -> Callable[[H], H]:
     """Declare a function as a page; it gets a `PageContext` and the pattern's placeholders.
@@ -55,14 +54,14 @@ def page(
     return _declare((engine, "GET", view), pattern, authenticated, while_sealed)
 
 
-def action(
+def action[H: Handler](
     pattern: str, name: str, *, engine: str = WHOLE_PATH, authenticated: bool = True, while_sealed: bool = False
 ) -> Callable[[H], H]:
     """Declare a function as the action of a form; arguments as for `page`."""
     return _declare((engine, "POST", name), pattern, authenticated, while_sealed)
 
 
-def foreign_post(pattern: str) -> Callable[[H], H]:
+def foreign_post[H: Handler](pattern: str) -> Callable[[H], H]:
     """Declare the receiver of a form that another origin submits, such as an identity provider; `pattern` is a whole path.
 
     It gets the `Fields` after the context. Anybody can forge them, so it must use neither the session nor other cookies.
@@ -70,7 +69,9 @@ def foreign_post(pattern: str) -> Callable[[H], H]:
     return _declare((WHOLE_PATH, FOREIGN_POST, ""), pattern, authenticated=False, while_sealed=False)
 
 
-def _declare(key: tuple[str, str, str], pattern: str, authenticated: bool, while_sealed: bool) -> Callable[[H], H]:
+def _declare[H: Handler](
+    key: tuple[str, str, str], pattern: str, authenticated: bool, while_sealed: bool
+) -> Callable[[H], H]:
     def declare(handler: H) -> H:
         routes = _routes.setdefault(key, [])
         assert all(each.pattern != pattern for each in routes), f"{pattern} is declared twice for {key}"

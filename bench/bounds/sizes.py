@@ -5,7 +5,7 @@ import statistics
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 import uvloop
@@ -15,8 +15,6 @@ from bench.fleet.client import Client, for_each
 from bench.harness.clusters import ONE_WORKER, Cluster, temporary_cluster, temporary_clusters
 from bench.harness.load import LoadFailed
 from bench.harness.processes import cpu_seconds_of
-
-T = TypeVar("T")
 
 RULES_PER_POLICY: Final = 10
 PAGE_ENTITIES: Final = 100
@@ -93,7 +91,7 @@ async def _page_ms(cluster: Cluster) -> float:
         return (cpu_seconds_of(node) - before) / len(_CURSORS) * 1e3
 
 
-def _medians(subjects: Sequence[T], measure: Callable[[T, int], float], rounds: int) -> tuple[float, float]:
+def _medians[T](subjects: Sequence[T], measure: Callable[[T, int], float], rounds: int) -> tuple[float, float]:
     """Measure two subjects in alternating order. A first round fills the caches, and does not count."""
     figures: tuple[list[float], list[float]] = [], []
     for number in range(1 + rounds):

@@ -10,11 +10,9 @@ import selectors
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from random import Random
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from bench.fleet.client import run_all
-
-T = TypeVar("T")
 
 LEAD_SECONDS: Final = 0.05
 """Before the first moment, to create all tasks."""
@@ -36,7 +34,7 @@ def poisson(rate: float, count: int, random: Random) -> list[float]:
     return list(itertools.accumulate(random.expovariate(rate) for _ in range(count)))
 
 
-def run(coroutine: Coroutine[None, None, T]) -> T:
+def run[T](coroutine: Coroutine[None, None, T]) -> T:
     """Run a coroutine on a loop with fine timers."""
     with asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(selectors.SelectSelector())) as runner:
         return runner.run(coroutine)

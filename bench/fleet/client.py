@@ -8,7 +8,7 @@ import socket
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import httptools
 import msgspec
@@ -17,8 +17,6 @@ from OpenSSL import SSL
 
 from bench.harness.load import LoadFailed
 from bench.harness.preparing import FILL_CONNECTIONS
-
-T = TypeVar("T")
 
 HOST: Final = "127.0.0.1"
 ITEM_SECONDS_MAX: Final = 120
@@ -82,7 +80,7 @@ class Client:
             self._connection = None
 
 
-async def for_each(
+async def for_each[T](
     items: Iterable[T], send: Callable[[Client, T], Awaitable[object]], port: int, prefix: str = "/v1/"
 ) -> None:
     """Call `send` for each item, on many connections."""

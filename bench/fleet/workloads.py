@@ -7,7 +7,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import ExitStack, asynccontextmanager, closing
 from functools import partial
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -17,7 +17,7 @@ from bench.fleet.client import Client
 READS_PER_START: Final = 3
 ENTITY_CHANGES_PER_SECOND: Final = 10
 
-Step: TypeAlias = Callable[[Client, Application, str], Awaitable[object]]
+type Step = Callable[[Client, Application, str], Awaitable[object]]
 """One counted operation of an application, with one of its tokens."""
 
 

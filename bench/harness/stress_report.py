@@ -1,11 +1,10 @@
 """The results of a stress measurement, with their limits."""
 
 from collections.abc import Callable
-from typing import TypeAlias
 
 from msgspec import Struct
 
-Say: TypeAlias = Callable[[str], None]
+type Say = Callable[[str], None]
 
 
 class Check(Struct, frozen=True):

@@ -1,11 +1,10 @@
 """Tables of figures, for a terminal and for the performance page."""
 
 from collections.abc import Sequence
-from typing import TypeAlias
 
 from msgspec import Struct
 
-Row: TypeAlias = Sequence[str | int | float | None]
+type Row = Sequence[str | int | float | None]
 
 
 class Table(Struct, frozen=True):

@@ -9,12 +9,10 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any, Final, TypeVar, cast, override
+from typing import Any, Final, cast, override
 
 from tests.support.harness import Authority
 from tests.support.kubernetes_cluster import Cluster as Kubernetes
-
-T = TypeVar("T")
 
 KUBERNETES: Final = Kubernetes()
 
@@ -26,7 +24,7 @@ class Outside:
         self._stack = stack
         self._running: dict[object, object] = {}
 
-    def get(self, start: Callable[[], AbstractContextManager[T]]) -> T:
+    def get[T](self, start: Callable[[], AbstractContextManager[T]]) -> T:
         """Return the system that `start` yields."""
         if start not in self._running:
             self._running[start] = self._stack.enter_context(start())

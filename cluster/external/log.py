@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 from msgspec import structs
 
@@ -30,8 +30,6 @@ PAGE_BYTES: Final = 4 << 20
 RANGE_ENTRIES_MAX: Final = 2048
 """The widest range of the log in one read. etcd visits every key of a range, whatever the limit."""
 NODES_MAX: Final = 256
-
-T = TypeVar("T")
 
 
 class StoredLog:
@@ -146,7 +144,7 @@ class StoredLog:
             largest_bytes = max(len(value) for _, value in page) or 1
             start, limit = page[-1][0] + "!", max(PAGE_KEYS_MIN, min(PAGE_KEYS_MAX, PAGE_BYTES // largest_bytes))
 
-    async def _call(self, kind: Literal["read", "write"], call: Awaitable[T]) -> T:
+    async def _call[T](self, kind: Literal["read", "write"], call: Awaitable[T]) -> T:
         try:
             async with asyncio.timeout(self._call_seconds):
                 result = await call

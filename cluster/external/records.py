@@ -10,7 +10,7 @@ out until the cluster version allows them, because older nodes must encode it to
 """
 
 import hmac
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import Struct, structs
@@ -29,8 +29,6 @@ TERMS_MAX: Final = 8
 """Terms that the head remembers, so that nodes can compare their histories with it."""
 ROW_OVERHEAD_BYTES: Final = 100
 """What a store needs for a key besides its value."""
-
-R = TypeVar("R", bound=Struct)
 
 
 class Term(Struct, array_like=True, frozen=True):
@@ -169,7 +167,7 @@ def encode(record: Head | Batch | Registration) -> bytes:
     return b"".join((bytes([VERSION]), checksum(body).to_bytes(4), body))
 
 
-def decode(stored: bytes, kind: type[R]) -> R:
+def decode[R: Struct](stored: bytes, kind: type[R]) -> R:
     """Return the record that `encode` wrote.
 
     Raises:

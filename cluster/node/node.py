@@ -18,7 +18,7 @@ import random
 import ssl
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, TypeVar, override
+from typing import Final, override
 
 from msgspec import Struct, structs
 
@@ -102,7 +102,6 @@ WRITE_SECONDS_MAX: Final = 30.0
 FOUNDING_TERM: Final = 1
 NO_HARD_STATE: Final = (0, 0, 0)
 
-T = TypeVar("T")
 TransportFactory = Callable[[Identity], Transport]
 """Creates the transport once this node has an identity."""
 OpenWriter = Callable[[Callable[[str, bool], None]], Writer]
@@ -612,7 +611,7 @@ class Node(ClusterNode):
         finally:
             self._writing.discard(writing)
 
-    async def _run_in_thread(self, function: Callable[[], T]) -> T:
+    async def _run_in_thread[T](self, function: Callable[[], T]) -> T:
         if self._executor is None:
             return function()
         return await asyncio.get_running_loop().run_in_executor(self._executor, function)

@@ -22,7 +22,7 @@ import contextlib
 import logging
 import os
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import msgspec
 from msgspec import Struct
@@ -57,8 +57,6 @@ CONFIRMATION_SECONDS_MAX: Final = (ATTEMPTS_MAX - 2) * REPLY_SECONDS_MAX
 RESTARTS_MAX: Final = 2
 """How often one fetch starts again because the received data does not match the sender's snapshot."""
 
-T = TypeVar("T")
-
 
 class TransferFailed(ClusterError):
     """A snapshot could not be received; the message says why. The received part is kept."""
@@ -67,7 +65,7 @@ class TransferFailed(ClusterError):
 class RunInThread(Protocol):
     """Runs a function that blocks on the disk off the event loop; each in one executor thread, or inline in tests."""
 
-    def __call__(self, function: Callable[[], T], /) -> Awaitable[T]:
+    def __call__[T](self, function: Callable[[], T], /) -> Awaitable[T]:
         """Return the result of `function`."""
 
 
@@ -221,7 +219,7 @@ class SnapshotSender:
             offer.confirmation = self._spawn(self._machine.confirm_state(peer), "snapshot confirmation")
         self._spawn(self._respond(offer, peer, frame, reply), "snapshot chunk")
 
-    def _spawn(self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
+    def _spawn[T](self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
         task = asyncio.get_running_loop().create_task(work, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

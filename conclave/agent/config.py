@@ -1,7 +1,7 @@
 """The blocks and keys of the configuration, as the manual explains them. Source: Vault's pages on Agent and Proxy."""
 
 import signal
-from typing import Annotated, Final, Literal, NewType, TypeAlias
+from typing import Annotated, Final, Literal, NewType
 
 from msgspec import Meta, Struct, field
 
@@ -16,8 +16,8 @@ Command = NewType("Command", tuple[str, ...])
 Share = NewType("Share", float)
 Place = NewType("Place", str)
 """An address, which may have templates such as `{{ GetPrivateIP }}`."""
-AutoAuthMode: TypeAlias = Literal["false", "true", "force"]
-Interval: TypeAlias = Annotated[float, Meta(ge=0.01)]
+type AutoAuthMode = Literal["false", "true", "force"]
+type Interval = Annotated[float, Meta(ge=0.01)]
 RENEWAL_THRESHOLD: Final = Share(THRESHOLD)
 
 

@@ -12,7 +12,7 @@ import ssl
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
 from conclave import __version__
@@ -33,7 +33,7 @@ _REDIRECTS: Final = (301, 307, 308)
 _STREAMED: Final = ("/sys/monitor", "/sys/storage/raft/snapshot")
 """Responses without a limit on their size."""
 
-Document: TypeAlias = dict[str, Any]
+type Document = dict[str, Any]
 
 
 class Request(NamedTuple):

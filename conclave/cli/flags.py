@@ -8,14 +8,14 @@ Pure: the environment is an argument. Source: the documentation of Go's package 
 
 from collections.abc import Mapping, Sequence
 from enum import Enum
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from conclave.client.errors import UsageError
 from conclave.client.spelling import did_you_mean
 from conclave.formats.durations import parse_strict_duration_ns
 from conclave.formats.text import variable
 
-Value: TypeAlias = str | bool | int | list[str] | dict[str, str] | None
+type Value = str | bool | int | list[str] | dict[str, str] | None
 
 
 class Kind(Enum):

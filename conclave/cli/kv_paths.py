@@ -10,7 +10,7 @@ Then a read takes `app`, and a change stops. With -mount, a key is always litera
 import posixpath
 from collections.abc import Callable
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from conclave.cli.command import Call
 from conclave.cli.flags import Flag
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from conclave.client.api import Client
     from conclave.migration.kv.model import Folder
 
-T = TypeVar("T")
 
 _FAMILIES: Final = frozenset({"data", "metadata", "delete", "undelete", "destroy", "subkeys"})
 _KV_TYPES: Final = frozenset({"kv", "generic", "cubbyhole", "ns_cubbyhole"})
@@ -97,7 +96,7 @@ def resolve(
     return literal
 
 
-def read_resolved(
+def read_resolved[T](
     client: Client,
     typed: str,
     warn: Callable[[str], None],

@@ -14,12 +14,12 @@ import re
 from collections.abc import Callable, Mapping
 from functools import partial
 from ipaddress import IPv4Network, IPv6Network, ip_network
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from conclave.config.interfaces import InterfaceAddress, interface_addresses
 
-Found: TypeAlias = list[InterfaceAddress]
-Source: TypeAlias = Callable[[], Found]
+type Found = list[InterfaceAddress]
+type Source = Callable[[], Found]
 
 DEPTH_MAX: Final = 16
 """The maximum depth of nested parentheses."""

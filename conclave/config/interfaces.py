@@ -7,12 +7,12 @@ import socket
 from collections.abc import Iterable
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 lazy import psutil
 
-Address: TypeAlias = IPv4Interface | IPv6Interface
+type Address = IPv4Interface | IPv6Interface
 
 _ROUTES: Final = Path("/proc/net/route")
 _IPV6_ROUTES: Final = Path("/proc/net/ipv6_route")

@@ -10,7 +10,7 @@ listeners, audit devices and seals are combined.
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeAlias, get_args, get_origin
+from typing import Any, Final, NamedTuple, get_args, get_origin
 
 from msgspec import NODEFAULT, Struct, structs
 
@@ -60,7 +60,7 @@ ENVIRONMENT_PREFIXES: Final = ("BAO_", "VAULT_")
 WARNINGS_MAX: Final = 50
 """Further warnings are only counted, because such a file is hardly a configuration."""
 
-_Kinds: TypeAlias = Mapping[str, type[Struct]]
+type _Kinds = Mapping[str, type[Struct]]
 _BLOCKS: Final[Mapping[str, _Kinds]] = {
     "service_registration": {"kubernetes": KubernetesRegistration, "consul": ConsulRegistration},
     "storage": {

@@ -15,7 +15,7 @@ the field's name ends in it (`default_lease_ttl_seconds` holds the key `default_
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated, Any, ClassVar, Final, Literal, TypeAlias, override
+from typing import Annotated, Any, ClassVar, Final, Literal, override
 
 from msgspec import Meta, Struct, field
 
@@ -46,10 +46,10 @@ CEREMONIES: Final = {
 }
 """The names in `enable_unauthenticated_access`, and the listener's key for each."""
 
-LogLevel: TypeAlias = Literal["trace", "debug", "info", "warn", "error"]
-LogFormat: TypeAlias = Literal["standard", "json"]
-TlsVersion: TypeAlias = Literal["tls12", "tls13"]
-HeaderTable: TypeAlias = Mapping[str, Mapping[str, str]]
+type LogLevel = Literal["trace", "debug", "info", "warn", "error"]
+type LogFormat = Literal["standard", "json"]
+type TlsVersion = Literal["tls12", "tls13"]
+HeaderTable = Mapping[str, Mapping[str, str]]
 """Names and values of headers, by "default", "2xx" or "404"."""
 
 
@@ -556,7 +556,7 @@ class Initialize(Struct, frozen=True):
         return f'initialize "{self.name}"'
 
 
-AnyStorage: TypeAlias = RaftStorage | FileStorage | PostgreSqlStorage | EtcdStorage | InmemStorage
+type AnyStorage = RaftStorage | FileStorage | PostgreSqlStorage | EtcdStorage | InmemStorage
 
 
 class MigrationConfig(Struct, frozen=True):

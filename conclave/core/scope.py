@@ -6,13 +6,11 @@ Ending is synchronous. It cancels the tasks, and runs the cleanups in reverse or
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from conclave.cluster.errors import NotLeader
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 
 class Scope:
@@ -39,7 +37,7 @@ class Scope:
         inner.defer(self.defer(inner.end))
         return inner
 
-    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run a coroutine as a task until this scope ends. In an ended scope, it never starts."""
         task = asyncio.get_running_loop().create_task(work)
         if self.is_open:

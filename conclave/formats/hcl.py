@@ -23,7 +23,7 @@ import re
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from conclave.formats.text import plain_lines
 
@@ -36,7 +36,7 @@ CLIENT_TOKENS_MAX: Final = 12_000
 """For the text of a request: about 30 ms. A rule with only a path and capabilities counts as `_RULE_TOKENS`."""
 _RULE_TOKENS: Final = 4
 
-Value: TypeAlias = "str | int | float | bool | list[Value] | Object | None"
+type Value = str | int | float | bool | list[Value] | Object | None
 
 
 class HclError(ValueError):

@@ -10,13 +10,11 @@ from collections.abc import Iterator
 from dataclasses import MISSING, Field, fields, is_dataclass
 from datetime import datetime
 from types import UnionType
-from typing import Any, Final, NoReturn, TypeAlias, TypeVar, cast, get_args, get_origin
+from typing import Any, Final, NoReturn, cast, get_args, get_origin
 
 from conclave.formats.annotations import unaliased
 
-T = TypeVar("T")
-
-Raw: TypeAlias = bytes
+Raw = bytes
 """The unchanged text of a JSON value, so that numbers keep their digits."""
 
 
@@ -34,7 +32,7 @@ _NOT_SPACE: Final = re.compile(r"[^ \t\r\n]")
 _NOUNS: Final = {str: "a string", int: "a whole number", float: "a number", bool: "true or false"}
 
 
-def decode(text: str | bytes, as_type: type[T], *, is_strict: bool = False) -> T:
+def decode[T](text: str | bytes, as_type: type[T], *, is_strict: bool = False) -> T:
     """Read one document. Unknown fields are ignored, unless it `is_strict`.
 
     Raises:

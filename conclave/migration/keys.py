@@ -5,7 +5,7 @@ bytes, big endian), version (1), nonce (12), AES-256-GCM ciphertext and tag. Ver
 """
 
 from collections.abc import Mapping
-from typing import Annotated, Any, Final, Protocol, TypeVar
+from typing import Annotated, Any, Final, Protocol
 
 import msgspec
 from cryptography.exceptions import InvalidTag
@@ -16,8 +16,6 @@ from conclave.formats.protobuf import DecodeError, message
 from conclave.migration.errors import damaged
 from conclave.storage.barrier.keyring import NONCE_BYTES
 from conclave.storage.barrier.shamir import SHARES_MAX
-
-T = TypeVar("T")
 
 SEAL_CONFIG: Final = "core/seal-config"
 ROOT_KEY: Final = "core/hsm/barrier-unseal-keys"
@@ -142,7 +140,7 @@ def required(stored: Mapping[str, bytes], path: str) -> bytes:
     return stored[path]
 
 
-def parsed(content: bytes, kind: type[T], name: str) -> T:
+def parsed[T](content: bytes, kind: type[T], name: str) -> T:
     """Decode JSON. The decoder's own message may quote a key."""
     try:
         return msgspec.json.decode(content, type=kind)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from http import HTTPStatus
 from itertools import count
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from conclave.client.api import Client
 from conclave.client.errors import NEEDS_APPROVAL, Intercepted, Missing, NoResponse, Rejected, ServerError
@@ -20,9 +20,6 @@ from conclave.core.importing.values import without_values
 from conclave.formats import typed_json
 from conclave.formats.backoff import backoff_seconds
 from conclave.formats.typed_json import Raw
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 THREADS: Final = 8
 FIRST_PAUSE_SECONDS: Final = 0.1
@@ -93,7 +90,7 @@ class Remote:
         """Let all threads that wait for another attempt fail at once."""
         self._is_stopping.set()
 
-    def read(
+    def read[T](
         self, path: str, as_type: type[T], params: Mapping[str, str] | None = None, *, with_deleted: bool = False
     ) -> T | None:
         """Return the `data` of a path; None if it does not exist. A deleted version has some, which `with_deleted` returns.
@@ -193,7 +190,7 @@ class Remote:
         return RETRIES_MAX if is_upgrading or _is_unavailable(error) else 0
 
 
-def _data_of(body: bytes, as_type: type[T], source: str) -> T | None:
+def _data_of[T](body: bytes, as_type: type[T], source: str) -> T | None:
     try:
         data = typed_json.decode(body or b"{}", dict[str, Raw]).get("data", b"null")
         return None if data == b"null" else typed_json.decode(data, as_type)
@@ -221,7 +218,7 @@ def _concerns_one_path(error: Rejected) -> bool:
     )
 
 
-def concurrently(work: Callable[[T], R], items: Iterable[T], *remotes: Remote) -> Iterator[R]:
+def concurrently[T, R](work: Callable[[T], R], items: Iterable[T], *remotes: Remote) -> Iterator[R]:
     """Yield the results in the order of the items, taking only a few items in advance.
 
     After an error or an interruption, `remotes` stop retrying, so that the threads end soon.

@@ -10,7 +10,7 @@ Source: Consul's "ACL HTTP API"; Nomad's "ACL Tokens HTTP API".
 """
 
 from contextlib import aclosing
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
@@ -23,7 +23,7 @@ from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine import MountContext
 from conclave.sdk.errors import InvalidRequest, Unavailable
 
-Id: TypeAlias = Annotated[str, Meta(min_length=1, max_length=256)]
+type Id = Annotated[str, Meta(min_length=1, max_length=256)]
 """An accessor or a secret in a response."""
 
 BOOTSTRAP_PATH: Final = "config/bootstrap"

@@ -13,7 +13,7 @@ The write, and any handler that does more than these, is an ordinary `@operation
 
 import re
 from collections.abc import Callable, Mapping
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from conclave.sdk.engine import PLACEHOLDER, Context, Declaration, Engine, Later, Operation, Response, compile_pattern
 from conclave.sdk.engine.declarations import with_declarations
@@ -22,10 +22,8 @@ from conclave.sdk.errors import or_not_found
 from conclave.sdk.hints import hints, hints_of
 from conclave.sdk.listing import Page, list_names
 
-R = TypeVar("R")
 
-
-class Collection(Generic[R]):
+class Collection[R]:
     """The records of one type in one directory of a mount's storage.
 
     Args:

@@ -3,15 +3,13 @@
 import asyncio
 from collections.abc import AsyncIterator, Iterable
 from time import perf_counter
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 SECONDS_AT_ONCE: Final = 0.005
 """The duration of a step: the same as for a whole handler."""
 
 
-async def cooperatively(items: Iterable[T], at_once: int) -> AsyncIterator[T]:
+async def cooperatively[T](items: Iterable[T], at_once: int) -> AsyncIterator[T]:
     """Yield items, and let other requests run after each step.
 
     Args:

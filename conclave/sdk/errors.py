@@ -5,11 +5,9 @@ quoted addresses and headers are removed here (`formats/redaction.py`).
 """
 
 from collections.abc import Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from conclave.formats.redaction import redacted
-
-T = TypeVar("T")
 
 NEEDS_REASON: Final = "give a reason with -approval-reason or the header X-Conclave-Approval-Reason"
 OTHER_ROUTE: Final = "a rule for another route to the same object does not permit this request"
@@ -154,7 +152,7 @@ def invalid_token() -> PermissionDenied:
     return PermissionDenied("2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n")
 
 
-def or_not_found(record: T | None) -> T:
+def or_not_found[T](record: T | None) -> T:
     """Return a record, or raise `NotFound` if it is None."""
     if record is None:
         raise NotFound

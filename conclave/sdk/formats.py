@@ -1,7 +1,7 @@
 """The parts of `conclave.formats` for engines: times, Base64, PEM, HCL, TLS, addresses, patterns, templates and text."""
 
 import pkgutil
-from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Final
 
 from msgspec import Meta
 
@@ -15,7 +15,7 @@ from conclave.formats.text import TextError, clean_value, decode_text, one_word,
 from conclave.formats.timestamps import parse_deadline, rfc3339
 
 DATA_KIND: Final = "data"
-Data: TypeAlias = Annotated[str, Meta(extra={"kind": DATA_KIND})]
+type Data = Annotated[str, Meta(extra={"kind": DATA_KIND})]
 """A field for data of any length, in base64."""
 
 _ON_DEMAND: Final = {

@@ -20,11 +20,11 @@ that no read returns. `fields/marks.py` has the marks that improve these forms.
 """
 
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 
-from conclave.sdk.engine import Declaration, Engine, Handler
+from conclave.sdk.engine import Declaration, Engine
 
 _HINTS: Final = "__conclave_hints__"
 
@@ -42,7 +42,7 @@ class Hints(Struct, frozen=True):
     wipes: bool = False
 
 
-def hints(
+def hints[Handler: Callable[..., Any]](
     *,
     title: str = "",
     is_viewable: bool | None = None,

@@ -18,7 +18,7 @@ Source: RFC 7515 (signatures), 7517 (keys), 7518 (algorithms), 7519 (claims), 87
 import binascii
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache, lru_cache
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -30,8 +30,8 @@ from msgspec import Struct
 if TYPE_CHECKING:
     from jwt.algorithms import Algorithm
 
-Claims: TypeAlias = Mapping[str, Any]
-Key: TypeAlias = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey
+type Claims = Mapping[str, Any]
+Key = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey
 
 ALGORITHMS: Final = ("RS256", "RS384", "RS512", "ES256", "ES384", "ES512", "PS256", "PS384", "PS512", "EdDSA")
 """Supported signature algorithms."""

@@ -7,7 +7,7 @@ import base64
 import hashlib
 from collections.abc import Callable, Mapping
 from functools import cached_property, partial
-from typing import Final, TypeAlias, cast
+from typing import Final, cast
 
 import msgspec
 from cryptography.hazmat.primitives import serialization
@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from conclave.sdk.jwt import Claims, PublicKey
 
-PrivateKey: TypeAlias = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
+type PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
 
 _GENERATORS: Final[dict[str, Callable[[], PrivateKey]]] = {
     **dict.fromkeys(("RS256", "RS384", "RS512"), partial(rsa.generate_private_key, 65537, 2048)),

@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from heapq import merge
 from itertools import chain, groupby, islice
-from typing import Annotated, Final, TypeAlias, TypeVar
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
@@ -29,9 +29,8 @@ MERGED_AT_ONCE: Final = 4096
 VISITED_AT_ONCE: Final = 64
 """Names that `names_in` yields in one step; its caller reads a few records for each."""
 
-T = TypeVar("T")
-_Select: TypeAlias = Callable[[str], bool]
-_Show: TypeAlias = Callable[[list[str]], Response]
+type _Select = Callable[[str], bool]
+type _Show = Callable[[list[str]], Response]
 
 
 class Page(Struct):
@@ -80,7 +79,7 @@ async def list_described(
     return Response({"key_info": details, **_listed(list(details)).data})
 
 
-async def read_page(storage: Storage, directory: str, page: Page, read: Callable[[str], T | None]) -> dict[str, T]:
+async def read_page[T](storage: Storage, directory: str, page: Page, read: Callable[[str], T | None]) -> dict[str, T]:
     """Return a page of a directory's names, in order, each with the result of `read`. Other names are not read.
 
     `read` returns None to omit a name, for example if its record has just been deleted. Later names then fill the page.

@@ -2,15 +2,13 @@
 
 import builtins
 from collections.abc import Callable
-from typing import Any, ClassVar, Final, TypeVar, overload
+from typing import Any, ClassVar, Final, overload
 
 import msgspec
 from msgspec import Struct
 
 from conclave.storage.barrier.tree import Directory
 from conclave.storage.errors import UnsupportedFormat
-
-T = TypeVar("T")
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -40,8 +38,8 @@ class Records:
     @overload
     def get(self, path: str) -> bytes | None: ...
     @overload
-    def get(self, path: str, as_type: type[T]) -> T | None: ...
-    def get(self, path: str, as_type: type[T] | None = None) -> bytes | T | None:
+    def get[T](self, path: str, as_type: type[T]) -> T | None: ...
+    def get[T](self, path: str, as_type: type[T] | None = None) -> bytes | T | None:
         """Return the record at `path`, decoded if a type is given; None if it does not exist.
 
         Raises:
@@ -51,7 +49,7 @@ class Records:
         stored = self.directory.get(path)
         return stored if stored is None or as_type is None else _decoders[as_type](stored)
 
-    def recall(self, path: str, as_type: type[T]) -> T | None:
+    def recall[T](self, path: str, as_type: type[T]) -> T | None:
         """Return the record at `path` like `get`, but cached while it stays the same; for frequently read records.
 
         With `bytes`, it is the raw record. The caller must not change the result or its contents.
@@ -79,7 +77,7 @@ class Records:
         return self.directory.list(path, after=after, limit=limit, size_max=self.whole_list_names_max)
 
 
-def _new_decoder(as_type: type[T]) -> Callable[[bytes], T]:
+def _new_decoder[T](as_type: type[T]) -> Callable[[bytes], T]:
     if as_type is bytes:
         return as_type  # the raw record
     decode = msgspec.msgpack.Decoder(as_type).decode

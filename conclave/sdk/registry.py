@@ -14,14 +14,13 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, MutableMapping
 from concurrent import futures
-from typing import Final, NamedTuple, TypeVar, override
+from typing import Final, NamedTuple, override
 
 from conclave.formats.redaction import redacted
 from conclave.sdk.errors import Unavailable
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 LOAD_SECONDS_MAX: Final = 10.0
 """How long after the start of an import anybody waits for it. The import itself goes on."""
@@ -64,7 +63,7 @@ class _Attempt(NamedTuple):
     until_seconds: float  # while it runs, the end of the wait; after a failure, the end of the pause
 
 
-class Registry(MutableMapping[str, type[T]]):
+class Registry[T](MutableMapping[str, type[T]]):
     """Classes by name. Testing for a name and listing the names import nothing.
 
     Args:

@@ -20,7 +20,7 @@ from concurrent.futures import Future
 from hashlib import blake2b
 from pathlib import Path
 from queue import SimpleQueue
-from typing import Any, ClassVar, Final, Protocol, TypeVar
+from typing import Any, ClassVar, Final, Protocol
 
 from msgspec import Struct
 
@@ -33,7 +33,6 @@ from conclave.storage.barrier.seal import StoredKey as StoredKey  # noqa: PLC041
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 _Call = tuple[Callable[[], Any], Future[Any]]
 
 CALL_SECONDS_MAX: Final = 20.0
@@ -174,7 +173,7 @@ class KeyService(ABC):
             raise SealFailed(f"it returns {type(plaintext).__name__} instead of bytes")
         return plaintext
 
-    async def _bounded(self, action: str, work: Awaitable[T]) -> T:
+    async def _bounded[T](self, action: str, work: Awaitable[T]) -> T:
         try:
             async with external_call("seal", action), asyncio.timeout(CALL_SECONDS_MAX):
                 return await work
@@ -209,7 +208,7 @@ class BlockingService(KeyService):
     async def decrypt(self, stored: StoredKey) -> bytes:
         return await self._in_thread(lambda: self.decrypt_blocking(stored))
 
-    async def _in_thread(self, work: Callable[[], T]) -> T:
+    async def _in_thread[T](self, work: Callable[[], T]) -> T:
         if not self._has_thread:
             # A daemon, unlike an executor's threads: a call that hangs must not keep the process from ending.
             threading.Thread(target=_serve, args=(self._calls,), name="seal", daemon=True).start()
@@ -226,7 +225,7 @@ def _serve(calls: SimpleQueue[_Call | None]) -> None:
         del call  # it refers to the service, whose end stops this thread
 
 
-def _run(work: Callable[[], T], result: Future[T]) -> None:
+def _run[T](work: Callable[[], T], result: Future[T]) -> None:
     if result.set_running_or_notify_cancel():
         try:
             result.set_result(work())

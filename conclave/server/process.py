@@ -17,12 +17,12 @@ import sys
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from types import FrameType
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     import asyncio
 
-Action: TypeAlias = Callable[[], object]
+type Action = Callable[[], object]
 
 OPEN_FILES: Final = 10_240 if sys.platform == "darwin" else 65_536
 """macOS may reject more than its OPEN_MAX, and the limit would then stay at 256."""

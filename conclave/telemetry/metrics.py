@@ -10,7 +10,7 @@ from array import array
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from operator import attrgetter
-from typing import Final, NamedTuple, Protocol, TypeAlias, override
+from typing import Final, NamedTuple, Protocol, override
 
 from conclave.storage.timings import Timing
 
@@ -297,7 +297,7 @@ class Routes:
         return (summary for summary in self._found.values() if summary.count)
 
 
-Metric: TypeAlias = Counter | LabelledCounter | Gauge | LabelledGauge | Summary
+type Metric = Counter | LabelledCounter | Gauge | LabelledGauge | Summary
 
 
 class Metrics:

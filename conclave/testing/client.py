@@ -2,7 +2,7 @@
 
 import uuid
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from urllib.parse import quote, urlencode
 
 import msgspec
@@ -12,7 +12,7 @@ from conclave.api.protocol.translate import MERGE_PATCH, PREFIX, RequestHeaders,
 from conclave.core.request import outcomes
 from conclave.sdk.engine import Request, Response
 
-Fields: TypeAlias = Mapping[str, Any] | None
+type Fields = Mapping[str, Any] | None
 
 REMOTE: Final = ("127.0.0.1", 0)
 

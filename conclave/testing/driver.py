@@ -2,13 +2,11 @@
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Request
 from conclave.testing.vault import FakeVault
-
-T = TypeVar("T")
 
 
 class Driver:
@@ -18,7 +16,7 @@ class Driver:
         self.fake = fake
         self._loop = loop
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the node's event loop."""
         return self._loop.run_until_complete(work)
 

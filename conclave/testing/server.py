@@ -4,7 +4,7 @@ import asyncio
 import time
 from collections.abc import Coroutine, Iterable, Mapping
 from contextlib import ExitStack
-from typing import Any, Self, TypeVar, override
+from typing import Any, Self, override
 
 from conclave.core.node.vault import Vault
 from conclave.sdk.databases import Plugin
@@ -15,8 +15,6 @@ from conclave.testing.client import Client
 from conclave.testing.driver import Driver
 from conclave.testing.events import Event, Recorder
 from conclave.testing.vault import FakeVault
-
-T = TypeVar("T")
 
 
 class Server(Client):
@@ -111,7 +109,7 @@ class Server(Client):
         self.run(change())
         self.advance(0)
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the server's event loop, for example to start a mock of an external system."""
         return self._running.run(work)
 

@@ -17,15 +17,13 @@ from concurrent.futures import Future
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import Final, TypeVar, override
+from typing import Final, override
 
 from conclave.formats.files import sync_directory, sync_file
 from conclave.storage.archive.nfs import mount_warnings
 from conclave.storage.archive.objects import DELETE_DENIED, PAGE_NAMES_MAX, PIECE_BYTES, ObjectStore, Stamp, deadline
 from conclave.storage.archive.segment import SEGMENT_BYTES_MAX
 from conclave.storage.errors import ObjectStoreError
-
-T = TypeVar("T")
 
 THREADS_MAX: Final = 64
 """Calls at a time, including those that hang beyond their deadline."""
@@ -164,7 +162,7 @@ class DirectoryStore(ObjectStore):
         for start in range(0, len(names), DELETES_MAX):
             await self._run("delete in", "", partial(unlink, start))
 
-    async def _run(self, verb: str, name: str, work: Callable[[], T], size_bytes: int = 0) -> T:
+    async def _run[T](self, verb: str, name: str, work: Callable[[], T], size_bytes: int = 0) -> T:
         failure = f"cannot {verb} {self._path / name}"
         try:
             async with deadline(failure, size_bytes):
@@ -172,7 +170,7 @@ class DirectoryStore(ObjectStore):
         except OSError as error:
             raise ObjectStoreError(f"{failure}: {(error.strerror or 'it failed').lower()}") from error
 
-    def _start(self, work: Callable[[], T]) -> Future[T]:
+    def _start[T](self, work: Callable[[], T]) -> Future[T]:
         future: Future[T] = Future()
         future.set_running_or_notify_cancel()
 

@@ -2,14 +2,13 @@
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeAlias
 from urllib.parse import unquote
 
 from conclave.storage.archive.directory import DirectoryStore
 from conclave.storage.archive.objects import ObjectStore
 from conclave.storage.errors import ObjectStoreError
 
-OpenBucket: TypeAlias = Callable[[str, str], ObjectStore]
+type OpenBucket = Callable[[str, str], ObjectStore]
 """Takes a bucket and a prefix."""
 
 

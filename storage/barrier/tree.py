@@ -23,7 +23,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, MutableMapping, Sequence
 from collections.abc import Set as AbstractSet
 from time import perf_counter
-from typing import Final, Protocol, Self, TypeAlias, TypeVar
+from typing import Final, Protocol, Self
 
 from conclave.storage.barrier.cipher import CACHED_PATH_CHARACTERS_MAX, NO_RECORD_PATH, Barrier, in_bucket
 from conclave.storage.barrier.sorted_names import LARGE_NAMES, LargeListing, SortedNames
@@ -46,8 +46,7 @@ CHEAP_BYTES_MAX: Final = 1024
 """Up to this size, a record must pass `Cache.is_wanted`. Many are read only once, for a result that is cached itself."""
 _MISSING: Final = "missing"  # the cache of missing records, which all functions share
 
-_Names: TypeAlias = list[str]
-T = TypeVar("T")
+type _Names = list[str]
 
 
 class View(Protocol):
@@ -133,7 +132,7 @@ class Directory:
             timing.took(perf_counter() - began)
         return value
 
-    def derived(self, path: str, derive: Callable[[bytes], T]) -> T | None:
+    def derived[T](self, path: str, derive: Callable[[bytes], T]) -> T | None:
         """Return the result of `derive` for the record at `path`, or None if there is no record.
 
         The result is cached with the record's bytes, so a changed record is derived again. See also `CHEAP_BYTES_MAX`.

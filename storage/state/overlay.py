@@ -32,7 +32,7 @@ from collections.abc import Set as AbstractSet
 from contextlib import closing
 from heapq import nsmallest
 from itertools import chain, count, islice, takewhile
-from typing import Final, TypeAlias, overload
+from typing import Final, overload
 from weakref import WeakValueDictionary
 
 from msgspec import Struct
@@ -62,9 +62,9 @@ OUTCOME_AGE_NS_MAX: Final = 120 * 10**9
 """How long the response to a forwarded request is kept; much longer than clients wait."""
 _RECORD_OVERHEAD_BYTES: Final = 200  # a layer's dictionary entry and objects, for the bound on memory
 
-_Layer: TypeAlias = defaultdict[bytes, dict[bytes, bytes | None]]  # prefix -> key -> value; None: deleted
-KeyCallback: TypeAlias = Callable[[int, bytes], None]
-WriteSetCallback: TypeAlias = Callable[[int, WriteSet], None]
+type _Layer = defaultdict[bytes, dict[bytes, bytes | None]]  # prefix -> key -> value; None: deleted
+type KeyCallback = Callable[[int, bytes], None]
+type WriteSetCallback = Callable[[int, WriteSet], None]
 _BEHIND_ALL: Final = b"\xff" * 64  # behind a prefix: greater than every key under it, as these are shorter
 _versions: Final = count(1)
 

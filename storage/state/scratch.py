@@ -9,7 +9,7 @@ import tempfile
 from collections.abc import Callable, Collection, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from pathlib import Path
-from typing import Final, TypeVar, TypeVarTuple, override
+from typing import Final, override
 
 import lmdb
 
@@ -18,9 +18,6 @@ from conclave.storage.errors import Full, LimitExceeded
 from conclave.storage.state.overlay import Revision
 from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import ENTRY_BYTES_MAX
-
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
 RECORD_BYTES_MAX: Final = ENTRY_BYTES_MAX - 64
 """Of a key with its value: each record must fit into a log entry, together with the entry's own fields."""
@@ -99,7 +96,7 @@ class Scratch(Transaction):
         return 0
 
     @override
-    def record(self, function: Callable[[*Ts], T], *arguments: *Ts) -> tuple[T, None]:
+    def record[T, *Ts](self, function: Callable[[*Ts], T], *arguments: *Ts) -> tuple[T, None]:
         return function(*arguments), None
 
     @override

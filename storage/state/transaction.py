@@ -7,7 +7,7 @@ on the event loop, so its view cannot change.
 
 from collections.abc import Callable, Collection, Iterable, MutableMapping
 from collections.abc import Set as AbstractSet
-from typing import Any, Final, NoReturn, Protocol, TypeVar, TypeVarTuple, override
+from typing import Any, Final, NoReturn, Protocol, override
 
 from msgspec import Struct
 
@@ -16,9 +16,6 @@ from conclave.storage.errors import NotWritable, TransactionClosed
 from conclave.storage.follower import Follower
 from conclave.storage.state.overlay import PREFIX_BYTES, VERSION_BITS, Revision, merged
 from conclave.storage.state.writeset import WriteSet
-
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
 TAG_BYTES: Final = 16
 """An encrypted record ends with its authentication tag, which differs for each version."""
@@ -135,7 +132,7 @@ class Transaction:
             version = version << VERSION_BITS | overlay.versions[prefix]
         return version
 
-    def record(self, function: Callable[[*Ts], T], *arguments: *Ts) -> tuple[T, Reads | None]:
+    def record[T, *Ts](self, function: Callable[[*Ts], T], *arguments: *Ts) -> tuple[T, Reads | None]:
         """Call a function; return its result and its reads. These are None if it did more than `get` and `keys`."""
         outer, self._reads = self._reads, Reads()
         revision, self.revision = self.revision, _UNKNOWN

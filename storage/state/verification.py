@@ -21,7 +21,7 @@ import sys
 from collections.abc import Collection, Iterator
 from operator import gt, lt
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from conclave.storage.environment import LMDB_FILE
 from conclave.storage.errors import Corrupt
@@ -44,7 +44,7 @@ _F_BIGDATA, _F_SUBDATA = 1, 2
 _INTEGER_KEYS: Final = 8
 _ABOVE_ALL_KEYS: Final = b"\xff" * 512
 
-_Leaf: TypeAlias = tuple[list[bytes], list[bytes]]  # keys and values
+type _Leaf = tuple[list[bytes], list[bytes]]  # keys and values
 
 
 class _Tree(NamedTuple):

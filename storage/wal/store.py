@@ -12,15 +12,15 @@ entry and all later ones. Rules it enforces:
 
 from bisect import bisect_right
 from collections.abc import Sequence
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from msgspec import Struct, structs
 
 from conclave.storage.errors import Compacted, NotInLog
 
-EntryTuple: TypeAlias = tuple[int, int, int, bytes]
+type EntryTuple = tuple[int, int, int, bytes]
 """Term, index, kind (0 to 255), data."""
-HardStateRecord: TypeAlias = tuple[int, int, int]
+type HardStateRecord = tuple[int, int, int]
 """Term, vote, commit index: each 0 to 2**64 - 1."""
 
 TAIL_ENTRIES_MAX: Final = 2048

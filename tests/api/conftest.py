@@ -5,7 +5,7 @@ import contextlib
 import socket
 import struct
 from collections.abc import AsyncIterator, Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -14,7 +14,6 @@ from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Request, Response
 from conclave.sdk.errors import NotFound
 
-T = TypeVar("T")
 READ_SECONDS_MAX = 10.0
 
 
@@ -103,10 +102,10 @@ class Served:
                 await writer.wait_closed()
 
 
-Scenario = Callable[[Served], Coroutine[Any, Any, T]]
+type Scenario[T] = Callable[[Served], Coroutine[Any, Any, T]]
 
 
-def serve(scenario: Scenario[T], **settings: Any) -> T:
+def serve[T](scenario: Scenario[T], **settings: Any) -> T:
     """Run a scenario against a listener with these settings."""
 
     async def run() -> T:

@@ -14,7 +14,7 @@ MACHINE = [
     InterfaceAddress("eth0", ip_interface("10.1.2.3/24"), is_default=True),
     InterfaceAddress("eth0", ip_interface("fe80::1/64"), is_default=True),
     InterfaceAddress("eth2", ip_interface("8.8.4.4/24")),
-    InterfaceAddress("eth3", ip_interface("10.9.9.9/8"), 0),
+    InterfaceAddress("eth3", ip_interface("10.9.9.9/8"), frozenset()),
 ]
 
 

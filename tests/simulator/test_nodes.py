@@ -1,4 +1,6 @@
-"""Whole nodes: some seeds in every run, in portions that several processes can share; more by `make fault NAME=simulate SEEDS=10000`."""
+"""Whole nodes: some seeds in every run, in portions that several processes can share.
+
+For more, run `make fault NAME=simulate SEEDS=10000`."""
 
 import asyncio
 import os

@@ -4,17 +4,14 @@ import contextlib
 import signal
 import subprocess
 from collections.abc import Iterator, Sequence
-from typing import TypeVar
 
 from tests.support.certificates import Holder
 from tests.support.programs import program
 from tests.support.servers import PostgresServer, Server, free_port
 
-S = TypeVar("S", bound=Server)
-
 
 @contextlib.contextmanager
-def running(server: S) -> Iterator[S]:
+def running[S: Server](server: S) -> Iterator[S]:
     """Yield a server, and remove it."""
     try:
         yield server

@@ -7,7 +7,7 @@ engine's test hands to a handler.
 import itertools
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import NodeState
@@ -41,8 +41,6 @@ __all__ = [
     "started_vault",
     "until",
 ]
-
-T = TypeVar("T")
 
 
 @asynccontextmanager
@@ -137,8 +135,8 @@ class FakeContext(FeatureGates, Times):
 
     advise = warn
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def in_thread[T](self, work: Callable[[], T]) -> T:
         return work()
 
-    async def atomically(self, step: Callable[[Any], T]) -> T:
+    async def atomically[T](self, step: Callable[[Any], T]) -> T:
         return step(self)

@@ -12,15 +12,12 @@ import time
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent import futures
 from contextlib import contextmanager
-from typing import Any, NoReturn, ParamSpec, TypeVar, override
+from typing import Any, NoReturn, override
 from unittest.mock import patch
 
 from conclave.cluster.runtime import REAL, NodeRuntime
 from conclave.sdk.connectors import deadlines
 from tests.simulator.nodes.loop import Stuck, VirtualLoop
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 TEST_SECONDS_MAX = 600
 """Of virtual time. Nodes have periodic timers, so a test that hangs would never leave the loop idle."""
@@ -40,7 +37,7 @@ QUICK_SECONDS = 0.02
 POLL_SECONDS = 0.002
 
 
-def on_loop(test: Callable[P, Coroutine[Any, Any, None]]) -> Callable[P, None]:
+def on_loop[**P](test: Callable[P, Coroutine[Any, Any, None]]) -> Callable[P, None]:
     """Let a coroutine be a test, on virtual time."""
 
     @functools.wraps(test)
@@ -50,7 +47,7 @@ def on_loop(test: Callable[P, Coroutine[Any, Any, None]]) -> Callable[P, None]:
     return run
 
 
-def on_real_loop(test: Callable[P, Coroutine[Any, Any, None]]) -> Callable[P, None]:
+def on_real_loop[**P](test: Callable[P, Coroutine[Any, Any, None]]) -> Callable[P, None]:
     """Let a coroutine be a test with sockets, threads and real time."""
 
     @functools.wraps(test)
@@ -60,7 +57,7 @@ def on_real_loop(test: Callable[P, Coroutine[Any, Any, None]]) -> Callable[P, No
     return run
 
 
-def run_on_loop(work: Coroutine[Any, Any, T]) -> T:
+def run_on_loop[T](work: Coroutine[Any, Any, T]) -> T:
     """Like `asyncio.run`, on virtual time."""
     loop = _TestLoop()
     with loop.watching_threads(), asyncio.Runner(loop_factory=lambda: loop) as runner:
@@ -113,7 +110,7 @@ class _LoopClock(deadlines.Clock):
         return self._loop.time()
 
 
-async def _limited(work: Coroutine[Any, Any, T]) -> T:
+async def _limited[T](work: Coroutine[Any, Any, T]) -> T:
     deadlines.clock.set(_LoopClock())
     try:
         async with asyncio.timeout(TEST_SECONDS_MAX) as limit:
@@ -143,7 +140,7 @@ class _TestLoop(VirtualLoop):
         """Finish a thread's work as soon as a task awaits it, and notice the threads that no task awaits."""
         wrap_future, start = asyncio.wrap_future, threading.Thread.start
 
-        def finished(future: futures.Future[T], **loop: Any) -> asyncio.Future[T]:
+        def finished[T](future: futures.Future[T], **loop: Any) -> asyncio.Future[T]:
             if threading.get_ident() == self._owner and isinstance(future, futures.Future):
                 if self.misuse or not (future.done() or futures.wait([future], THREAD_SECONDS_MAX).done):
                     self._reject("holds up a thread")

@@ -6,10 +6,9 @@ import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TypeAlias
 
 TERMINAL = "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))"
-Typed: TypeAlias = Mapping[str, Sequence[str]]
+type Typed = Mapping[str, Sequence[str]]
 
 
 def converse(

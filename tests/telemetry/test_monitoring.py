@@ -1,4 +1,6 @@
-"""The dashboard and the alert rules agree with the code, the chart and the manual. `make suite NAME=events` runs their queries."""
+"""The dashboard and the alert rules agree with the code, the chart and the manual.
+
+`make suite NAME=events` runs their queries."""
 
 import json
 import re

@@ -10,7 +10,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 from urllib.parse import quote, unquote
 
 from conclave.agent import config
@@ -38,7 +38,7 @@ _CHANGE_OF_RIGHTS: Final = re.compile(r"/(revoke|identity/(entity|group)|sys/(po
 _CLOSED_NAMESPACE: Final = re.compile(rb"namespace (has been locked|is sealed)")
 """These denials have the status of an outage."""
 
-_Test: TypeAlias = Callable[[Subject], bool]
+type _Test = Callable[[Subject], bool]
 
 
 class _Entry(NamedTuple):

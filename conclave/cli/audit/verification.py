@@ -5,7 +5,7 @@ import io
 from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -25,8 +25,6 @@ UNCHAINED: Final = (
     'No record has a chain, so none can be verified. The likely cause: the audit device lacks the option chain = "true". '
     "If it had that option when it wrote these records, they were changed."
 )
-
-T = TypeVar("T")
 
 
 def verify_files(call: Call) -> int:
@@ -69,11 +67,11 @@ def _epochs(call: Call, claims: bytes) -> dict[int, str]:
     return {at: named.get(at, "") for at in range(len(claims) // CLAIM_BYTES) if at not in invalid}
 
 
-def _member(response: dict[str, Any], name: str, kind: type[T]) -> T:
+def _member[T](response: dict[str, Any], name: str, kind: type[T]) -> T:
     return _converted(_converted(response.get("data"), dict[str, Any]).get(name), kind)
 
 
-def _converted(value: Any, kind: type[T]) -> T:
+def _converted[T](value: Any, kind: type[T]) -> T:
     try:
         return msgspec.convert(value, kind)
     except msgspec.ValidationError as error:

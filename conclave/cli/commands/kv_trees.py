@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from conclave.cli.command import FORMAT, YES, Call, command, doing
 from conclave.cli.flags import Flag, Kind
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from conclave.migration.outcome import Outcome, Report
     from conclave.migration.remote import Remote
 
-T = TypeVar("T")
 
 NAMED_MAX: Final = 10
 """Paths that a question shows."""
@@ -246,7 +245,7 @@ def tree_settings(call: Call) -> Settings:
     return bulk_settings(call.client.settings)
 
 
-def with_progress(call: Call, label: str, items: Iterable[T], total: int = 0) -> Iterator[T]:
+def with_progress[T](call: Call, label: str, items: Iterable[T], total: int = 0) -> Iterator[T]:
     from conclave.migration.progress import Progress
 
     with closing(Progress(call.stderr)) as progress:

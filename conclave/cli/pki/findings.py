@@ -4,7 +4,7 @@ import datetime as dt
 from collections.abc import Iterator, Mapping
 from enum import IntEnum
 from functools import cached_property
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from conclave.cli.pki.issuers import data_of, has_signed, parse_certificate
 from conclave.client.api import Client
@@ -32,8 +32,8 @@ class Finding(NamedTuple):
     message: str
 
 
-Findings: TypeAlias = Iterator[Finding]
-Options: TypeAlias = Mapping[str, Any]
+type Findings = Iterator[Finding]
+type Options = Mapping[str, Any]
 """The settings of one check: numbers, lists of names, and durations as `timedelta`."""
 
 

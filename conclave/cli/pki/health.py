@@ -4,13 +4,13 @@ Source: Vault's page on `pki health-check`; the defaults are those that a real c
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from conclave.cli.pki import issuer_checks, mount_checks
 from conclave.cli.pki.findings import Finding, Findings, Mount, Options, Unreadable
 from conclave.client.errors import CommandError, UsageError
 
-Check: TypeAlias = Callable[[Mount, Options], Findings]
+type Check = Callable[[Mount, Options], Findings]
 
 CHECKS: Final[dict[Check, dict[str, Any]]] = {
     issuer_checks.ca_validity_period: {

@@ -6,7 +6,7 @@ Source: Vault's pages on `pki verify-sign`, `pki list-intermediates` and `pki is
 import datetime as dt
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from cryptography import x509
 
@@ -15,8 +15,6 @@ from conclave.client.api import Client
 from conclave.client.errors import Rejected, ServerError
 from conclave.client.responses import Secret
 from conclave.formats.x509.reader import Certificate, read_certificates
-
-E = TypeVar("E", bound=x509.ExtensionType)
 
 
 class Issuer(NamedTuple):
@@ -149,6 +147,6 @@ def has_signed(parent: Certificate, child: Certificate) -> bool:
     return child.is_issued_by(parent)
 
 
-def extension(certificate: Certificate, kind: type[E]) -> E | None:
+def extension[E: x509.ExtensionType](certificate: Certificate, kind: type[E]) -> E | None:
     """Return an extension of a certificate; None if it is missing."""
     return next((each.value for each in certificate.extensions if isinstance(each.value, kind)), None)

@@ -14,7 +14,7 @@ import re
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from urllib.parse import unquote, unquote_plus
 
 PARTS_MAX: Final = 1000
@@ -22,7 +22,7 @@ PARTS_MAX: Final = 1000
 CHARACTERS_MAX: Final = 1 << 20
 """Of the fields of one value together, at all depths."""
 
-_Fields: TypeAlias = Iterator[tuple[str, str]]
+type _Fields = Iterator[tuple[str, str]]
 _SECRET: Final = "secret"  # noqa: S105  (the name for a field that is secret by its place)
 _CONTAINER: Final = "file"
 """The name for a text that is searched, but is no part itself."""

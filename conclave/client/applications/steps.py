@@ -5,7 +5,7 @@ A `UsageError` starts with the name of the field that must change.
 """
 
 from collections.abc import Mapping
-from typing import Any, Final, NamedTuple, Protocol, TypeAlias
+from typing import Any, Final, NamedTuple, Protocol
 
 from conclave.client.applications.platforms import PLATFORMS, REQUIRED, REVIEWER_JWT, check_plain, config_of, role_of
 from conclave.client.errors import UsageError
@@ -15,7 +15,7 @@ GRANT_WRITES: Final = ("sys/policies/acl/grant-", "identity/group/name/grants-")
 """A dry run needs a role or group that exists. Before that, these paths stand for the writes of a grant."""
 _MOUNTS: Final = "sys/internal/ui/mounts"
 
-Writes: TypeAlias = dict[str, dict[str, Any]]
+type Writes = dict[str, dict[str, Any]]
 """Bodies by their paths, in order."""
 
 

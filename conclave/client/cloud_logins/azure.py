@@ -12,7 +12,7 @@ import re
 import time
 from collections.abc import Mapping
 from contextlib import closing
-from typing import Annotated, Any, ClassVar, Final, Self, TypeVar, override
+from typing import Annotated, Any, ClassVar, Final, Self, override
 from urllib.parse import urlencode, urlsplit
 
 import msgspec
@@ -21,8 +21,6 @@ from msgspec import Meta, Struct
 from conclave.client.cloud_logins import CloudLogin, NoIdentity, check_keys
 from conclave.client.errors import UsageError
 from conclave.formats.client_tls import adapt_urllib3
-
-T = TypeVar("T")
 
 METADATA_ADDRESS: Final = "http://169.254.169.254"
 METADATA_VARIABLE: Final = "AZURE_POD_IDENTITY_AUTHORITY_HOST"
@@ -130,7 +128,7 @@ class _CommandLogin(AzureLogin, frozen=True):
         return given if given or self.jwt else super()._names(environment)
 
 
-def _metadata(environment: Mapping[str, str], path: str, as_type: type[T]) -> T:
+def _metadata[T](environment: Mapping[str, str], path: str, as_type: type[T]) -> T:
     address = (environment.get(METADATA_VARIABLE) or METADATA_ADDRESS).strip().rstrip("/")
     status, body = _get(f"{address}/metadata/{path}")
     for seconds in PAUSES_SECONDS:

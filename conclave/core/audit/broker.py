@@ -16,7 +16,7 @@ from functools import partial
 from hashlib import blake2s
 from pathlib import Path
 from types import MappingProxyType
-from typing import Final, TypeAlias
+from typing import Final
 from urllib.parse import quote
 
 from msgspec import Struct, msgpack, structs
@@ -48,7 +48,7 @@ from conclave.telemetry.metrics import Counter, Metrics, Summary
 
 log = logging.getLogger(__name__)
 
-Lines: TypeAlias = Mapping[Style, bytes]
+type Lines = Mapping[Style, bytes]
 """The record of a response in the format of each device."""
 
 KEY_BYTES: Final = 32

@@ -1,8 +1,8 @@
 """The interface of audit devices, which write records without interpreting them. `broker.py` opens them."""
 
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
-Tail: TypeAlias = tuple[int, bytes]
+type Tail = tuple[int, bytes]
 """The number and the MAC of the last record of a run."""
 
 

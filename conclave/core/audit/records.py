@@ -14,7 +14,7 @@ from collections.abc import Collection, Mapping
 from datetime import UTC, datetime
 from functools import lru_cache
 from hashlib import sha256
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgspec import Raw, Struct
@@ -43,11 +43,9 @@ from conclave.sdk.errors import (
 from conclave.sdk.fields.bodies import decode_as_sent
 from conclave.sdk.names import AUTH_PREFIX, ROOT_NAME
 
-T = TypeVar("T")
-
 Hashed = Mapping[str, Raw] | Converted
 """The fields of a request, with every string hashed, and encoded for one device."""
-BatchLines: TypeAlias = dict[str, list[bytes]]
+type BatchLines = dict[str, list[bytes]]
 """For the path of each device: the request's and the response's record of each read, without line breaks."""
 
 KEPT_STYLES_MAX: Final = 3
@@ -357,7 +355,7 @@ def _granted(sources: frozenset[Source], operation: Operation, namespace_id: str
     return b',"policy_results":' + encode(results) + b"}"
 
 
-def _keep(parts: dict[Style, T] | None, style: Style, part: T) -> T:
+def _keep[T](parts: dict[Style, T] | None, style: Style, part: T) -> T:
     if parts is not None and not style.is_raw:
         if style not in parts and len(parts) >= KEPT_STYLES_MAX:  # The oldest may belong to a device that is gone.
             del parts[next(iter(parts))]

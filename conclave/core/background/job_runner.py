@@ -20,7 +20,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping, Sequence
 from functools import partial
 from operator import countOf
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgspec import Struct
@@ -67,9 +67,6 @@ from conclave.storage.errors import StorageError, TransactionClosed
 
 log = logging.getLogger(__name__)
 
-S = TypeVar("S", bound=Struct)
-R = TypeVar("R", bound=Resource)
-T = TypeVar("T")
 
 RUNNING_MAX: Final = 64
 """Limit of simultaneous jobs, besides those that requests run."""
@@ -284,7 +281,7 @@ class JobRunner:
                 await self._commit(self._scope, view)
                 await asyncio.gather(*map(self.finish, planned))
 
-    def resource(self, mount: MountInfo, name: str, settings: S, make: Callable[[S], R]) -> R:
+    def resource[S: Struct, R: Resource](self, mount: MountInfo, name: str, settings: S, make: Callable[[S], R]) -> R:
         """Return something that is open; see `MountContext.resource`.
 
         Raises:
@@ -300,7 +297,7 @@ class JobRunner:
         """Return a worker's substitute for an open resource, if it has one."""
         return self._resources.copy_of(mount_uuid, name)
 
-    def resources(self, kind: type[R]) -> list[R]:
+    def resources[R: Resource](self, kind: type[R]) -> list[R]:
         """Return the open resources of one type, of all mounts."""
         return self._resources.of_type(kind)
 
@@ -312,7 +309,7 @@ class JobRunner:
         """Close the connections of a mount; the next request opens them again."""
         self._resources.reopen(mount_uuid)
 
-    async def call(self, mount: MountInfo, work: Callable[[], T]) -> T:
+    async def call[T](self, mount: MountInfo, work: Callable[[], T]) -> T:
         """Run a blocking call; see `MountContext.call`."""
         return await self._calls.run(mount.uuid, work)
 

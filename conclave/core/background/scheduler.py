@@ -21,7 +21,7 @@ import contextlib
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import conclave
 from conclave.cluster.errors import ClusterError
@@ -82,7 +82,7 @@ SKIPPED_MAX: Final = 256
 _TIME_BYTES: Final = slice(16, 24)  # of the key in an ordered table
 
 
-Work: TypeAlias = Callable[[StateView, Keys, int, int], int]
+type Work = Callable[[StateView, Keys, int, int], int]
 """Gets the limits of records to process and of failed items to skip; returns the amount of work done."""
 
 

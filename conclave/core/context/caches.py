@@ -4,7 +4,7 @@ Decoded records are cached by the barrier (`Records.recall`), and permissions by
 """
 
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -19,7 +19,7 @@ from conclave.storage.state.overlay import Overlay
 
 _PLAN_BYTES: Final = 800
 
-PlanKey: TypeAlias = tuple[str, Operation, str, bool]
+type PlanKey = tuple[str, Operation, str, bool]
 """A namespace's id, an operation, a path, and whether that is only the start of the planned path."""
 
 

@@ -2,14 +2,12 @@
 
 import os
 from collections.abc import Callable
-from typing import TypeVar, override
+from typing import override
 
 from conclave.core.context.request_context import Advice, Runtime
 from conclave.sdk.engine import Context, MountContext, MountInfo, Request, Storage
 from conclave.sdk.engine.feature_gates import FeatureGates
 from conclave.sdk.engine.reports import Stored
-
-T = TypeVar("T")
 
 
 class NodeContext(FeatureGates, Context):
@@ -68,9 +66,9 @@ class NodeContext(FeatureGates, Context):
         raise AssertionError("an operation of sealed nodes has no storage")
 
     @override
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def in_thread[T](self, work: Callable[[], T]) -> T:
         return await self._runtime.in_thread(work)
 
     @override
-    async def atomically(self, step: Callable[[MountContext], T]) -> T:
+    async def atomically[T](self, step: Callable[[MountContext], T]) -> T:
         raise AssertionError("an operation of sealed nodes has no steps")

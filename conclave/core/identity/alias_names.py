@@ -39,7 +39,7 @@ _GENERATED_NAMES: Final = frozenset({"approle", "gcp", "kubernetes"})
 """Auth methods that report the ids of machines, which have one spelling."""
 
 
-IgnoresCase = Callable[[str], bool]
+type IgnoresCase = Callable[[str], bool]
 """Tells by the accessor of an auth mount whether its names ignore case."""
 
 

@@ -8,7 +8,7 @@ They are in the area of the identities. `core/login/mfa.py` applies them to logi
 """
 
 from collections.abc import Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -69,7 +69,7 @@ class Authenticator(Struct, frozen=True, array_like=True):
     used_steps: list[int] = []
 
 
-_Enforcements: TypeAlias = dict[str, Enforcement]  # built once, because every login needs it
+_Enforcements = dict[str, Enforcement]  # built once, because every login needs it
 
 
 class MfaRecords:

@@ -15,7 +15,7 @@ It is in the token's namespace, which may be above that of the lease. All namesp
 
 from collections.abc import Iterable
 from hashlib import sha256
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -41,8 +41,6 @@ SETTLE_SECONDS: Final = 12
 """How long after the end of its request the secret of a lease can still be created."""
 LAST_USE: Final = "a token with one use left cannot get credentials, because they would be revoked with it"
 LOST: Final = "the secret of this request was revoked, because its mount or the leader has changed; try again"
-
-T = TypeVar("T")
 
 
 class LeaseOptions(Struct, frozen=True):

@@ -15,7 +15,7 @@ Source: Vault's page "Login MFA"; JSON measured on a real server.
 
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct, structs
 
@@ -33,9 +33,9 @@ from conclave.sdk.engine import Auth, Login, Request
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.records import WatchedRecords
 
-Codes: TypeAlias = Sequence[tuple[str, str]]
+type Codes = Sequence[tuple[str, str]]
 """Pairs of a method's id or name, and a code."""
-Demands: TypeAlias = Mapping[str, Mapping[Method, str]]
+type Demands = Mapping[str, Mapping[Method, str]]
 """By the names of the matching enforcements: their methods, each with the entity whose code it needs."""
 
 PAUSE_SECONDS_MAX: Final = 900

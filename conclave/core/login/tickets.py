@@ -4,7 +4,7 @@ They are replicated, so they survive a change of leaders. Only the hash of a tic
 of the mount `identity/`, whose engine sweeps the expired ones.
 """
 
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -15,8 +15,6 @@ from conclave.core.state.view import StateView
 from conclave.crypto.primitives import hash_text
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.engine import Storage
-
-S = TypeVar("S", bound=Struct)
 
 DIRECTORY: Final = "tickets/"
 LIFETIME_SECONDS: Final = 300
@@ -38,7 +36,7 @@ def issue(view: StateView, kind: str, text: str, content: Struct) -> None:
     _storage(view).put(DIRECTORY + hash_text(text, kind), ticket)
 
 
-def redeem(view: StateView, kind: str, text: str, as_type: type[S]) -> S | None:
+def redeem[S: Struct](view: StateView, kind: str, text: str, as_type: type[S]) -> S | None:
     """Remove a ticket and return its record; None if it is unknown, used or expired."""
     storage, path = _storage(view), DIRECTORY + hash_text(text, kind)
     ticket = storage.get(path, _Ticket)

@@ -8,7 +8,7 @@ those of the workers. The next round begins before the reads of the last one are
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import TypeAlias, override
+from typing import override
 
 from conclave.cluster.errors import NoQuorum, NotLeader
 from conclave.core.core_node import CoreNode
@@ -23,7 +23,7 @@ from conclave.sdk.engine import Later, Request, Response
 from conclave.sdk.errors import RequestError, Unavailable, forget_frames
 from conclave.storage.errors import is_corruption
 
-Passed: TypeAlias = Callable[[RequestError | None], None]
+type Passed = Callable[[RequestError | None], None]
 """Called once after a read barrier, with the client's error if it has failed."""
 
 

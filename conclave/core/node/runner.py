@@ -6,7 +6,7 @@ Hashing a large request or response for the audit log would block the event loop
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.core.audit.broker import AuditBroker
@@ -21,8 +21,6 @@ from conclave.core.request.slow_log import Place, SlowLog
 from conclave.core.threads.pool import NODE, Threads
 from conclave.sdk.engine import Later, Request, Response
 from conclave.sdk.errors import RequestError, Unavailable
-
-T = TypeVar("T")
 
 STOPPING: Final = "this node is stopping"
 
@@ -40,7 +38,7 @@ class Runner:
         self._node = node
         self._threads = threads
 
-    def run(
+    def run[T](
         self,
         step: Callable[[Request, Callable[[Outcome | T], None]], None],
         request: Request,
@@ -61,7 +59,7 @@ class Runner:
             done(self.error_of(error, request.id))
         self.slow_log.ended(request, began)
 
-    def run_when_loaded(
+    def run_when_loaded[T](
         self,
         plan: Plan,
         step: Callable[[Request, Callable[[Outcome | T], None]], None],
@@ -98,7 +96,7 @@ class Runner:
         else:
             self._node.spawn(self.slow_log.watch(self._await(result, request.id, done), request))
 
-    def record(
+    def record[T](
         self, audit: RequestAudit, done: Callable[[Outcome | T], None], outcome: Outcome, stopped: T | None = None
     ) -> None:
         """Pass on an outcome after it is in the audit log."""
@@ -134,7 +132,7 @@ class Runner:
             raise
         done(outcome)
 
-    async def _hash_first(
+    async def _hash_first[T](
         self,
         resume: Callable[[Callable[[Outcome | T], None]], None],
         request: Request,
@@ -152,7 +150,7 @@ class Runner:
             raise
         resume(forget)
 
-    async def _record_large(
+    async def _record_large[T](
         self, audit: RequestAudit, response: Response, done: Callable[[Outcome | T], None], stopped: T | None
     ) -> None:
         assert audit.subject is not None, "record() has checked that"

@@ -14,7 +14,7 @@ import os
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, Final, TypeVar, override
+from typing import Any, Final, override
 
 import conclave
 from conclave.config.schema import Traces
@@ -35,7 +35,6 @@ from conclave.telemetry.traces.spans import Span, SpanKind
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 _FAILURES: Final = (InternalError, Sealed, Unavailable)
 """The request errors that are the server's fault."""
@@ -78,7 +77,7 @@ class Tracing(Observer):
     # -- requests --
 
     @override
-    def run(self, step: Callable[..., None], request: Request, done: Callable[[T], None]) -> None:
+    def run[T](self, step: Callable[..., None], request: Request, done: Callable[[T], None]) -> None:
         if request.id not in self._open:
             done = self._begin(request, done)
         with self._open[request.id].entered():
@@ -92,7 +91,7 @@ class Tracing(Observer):
     def is_recording(self, request: Request) -> bool:
         return request.id in self._open and self._open[request.id].is_recorded
 
-    def _begin(self, request: Request, done: Callable[[T], None]) -> Callable[[T], None]:
+    def _begin[T](self, request: Request, done: Callable[[T], None]) -> Callable[[T], None]:
         """Start the span of a request, and return a `done` that ends it."""
         if request.trace_parent:
             parent = spans.parent_in(request.trace_parent, is_from_client=False)
@@ -131,7 +130,7 @@ class Tracing(Observer):
     # -- policies and engines --
 
     @override
-    def authorize(self, plan: Plan, request: Request, check: Callable[[], T]) -> T:
+    def authorize[T](self, plan: Plan, request: Request, check: Callable[[], T]) -> T:
         if not self.is_recording(request):
             return check()
         self.planned(plan, request)
@@ -158,7 +157,7 @@ class Tracing(Observer):
     # -- other nodes and systems --
 
     @override
-    async def forward(self, request: Request, exchange: Awaitable[T]) -> T:
+    async def forward[T](self, request: Request, exchange: Awaitable[T]) -> T:
         if not self.is_recording(request):
             return await exchange
         span = self._open[request.id].child("forward", SpanKind.CLIENT)
@@ -167,7 +166,7 @@ class Tracing(Observer):
             return await exchange
 
     @override
-    def commit(self, propose: Callable[..., None], done: Callable[[T], None], name_of: Callable[[T], str]) -> None:
+    def commit[T](self, propose: Callable[..., None], done: Callable[[T], None], name_of: Callable[[T], str]) -> None:
         parent = spans.current()
         if parent is None:
             propose(done)

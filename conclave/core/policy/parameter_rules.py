@@ -9,7 +9,7 @@ Source: Vault's page "Policies", "Parameter constraints".
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from conclave.core.policy.rules import Scalar
 from conclave.formats.text import clean_value
@@ -17,7 +17,7 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
 from conclave.sdk.fields.decoded import POLICY_FIELDS, Decoded, undeclared
 
-Listed: TypeAlias = Mapping[str, Sequence[Scalar]]
+type Listed = Mapping[str, Sequence[Scalar]]
 """Values by the names of parameters; an empty list stands for all values."""
 
 COMPARISONS_MAX: Final = 50_000

@@ -14,13 +14,12 @@ Source: Vault's page "Policies"; precedence measured on a real server, and compa
 import sys
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import TypeAlias
 
 from msgspec import Struct
 
 from conclave.core.policy.targets import Fold
 
-Precedence: TypeAlias = tuple[int, bool, int, int, str]
+type Precedence = tuple[int, bool, int, int, str]
 
 
 def is_pattern(path: str) -> bool:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from functools import cached_property
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -18,7 +18,7 @@ ZERO_DENIAL_NS: Final = EXPIRES_NS_MAX
 """Releases 0.4.0 to 0.6.0 stored this instead in a denial."""
 ZERO_EXPIRATION: Final = "a rule whose expiration is 0 or before 1970 grants nothing, but keeps restricting"
 WARNINGS_MAX: Final = 20
-Scalar: TypeAlias = str | int | float | bool
+type Scalar = str | int | float | bool
 """A value that a rule compares with a parameter."""
 
 

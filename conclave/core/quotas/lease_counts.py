@@ -17,7 +17,7 @@ Source: Vault's API page "sys/quotas/lease-count".
 
 from collections.abc import Mapping, Sequence
 from functools import cached_property
-from typing import Final, TypeAlias
+from typing import Final
 from urllib.parse import quote
 
 from msgspec import Struct
@@ -42,7 +42,7 @@ class LeaseQuota(Struct, array_like=True, frozen=True):
     inheritable: bool | None = None
 
 
-CountChange: TypeAlias = tuple[LeaseQuota, int]
+type CountChange = tuple[LeaseQuota, int]
 """A change of 0 stands for a check that the quota has room."""
 
 

@@ -11,11 +11,11 @@ Source: Vault's page "Resource quotas".
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Generic, Protocol, TypeAlias, TypeVar
+from typing import Protocol
 
 from conclave.sdk.errors import InvalidRequest
 
-Scope: TypeAlias = tuple[str, str]
+type Scope = tuple[str, str]
 """A path and a role."""
 
 
@@ -39,9 +39,6 @@ class Scoped(Protocol):
         """Whether it also applies in the namespaces below `path`; None: only if the path is empty."""
 
 
-Q = TypeVar("Q", bound=Scoped)
-
-
 def scope_of(quota: Scoped) -> Scope:
     """Return the key of a quota in every index."""
     return quota.path, quota.role
@@ -58,7 +55,7 @@ def is_inheritable(quota: Scoped) -> bool:
     return not quota.path if quota.inheritable is None else quota.inheritable
 
 
-def narrowest(
+def narrowest[Q: Scoped](
     find: Callable[[Scope], Q | None], lengths: Sequence[int], path: str, role: str, namespace: str
 ) -> Q | None:
     """Return the quota of a request.
@@ -91,7 +88,7 @@ def narrowest(
     return None if namespace and quota is not None and not is_inheritable(quota) else quota
 
 
-class Scopes(Generic[Q]):
+class Scopes[Q: Scoped]:
     """Quotas of one kind, indexed in memory. Of several with one scope, the last by name applies."""
 
     def __init__(self, quotas: Iterable[Q] = ()) -> None:

@@ -10,12 +10,12 @@ A table of release 0.3.0 or earlier has no index, and few quotas. It is searched
 from collections.abc import Iterator
 from functools import cached_property
 from hashlib import sha256
-from typing import Final, Generic, cast
+from typing import Final, cast
 from urllib.parse import quote
 
 from msgspec import Struct, structs
 
-from conclave.core.quotas.scopes import Q, Scope, check_free, narrowest, open_length, scope_of
+from conclave.core.quotas.scopes import Scope, Scoped, check_free, narrowest, open_length, scope_of
 from conclave.sdk.listing import all_paths
 from conclave.sdk.records import Records
 
@@ -34,7 +34,7 @@ class _Lengths(Struct, array_like=True, frozen=True, dict=True):
         return sorted(filter(None, self.counts), reverse=True)
 
 
-class QuotaTable(Generic[Q]):
+class QuotaTable[Q: Scoped]:
     """The quotas in one directory, as structs of the type `kind`."""
 
     __slots__ = ("_kind", "storage")
@@ -148,7 +148,7 @@ class QuotaTable(Generic[Q]):
         self.storage.put(_LENGTHS, _Lengths({each: count for each, count in counts.items() if count}))
 
 
-def moved(quota: Q, old_path: str, new_path: str) -> Q:
+def moved[Q: Scoped](quota: Q, old_path: str, new_path: str) -> Q:
     """Return a quota as it is after the move of a mount."""
     if not quota.path.startswith(old_path):
         return quota

@@ -1,19 +1,18 @@
 """The observer of a process's requests. It is None, except with traces (`core/node/tracing.py`)."""
 
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol
 
 from conclave.core.context.plans import Plan
 from conclave.sdk.engine import Declaration, Engine, Request, Response, Step
 
-T = TypeVar("T")
-Handled: TypeAlias = Response | Coroutine[Any, Any, Response | Step]
+type Handled = Response | Coroutine[Any, Any, Response | Step]
 
 
 class Observer(Protocol):
     """Runs each piece of work that it is given exactly once, and passes on its result or exception."""
 
-    def run(self, step: Callable[..., None], request: Request, done: Callable[[T], None]) -> None:
+    def run[T](self, step: Callable[..., None], request: Request, done: Callable[[T], None]) -> None:
         """Begin or resume a request with `step(request, done)`. The request ends with its first `done`."""
 
     def is_running(self, request: Request) -> bool:
@@ -25,7 +24,7 @@ class Observer(Protocol):
     def planned(self, plan: Plan, request: Request) -> None:
         """Learn the mount and operation of a request."""
 
-    def authorize(self, plan: Plan, request: Request, check: Callable[[], T]) -> T:
+    def authorize[T](self, plan: Plan, request: Request, check: Callable[[], T]) -> T:
         """Run the check of token and policies."""
 
     def call_handler(
@@ -33,8 +32,8 @@ class Observer(Protocol):
     ) -> Handled:
         """Run `pipeline.call_handler`."""
 
-    async def forward(self, request: Request, exchange: Awaitable[T]) -> T:
+    async def forward[T](self, request: Request, exchange: Awaitable[T]) -> T:
         """Wait for the leader."""
 
-    def commit(self, propose: Callable[..., None], done: Callable[[T], None], name_of: Callable[[T], str]) -> None:
+    def commit[T](self, propose: Callable[..., None], done: Callable[[T], None], name_of: Callable[[T], str]) -> None:
         """Run `propose(done)`; `name_of` describes its result."""

@@ -16,7 +16,7 @@ from contextvars import copy_context
 from functools import partial
 from itertools import takewhile
 from operator import attrgetter
-from typing import ClassVar, Final, TypeGuard, TypeVar
+from typing import ClassVar, Final, TypeGuard
 
 from msgspec import Struct, field
 
@@ -36,7 +36,6 @@ from conclave.sdk.errors import RequestError, forget_frames
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 READS_MAX: Final = 64
 SECONDS_MAX: Final = 0.01
@@ -108,7 +107,7 @@ class Batch(Struct):
             raise
         self.audited.append((read, outcome))
 
-    def leave(self, step: Callable[[Read, T], None], read: Read, result: T) -> None:
+    def leave[T](self, step: Callable[[Read, T], None], read: Read, result: T) -> None:
         """Let a read go on after the batch, in the context of its trace."""
         self.afterwards.append(partial(copy_context().run, step, read, result))
 

@@ -8,7 +8,7 @@ import contextlib
 import logging
 from collections.abc import Callable
 from types import MappingProxyType
-from typing import Protocol, TypeAlias, override
+from typing import Protocol, override
 
 from msgspec import Struct
 
@@ -21,7 +21,7 @@ from conclave.sdk.errors import RequestError, forget_frames
 
 log = logging.getLogger(__name__)
 
-Describe: TypeAlias = Callable[[TokenRecord | None], Subject]
+type Describe = Callable[[TokenRecord | None], Subject]
 """Collects the data of a request's records. That costs time, so it is only called if there are audit devices."""
 
 

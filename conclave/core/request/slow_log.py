@@ -12,11 +12,9 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable, Coroutine, Generator
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 from conclave.sdk.engine import Request
-
-T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
@@ -93,7 +91,7 @@ class SlowLog:
         """Steps are nested, as when a web page calls a handler. Only the innermost cause of a stall is reported."""
         return self._stall_ended_seconds > began_seconds
 
-    def watch(self, work: Coroutine[Any, Any, T], request: Request) -> Coroutine[Any, Any, T]:
+    def watch[T](self, work: Coroutine[Any, Any, T], request: Request) -> Coroutine[Any, Any, T]:
         """Return a coroutine that runs `work`, and measures each of its steps as one of the request."""
         return _Watched(self, work, request)
 
@@ -109,7 +107,7 @@ def name_job(name: str) -> None:
     task.set_name(name)
 
 
-class _Watched(Coroutine[Any, Any, T]):
+class _Watched[T](Coroutine[Any, Any, T]):
     """A coroutine that passes each step on to another one. Stack dumps see the attributes of that one."""
 
     __slots__ = ("_request", "_slow_log", "_work")

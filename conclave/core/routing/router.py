@@ -4,7 +4,7 @@ from bisect import bisect_left, bisect_right, insort
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from operator import attrgetter
-from typing import Final, TypeAlias
+from typing import Final
 
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import FIXED_PATHS, Mount
@@ -12,7 +12,7 @@ from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace
 from conclave.sdk.engine import MountInfo
 from conclave.sdk.errors import NotFound
 
-EngineId: TypeAlias = tuple[bool, str]
+type EngineId = tuple[bool, str]
 """`Mount.is_auth` and `Mount.engine_key`."""
 
 _path_of: Final = attrgetter("path")

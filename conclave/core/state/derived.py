@@ -6,15 +6,12 @@ unchanged, the reads are not even repeated.
 """
 
 from collections.abc import Callable, Hashable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from msgspec import Struct, msgpack
 
 from conclave.core.state.view import StateView
 from conclave.storage.state.transaction import Reads
-
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
 
 REPEATED_READS_MAX: Final = 8
 """A prepared write repeats this many reads instead of relying on the areas, so that other changes in them are no conflict.
@@ -25,7 +22,7 @@ _encode_reads: Final = msgpack.Encoder().encode
 _decode_reads: Final = msgpack.Decoder(Reads).decode
 
 
-class _Entry(Struct, Generic[V], gc=False):
+class _Entry[V](Struct, gc=False):
     value: V
     reads: bytes  # encoded, which takes a third of the memory
     read_count: int
@@ -34,7 +31,7 @@ class _Entry(Struct, Generic[V], gc=False):
     revision: int = -1  # of the whole state, likewise
 
 
-class Results(Generic[K, V]):
+class Results[K: Hashable, V]:
     """Values that derive from a namespace's records, in the barrier's caches. All callers share them.
 
     Args:
@@ -83,7 +80,7 @@ class Results(Generic[K, V]):
         return transaction.version_of(entry.area_ids)
 
 
-class Derived(Results[K, V]):
+class Derived[K: Hashable, V](Results[K, V]):
     """A function of a namespace's records, with its results.
 
     Args:

@@ -7,7 +7,7 @@ turns up. The cost of a page follows its size.
 
 from collections.abc import AsyncIterator, Callable, Iterator
 from heapq import heappop, heappush
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 from urllib.parse import quote_from_bytes, unquote, unquote_to_bytes
 
 from conclave.sdk.cooperative import cooperatively
@@ -15,15 +15,13 @@ from conclave.sdk.listing import VISITED_AT_ONCE, Page
 from conclave.sdk.records import Records
 from conclave.storage.barrier.sorted_names import LargeListing
 
-T = TypeVar("T")
-
 _ESCAPE_CHARACTERS: Final = 3
 _AFTER_ESCAPES: Final = "&"
 _FIRST_PLAIN: Final = b"-"
 _LAST: Final = "\x7f"
 
 
-async def read_encoded_page(
+async def read_encoded_page[T](
     storage: Records, page: Page, read: Callable[[str], T | None], prefix: str = ""
 ) -> dict[str, T]:
     """Return a page of the decoded names that continue `prefix`, as `sdk.listing.read_page` does."""

@@ -4,7 +4,7 @@ Those of archives and replication have fixed storage keys, so that they can be f
 """
 
 from hashlib import blake2b
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import msgpack
 
@@ -12,8 +12,6 @@ from conclave.core.state.clock import ACCEPTED, GAPS
 from conclave.core.state.view import AREA_CLUSTER, StateView, area_id
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.seal import CLEAR_DIRECTORY
-
-T = TypeVar("T")
 
 ARCHIVES_KEY: Final = blake2b(b"settings", digest_size=32, person=b"conclave.archive").digest()
 REPLICATION_DIRECTORY: Final = blake2b(b"directory", digest_size=16, person=b"conclave.replica").digest()
@@ -65,7 +63,7 @@ RECEIVED_TIME_KEY: Final = replication_key("time of the primary")
 """On a secondary: the time of the last entry from its primary."""
 
 
-def read_fixed(view: StateView, key: bytes, as_type: type[T]) -> T | None:
+def read_fixed[T](view: StateView, key: bytes, as_type: type[T]) -> T | None:
     """Return the record with a fixed storage key; None if it does not exist."""
     stored = view.transaction.get(key)
     return None if stored is None else msgpack.decode(view.barrier.decrypt_record(key, stored), type=as_type)

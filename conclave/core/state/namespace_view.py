@@ -11,7 +11,7 @@ import contextlib
 import re
 from collections.abc import Callable
 from hashlib import blake2b
-from typing import Final, TypeVar
+from typing import Final
 
 from conclave.sdk.engine import Storage
 from conclave.sdk.errors import Sealed
@@ -20,8 +20,6 @@ from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import KEY_BYTES, unwrap, wrap
 from conclave.storage.barrier.tree import Directory, View
 from conclave.storage.errors import UnsupportedFormat, WrongKey
-
-T = TypeVar("T")
 
 NAMESPACE_SEALED: Final = "namespace is sealed"
 
@@ -141,7 +139,7 @@ class SealableDirectory(Directory):
         """Return a directory below this one, with the same key."""
         return SealableDirectory(self._view, self._barrier, super().directory(path).id, self._cipher, self._bucketing)
 
-    def derived(self, path: str, derive: Callable[[bytes], T]) -> T | None:
+    def derived[T](self, path: str, derive: Callable[[bytes], T]) -> T | None:
         """Return a cached result only while the namespace is unsealed."""
         self._cipher.require_key()
         return super().derived(path, derive)

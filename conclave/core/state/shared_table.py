@@ -3,13 +3,9 @@
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterable
 from itertools import islice, takewhile
-from typing import Generic, TypeVar
-
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
 
 
-class SharedTable(Generic[K, V]):
+class SharedTable[K: Hashable, V]:
     """Values by owner and key.
 
     Args:

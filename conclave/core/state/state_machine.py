@@ -21,7 +21,7 @@ import logging
 from collections.abc import Callable, Iterable
 from enum import Enum
 from functools import partial
-from typing import Final, TypeVar, override
+from typing import Final, override
 
 from msgspec import msgpack, structs
 
@@ -59,8 +59,6 @@ WHAT_TO_DO_ABOUT_CORRUPTION: Final = (
     'directory (see "A node\'s data is corrupt" in the manual)'
 )
 RESTORING: Final = "a snapshot is being restored"
-
-T = TypeVar("T")
 
 
 class ProposalResult(Enum):
@@ -605,7 +603,7 @@ class ReplicatedState(StateMachine):
         self._flush_thread.shutdown(wait=True)
         self._read_thread.shutdown(wait=True)
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def in_thread[T](self, work: Callable[[], T]) -> T:
         """Run one step of reading or writing a snapshot file; steps run in order, one at a time."""
         return await asyncio.get_running_loop().run_in_executor(self._read_thread, work)
 

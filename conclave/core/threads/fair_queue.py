@@ -12,21 +12,19 @@ Source: round-robin fair queuing (RFC 970); adaptive LIFO (Maurer, "Fail at Scal
 
 from collections import deque
 from collections.abc import Hashable
-from typing import Final, Generic, NamedTuple, TypeVar
-
-J = TypeVar("J")
+from typing import Final, NamedTuple
 
 WAIT_SECONDS_MAX: Final = 5.0
 """How long newer jobs may overtake an older one before it is dropped: well below the time that a standby waits."""
 
 
-class _Waiting(NamedTuple, Generic[J]):
+class _Waiting[J](NamedTuple):
     since_seconds: float
     job: J
     subject: str
 
 
-class _Client(Generic[J]):
+class _Client[J]:
     """The jobs of one client; it is forgotten when it has none."""
 
     def __init__(self) -> None:
@@ -46,7 +44,7 @@ class _Client(Generic[J]):
         return found.job
 
 
-class _Namespace(Generic[J]):
+class _Namespace[J]:
     """The clients of one namespace, in round-robin order."""
 
     def __init__(self) -> None:
@@ -55,7 +53,7 @@ class _Namespace(Generic[J]):
         self.running = 0
 
 
-class JobQueue(Generic[J]):
+class JobQueue[J]:
     """Waiting and running jobs.
 
     Args:

@@ -9,16 +9,15 @@ import threading
 import time
 from collections.abc import Callable, Hashable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple
 
 from conclave.config.cpu_count import usable_cores
 from conclave.core.threads.fair_queue import JobQueue
 from conclave.sdk.errors import InvalidCredentials, TooManyRequests
 
-T = TypeVar("T")
-_Job: TypeAlias = tuple[Callable[[], Any], "Future[Any]"]
+type _Job = tuple[Callable[[], Any], Future[Any]]
 
-NewExecutor: TypeAlias = Callable[[int, str], Executor]
+type NewExecutor = Callable[[int, str], Executor]
 """Creates at most a number of threads, with a name. Tests on virtual time run the work on the event loop instead."""
 
 THREADS_EACH_MIN: Final = 4
@@ -66,7 +65,7 @@ class Threads:
         self._anonymous = JobQueue[_Job](cores + SPARE_THREADS, cores, WAITING_EACH_MAX)
         self._lock = threading.Lock()  # A thread takes its next job itself, without waiting for the event loop.
 
-    async def run(self, work: Callable[[], T], requester: Requester) -> T:
+    async def run[T](self, work: Callable[[], T], requester: Requester) -> T:
         """Run a computation from the fair queue. If it raises `InvalidCredentials`, it counts as a failed login.
 
         Raises:
@@ -107,7 +106,7 @@ def _start(queue: JobQueue[_Job], now_seconds: float) -> tuple[str, Hashable, _J
     return started
 
 
-def _perform(work: Callable[[], T], future: Future[T]) -> bool:
+def _perform[T](work: Callable[[], T], future: Future[T]) -> bool:
     """Run a job unless it is cancelled; return whether it was a failed login."""
     if not future.set_running_or_notify_cancel():
         return False

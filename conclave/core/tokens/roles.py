@@ -14,7 +14,7 @@ role"; rules and messages measured on a real server.
 import re
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
@@ -24,8 +24,6 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.cidrs import check_cidrs
 from conclave.sdk.fields.marks import POLICY_NAMES, common, keeps_omitted, normalized, null_means, older_name_of, one_of
 from conclave.sdk.names import DEFAULT
-
-T = TypeVar("T")
 
 NAMES_MAX: Final = 1024
 """Limit of entries in each list of a role."""
@@ -282,11 +280,11 @@ def _names(sent: list[str] | None, before: list[str]) -> list[str]:
     return sorted({name.strip().lower() for name in sent} - {""})
 
 
-def _either(one: T | None, other: T | None) -> T | None:
+def _either[T](one: T | None, other: T | None) -> T | None:
     return other if one is None else one
 
 
-def _first(sent: T | None, before: T) -> T:
+def _first[T](sent: T | None, before: T) -> T:
     return before if sent is None else sent
 
 

@@ -1,7 +1,7 @@
 """The uses that one process has seen and not yet passed on. A repeated use only replaces a time. Pure."""
 
 from collections.abc import Callable, Iterable
-from typing import Final, TypeAlias
+from typing import Final
 
 from conclave.sdk.engine.reports import Reported, Stored
 
@@ -9,9 +9,9 @@ NOTES_BYTES_MAX: Final = 64 << 20
 """About 250,000 secrets with typical paths. Further ones are dropped; at half of it, the notes are passed on early."""
 NOTE_OVERHEAD_BYTES: Final = 220
 
-Subject: TypeAlias = tuple[str, tuple[str, ...], str, bool]
+type Subject = tuple[str, tuple[str, ...], str, bool]
 """The id of a mount, `Stored.directories`, a name, and whether the object was created rather than used."""
-Note: TypeAlias = tuple[Subject, int]
+type Note = tuple[Subject, int]
 """With the time in nanoseconds since 1970."""
 
 

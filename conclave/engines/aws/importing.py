@@ -1,6 +1,6 @@
 """The configuration, roles, static keys and leases of an aws mount of Vault or OpenBao."""
 
-from typing import Any, TypeVar, override
+from typing import Any, override
 
 import msgspec
 
@@ -13,8 +13,6 @@ from conclave.providers.aws.root_key import TARGET
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
 from conclave.sdk.importing.external import import_root_schedule, noting_rejection, unfinished_rotations
-
-S = TypeVar("S", bound=msgspec.Struct)
 
 
 class AwsImporter(Importer):
@@ -53,7 +51,7 @@ class AwsImporter(Importer):
         return ImportedLease(users.User(data.text("username")), target=TARGET)
 
 
-def _converted(fields: dict[str, Any], as_type: type[S]) -> S:
+def _converted[S: msgspec.Struct](fields: dict[str, Any], as_type: type[S]) -> S:
     """Return a stored type from its fields by name, after checking their types."""
     return msgspec.convert(msgspec.structs.astuple(as_type(**fields)), as_type)
 

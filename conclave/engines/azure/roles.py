@@ -5,7 +5,7 @@ Source: Resource Manager's REST API, "Role Definitions"; Microsoft Graph v1.0, "
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Meta, Struct, structs
@@ -19,8 +19,6 @@ from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT
 from conclave.sdk.fields.marks import sent_as
 from conclave.sdk.formats import Seconds, clean_value
-
-T = TypeVar("T")
 
 AUTHORIZATION: Final = "/providers/Microsoft.Authorization"
 AUTHORIZATION_VERSION: Final = {"api-version": "2022-04-01"}
@@ -179,7 +177,7 @@ def changed(before: Role, sent: WriteRole) -> Role:
     return structs.replace(role, application_object_id=named, application_id="", application="")
 
 
-def _parsed(value: Any, kind: str, as_type: type[list[T]]) -> list[T] | None:
+def _parsed[T](value: Any, kind: str, as_type: type[list[T]]) -> list[T] | None:
     """Return a field that clients send as JSON text, or as the list itself."""
     if value is None:
         return None
@@ -241,7 +239,7 @@ async def resolved(azure: Session, subscription: str, role: Role) -> Role:
     return structs.replace(role, application_id=application.app_id)
 
 
-async def _all(lookups: list[Coroutine[Any, Any, T]]) -> list[T]:
+async def _all[T](lookups: list[Coroutine[Any, Any, T]]) -> list[T]:
     """Run lookups at the same time, and raise the first one's error."""
     tasks = [asyncio.ensure_future(each) for each in lookups]
     await asyncio.gather(*tasks, return_exceptions=True)
@@ -280,7 +278,7 @@ async def _azure_group(azure: Session, named: AzureGroup) -> AzureGroup:
     return AzureGroup(found.display_name, found.id)
 
 
-def _only(matches: list[T], kind: str, name: str, other_key: str) -> T:
+def _only[T](matches: list[T], kind: str, name: str, other_key: str) -> T:
     if not matches:
         raise InvalidRequest(f"no {kind} found for {kind}_name: '{name}'")
     if len(matches) > 1:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from conclave.engines.database.fields import is_allowed
 from conclave.engines.database.plugins import load_plugin, open_plugin
@@ -15,7 +15,6 @@ from conclave.sdk.connectors.retries import UNTIL_DEADLINE, Backoff
 from conclave.sdk.databases import NotAdmitted, NotReached, NotReady, Plugin, Settings
 from conclave.sdk.errors import InvalidReference
 
-T = TypeVar("T")
 GRACE_SECONDS: Final = 0.05
 """A plugin's own timeout comes first, because it knows whether anything was sent."""
 RETRY_SECONDS_MAX: Final = 15
@@ -23,7 +22,7 @@ RETRY_SECONDS_MAX: Final = 15
 _IDEMPOTENT: Final = frozenset({"verify", "exists", "renew", "delete"})
 
 
-async def call(ctx: MountContext, name: str, operation: str, work: Callable[[Plugin], Awaitable[T]]) -> T:
+async def call[T](ctx: MountContext, name: str, operation: str, work: Callable[[Plugin], Awaitable[T]]) -> T:
     """Call a method of a connection's plugin; `operation` is its name. Each attempt has the latest settings."""
 
     async def attempt() -> T:
@@ -44,7 +43,7 @@ async def verify(opened: Plugin) -> str:
     return await _repeated("verify", opened.verify, Backoff())
 
 
-async def _repeated(operation: str, attempt: Callable[[], Awaitable[T]], backoff: Backoff) -> T:
+async def _repeated[T](operation: str, attempt: Callable[[], Awaitable[T]], backoff: Backoff) -> T:
     while True:
         try:
             async with external_call("database", operation), asyncio.timeout(seconds_left() + GRACE_SECONDS):

@@ -8,13 +8,13 @@ import json
 import re
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 from conclave.engines.gcp.resources import Resource, read_resource
 from conclave.sdk import InvalidRequest
 from conclave.sdk.formats import base64_text, clean_value, decode_text, hcl, one_word
 
-Bindings: TypeAlias = dict[str, list[str]]
+type Bindings = dict[str, list[str]]
 """Sorted roles, by the name of the resource as it was written."""
 
 TEXT_CHARACTERS_MAX: Final = 128 * 1024

@@ -12,7 +12,7 @@ import re
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from http import HTTPStatus
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgspec import Struct
@@ -24,9 +24,8 @@ from conclave.sdk import RequestError, Unavailable
 from conclave.sdk.connectors.http_client import Reply
 from conclave.sdk.connectors.locks import locked
 
-T = TypeVar("T")
-Policy: TypeAlias = dict[str, Any]
-Roles: TypeAlias = dict[Resource, set[str]]
+type Policy = dict[str, Any]
+type Roles = dict[Resource, set[str]]
 
 CALLS_AT_ONCE: Final = 8
 _VERSION: Final = 3
@@ -124,7 +123,7 @@ class Change:
         return reply
 
 
-async def _for_each(bindings: Bindings, work: Callable[[Resource, set[str]], Awaitable[T]]) -> list[T]:
+async def _for_each[T](bindings: Bindings, work: Callable[[Resource, set[str]], Awaitable[T]]) -> list[T]:
     """Work on all resources, even if one fails; then raise the first rejection, or else the first failure."""
     places, failures, results = asyncio.Semaphore(CALLS_AT_ONCE), [], []
 

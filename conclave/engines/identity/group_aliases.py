@@ -1,7 +1,7 @@
 """group-alias: the names of external groups at auth mounts."""
 
 from collections.abc import Coroutine
-from typing import Annotated, Any, TypeAlias
+from typing import Annotated, Any
 
 import msgspec
 from msgspec import Meta
@@ -29,7 +29,7 @@ from conclave.sdk import (
     or_not_found,
 )
 
-Saved: TypeAlias = Response | Coroutine[Any, Any, Step]
+type Saved = Response | Coroutine[Any, Any, Step]
 
 
 @common("name", "mount_accessor", "canonical_id")

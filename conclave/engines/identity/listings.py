@@ -5,7 +5,7 @@ examines the names in that index, and no records except a bounded number of alia
 """
 
 from collections.abc import AsyncIterator, Callable, Iterable
-from typing import Annotated, Final, Generic, TypeVar
+from typing import Annotated, Final
 from urllib.parse import unquote
 
 from msgspec import Meta, field
@@ -19,8 +19,6 @@ from conclave.sdk import InvalidRequest, Page, Records, cooperatively, names_in
 SEARCHED_ALIASES_MAX: Final = 1000
 """With more aliases, a search finds one only by its whole name, because it would have to read each."""
 _LOOKUPS_AT_ONCE: Final = 64
-
-Record = TypeVar("Record", Entity, Group)
 
 
 class NamePage(Page):
@@ -46,7 +44,7 @@ class IdPage(Page):
     )
 
 
-class Listing(Generic[Record]):
+class Listing[Record: (Entity, Group)]:
     """The records of one kind.
 
     Args:

@@ -7,7 +7,7 @@ of records, so listings are read in steps (`listings.py`).
 
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Iterable, Mapping
-from typing import Annotated, Any, ClassVar, Final, Generic, Protocol, TypeVar
+from typing import Annotated, Any, ClassVar, Final, Protocol
 
 from msgspec import Meta, Struct
 
@@ -18,7 +18,7 @@ from conclave.core.identity.groups import Group
 from conclave.core.identity.templates import TemplateEntity
 from conclave.core.policy.store import RESERVED
 from conclave.core.routing.mounts import Mount
-from conclave.engines.identity.listings import IdPage, Listing, NamePage, Record
+from conclave.engines.identity.listings import IdPage, Listing, NamePage
 from conclave.sdk import HIDDEN, InvalidRequest, Later, NotFound, Page, Response, cooperatively, list_keys
 from conclave.sdk.formats import clean_value
 
@@ -43,8 +43,6 @@ _IDS: Final = frozenset(
         "to_entity_id",
     }
 )
-
-T = TypeVar("T")
 
 
 class TrimmedIds(Struct):
@@ -81,10 +79,7 @@ class Written(Protocol):
     metadata: dict[str, str] | None
 
 
-Fields = TypeVar("Fields", bound=Written)
-
-
-class Records(ABC, Generic[Record, Fields]):
+class Records[Record: (Entity, Group), Fields: Written](ABC):
     """The records of one kind, for one request."""
 
     unknown: ClassVar[str]
@@ -197,7 +192,7 @@ class Records(ABC, Generic[Record, Fields]):
         return list_keys(names if page.after or page.limit > 0 else sorted(names), Page())
 
 
-def in_pieces(records: Iterable[T]) -> AsyncIterator[T]:
+def in_pieces[T](records: Iterable[T]) -> AsyncIterator[T]:
     """Yield records one by one, letting other requests run in between."""
     return cooperatively(records, PIECE)
 

@@ -1,13 +1,11 @@
 """Settings that are written field by field. A request's Struct has the attribute names of the stored record. Pure."""
 
-from typing import Annotated, Any, Final, TypeAlias, TypeVar
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
 from conclave.core.identity.attributes import ENTRIES_MAX, NAME_CHARACTERS_MAX
 from conclave.sdk.formats import SECONDS_KIND, clean_value
-
-S = TypeVar("S", bound=Struct)
 
 SECONDS_MAX: Final = 100 * 365 * 86_400
 """The longest duration: its expiry must fit into a timestamp."""
@@ -15,12 +13,12 @@ SECONDS_MAX: Final = 100 * 365 * 86_400
 _TEXTS: Final = ("description", "template")
 """These keep their line breaks at both ends; Terraform would take their loss for drift."""
 
-Name: TypeAlias = Annotated[str, Meta(max_length=NAME_CHARACTERS_MAX)]
-Names: TypeAlias = Annotated[list[Name], Meta(max_length=ENTRIES_MAX)]
-Duration: TypeAlias = Annotated[int, Meta(le=SECONDS_MAX, extra={"kind": SECONDS_KIND})]
+type Name = Annotated[str, Meta(max_length=NAME_CHARACTERS_MAX)]
+type Names = Annotated[list[Name], Meta(max_length=ENTRIES_MAX)]
+type Duration = Annotated[int, Meta(le=SECONDS_MAX, extra={"kind": SECONDS_KIND})]
 
 
-def updated(record: S, body: Struct) -> S:
+def updated[S: Struct](record: S, body: Struct) -> S:
     """Return a record with the fields of a request. Fields at their default were not sent, and stay unchanged."""
     sent = {
         field.name: value if field.name in _TEXTS and _is_plain(value) else _cleaned(value)

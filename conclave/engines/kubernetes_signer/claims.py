@@ -8,7 +8,7 @@ Source: Kubernetes' pkg/serviceaccount/claims.go, and its page "Managing service
 """
 
 import json
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Meta, Struct, field
@@ -24,10 +24,10 @@ CLOCK_SECONDS: Final = 60
 """How far the API server's clock may be ahead. Kubernetes has the same tolerance for expired tokens."""
 _QUOTED_CHARACTERS_MAX: Final = 200
 
-_Time: TypeAlias = Annotated[int, Meta(ge=1, le=2**37)]
-_Text: TypeAlias = Annotated[str, Meta(max_length=253)]
-_Name: TypeAlias = Annotated[str, Meta(max_length=253, pattern=r"\A[a-z0-9][a-z0-9.-]*\Z")]
-_Audience: TypeAlias = Annotated[str, Meta(max_length=1024)]
+type _Time = Annotated[int, Meta(ge=1, le=2**37)]
+type _Text = Annotated[str, Meta(max_length=253)]
+type _Name = Annotated[str, Meta(max_length=253, pattern=r"\A[a-z0-9][a-z0-9.-]*\Z")]
+type _Audience = Annotated[str, Meta(max_length=1024)]
 
 
 class _Strict(Struct, frozen=True, forbid_unknown_fields=True):

@@ -1,6 +1,6 @@
 """The settings of a mount, and their validation. Pure."""
 
-from typing import Annotated, Any, Final, Literal, TypeAlias, get_args
+from typing import Annotated, Any, Final, Literal, get_args
 
 from msgspec import Meta, Struct, structs
 
@@ -17,11 +17,11 @@ REFRESH_SECONDS_MAX: Final = 10
 _REFRESHES_BEFORE_USE: Final = 4
 """A new key passes the caches of the plugin, the API server and its clients. One more interval is in reserve."""
 
-Duration: TypeAlias = Annotated[int, Meta(le=SECONDS_MAX, extra={"kind": SECONDS_KIND})]
-Algorithm: TypeAlias = Literal["ES256", "ES384", "ES512", "RS256"]
+type Duration = Annotated[int, Meta(le=SECONDS_MAX, extra={"kind": SECONDS_KIND})]
+type Algorithm = Literal["ES256", "ES384", "ES512", "RS256"]
 ALGORITHMS: Final[tuple[str, ...]] = get_args(unaliased(Algorithm))
 """Those that kube-apiserver accepts."""
-Issuer: TypeAlias = Annotated[str, Meta(max_length=1024)]
+type Issuer = Annotated[str, Meta(max_length=1024)]
 
 
 class Config(Struct, frozen=True, array_like=True):

@@ -5,7 +5,7 @@ limits what a broad one allows. All rules are one record, which each process kee
 """
 
 import re
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, field, structs
 
@@ -31,7 +31,7 @@ PATTERNS_MAX: Final = 2048
 _RULES: Final = "rules"
 _NAME_PATTERN: Final = re.compile(r"[a-z0-9.*-]+")
 
-_Patterns: TypeAlias = Annotated[list[Annotated[str, Meta(max_length=253)]], Meta(max_length=PATTERNS_MAX)]
+type _Patterns = Annotated[list[Annotated[str, Meta(max_length=253)]], Meta(max_length=PATTERNS_MAX)]
 
 
 class Rule(Struct, frozen=True, array_like=True):

@@ -7,7 +7,7 @@ metadata under an encrypted path, but with the name inside, and each version und
 import hashlib
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache, partial
-from typing import Any, Final, TypeVar, override
+from typing import Any, Final, override
 
 import msgspec
 
@@ -28,8 +28,6 @@ from conclave.sdk.importing import (
     unknown_fields,
 )
 from conclave.sdk.importing.names import is_requestable, requestable
-
-T = TypeVar("T")
 
 KIND: Final = "kv_secrets"
 VERSIONS_MAX: Final = 32_768
@@ -114,7 +112,7 @@ class KvImporter(Importer):
             _finish_upgrade(ctx, prefix)
 
 
-def _named(
+def _named[T](
     ctx: ImportContext, family: str, secrets: Callable[[], Iterable[tuple[str, T]]], is_taken: Callable[[str], bool]
 ) -> Iterator[tuple[str, T]]:
     """Yield secrets with names that a request can have. Renamed ones come last, so that they replace no other."""

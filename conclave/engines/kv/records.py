@@ -14,7 +14,7 @@
 
 from collections.abc import Callable, Iterable
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -56,7 +56,7 @@ class Version(Struct, array_like=True, frozen=True, gc=False):
         return not self.is_destroyed and not 0 < self.deletion_ns <= now_ns
 
 
-Change: TypeAlias = Callable[[Version, int], Version]
+type Change = Callable[[Version, int], Version]
 """Returns a changed version; the number is that of the change's author."""
 
 

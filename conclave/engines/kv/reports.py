@@ -5,7 +5,7 @@ set, and a write without them keeps them.
 """
 
 from collections.abc import Mapping
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Meta
@@ -18,16 +18,16 @@ from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, format_durat
 
 OWNER_CHARACTERS_MAX: Final = 256
 
-Owner: TypeAlias = Annotated[
+type Owner = Annotated[
     str | None,
     Meta(description="The person or team that looks after the secret, for reports."),
 ]
-ExpireTime: TypeAlias = Annotated[
+type ExpireTime = Annotated[
     str | None,
     Meta(description="When the secret expires, for reports: `2027-03-01`, or RFC 3339. It stays readable."),
     normalized(str.upper),
 ]
-RotationPeriod: TypeAlias = Annotated[
+type RotationPeriod = Annotated[
     Seconds | None,
     Meta(
         description="How often the keys in `generate` get new values; 0: never. Without `generate`, reports list "

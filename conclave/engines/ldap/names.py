@@ -1,14 +1,14 @@
 """Names of users, roles and libraries: in lower case, and with slashes if they are nested."""
 
 import re
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from msgspec import Meta
 
 from conclave.sdk import unsupported_path
 
 NAME_CHARACTERS_MAX: Final = 512
-UserName: TypeAlias = Annotated[str, Meta(max_length=1_024)]
+type UserName = Annotated[str, Meta(max_length=1_024)]
 _NAME: Final = re.compile(r"\w([\w.-]*\w)?(/\w([\w.-]*\w)?)*", re.ASCII)
 
 

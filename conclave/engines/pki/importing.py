@@ -7,7 +7,7 @@ records only when they read them, so a snapshot can have every earlier form.
 from collections.abc import Callable, Iterator, Mapping
 from hashlib import sha256
 from ipaddress import ip_address
-from typing import Any, Final, TypeVar, override
+from typing import Any, Final, override
 
 import msgspec
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
@@ -43,8 +43,6 @@ from conclave.sdk.formats import NANOSECONDS, format_duration, parse_seconds
 from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
 from conclave.sdk.importing.fitting import fitted
 from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate
-
-S = TypeVar("S", bound=Struct)
 
 _USAGE_BITS: Final = {ISSUING: 2, CRL_SIGNING: 4, OCSP_SIGNING: 8}
 _SIGNATURE_ALGORITHMS: Final = {
@@ -125,7 +123,9 @@ def _import_settings(ctx: ImportContext) -> None:
             tidy.resume(ctx, _auto_tidy(record), ctx.from_wall(last_run.time_ns("LastRunTime")) or ctx.now_ns)
 
 
-def _fitted(ctx: ImportContext, path: str, fields: dict[str, Any], convert: Callable[[dict[str, Any]], S]) -> S:
+def _fitted[S: Struct](
+    ctx: ImportContext, path: str, fields: dict[str, Any], convert: Callable[[dict[str, Any]], S]
+) -> S:
     """Convert settings that do not restrict issuance, without those that are rejected."""
 
     def attempt(changed: dict[str, Any]) -> str:
@@ -170,7 +170,7 @@ def _set_values(fields: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in fields.items() if value}
 
 
-def _converted(kind: type[S], fields: Mapping[str, Any]) -> S:
+def _converted[S: Struct](kind: type[S], fields: Mapping[str, Any]) -> S:
     """Return a record with exactly these values; a request's fields would be trimmed and split."""
     try:
         return msgspec.convert(fields, kind)

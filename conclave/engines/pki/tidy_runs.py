@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Callable
 from enum import Enum, StrEnum, auto
 from itertools import islice, takewhile
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct, field
 
@@ -32,8 +32,8 @@ TASK_NS_MAX: Final = 6 * NANOSECONDS
 """After this time the task schedules itself again, well within the time limit of tasks."""
 _RUN: Final = "tidy/run"
 _DAY: Final = 86_400
-_Buffer: TypeAlias = Annotated[Seconds, Meta(ge=1)]
-_Replicated: TypeAlias = Annotated[bool, ignored("there is no performance replication")]
+type _Buffer = Annotated[Seconds, Meta(ge=1)]
+type _Replicated = Annotated[bool, ignored("there is no performance replication")]
 
 
 @common("tidy_cert_store", "tidy_revoked_certs", "safety_buffer")

@@ -8,7 +8,7 @@ Work whose amount the client determines runs in a thread, in steps, so that othe
 
 from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
-from typing import Annotated, Any, Final, TypeAlias, TypeVar
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Meta, Raw, Struct
@@ -30,7 +30,6 @@ MISSING: Final = "\0"
 """The value of a missing field; an empty text is a value."""
 RESULTS_HELP: Final = "The response has `batch_results` in the items' order; each repeats its item's `reference`."
 
-Item = TypeVar("Item", bound=Struct)
 _GO_TYPES: Final = {
     bool: "bool",
     int: "json.Number",
@@ -75,12 +74,14 @@ def _normal_base64(text: str) -> str:
 
 BASE64: Final = normalized(_normal_base64, only_denies=True)
 """Marks a field whose bytes a policy may deny."""
-KeyContext: TypeAlias = Annotated[
+type KeyContext = Annotated[
     str, Meta(description="For a key with `derived`: the context, base64."), also_in_items("context"), BASE64
 ]
 
 
-def parse_items(raw: Raw, kind: type[Item], required: Sequence[tuple[str, str]] = ()) -> list[Item] | None:
+def parse_items[Item: Struct](
+    raw: Raw, kind: type[Item], required: Sequence[tuple[str, str]] = ()
+) -> list[Item] | None:
     """Return the items of `batch_input`; None if the request has none.
 
     Args:
@@ -103,7 +104,7 @@ def parse_items(raw: Raw, kind: type[Item], required: Sequence[tuple[str, str]] 
     return items
 
 
-def _parse_slowly(raw: Raw, kind: type[Item], required: Sequence[tuple[str, str]]) -> list[Item] | None:
+def _parse_slowly[Item: Struct](raw: Raw, kind: type[Item], required: Sequence[tuple[str, str]]) -> list[Item] | None:
     """Parse items one by one: either some fields are null, which is allowed, or there is an error to report."""
     given = msgspec.json.decode(raw)
     if given is None:
@@ -121,7 +122,7 @@ def _check_count(items: Sequence[object]) -> None:
         raise InvalidRequest(f"a batch has at most {ITEMS_MAX} items")
 
 
-def _parse_item(position: int, item: Any, kind: type[Item], required: Sequence[tuple[str, str]]) -> Item:
+def _parse_item[Item: Struct](position: int, item: Any, kind: type[Item], required: Sequence[tuple[str, str]]) -> Item:
     if not isinstance(item, dict):
         raise _rejected(f"[{position}] expected a map, got '{_GO_TYPES.get(type(item), 'string')}'")
     for name, purpose in required:
@@ -144,7 +145,7 @@ def _rejected(problem: str) -> InvalidRequest:
     return InvalidRequest(f"1 error occurred:\n\t* failed to parse batch input: {problem}\n\n")
 
 
-def run(
+def run[Item: Struct](
     ctx: Context,
     items: Sequence[Item],
     perform: Callable[[Item], dict[str, Any]],

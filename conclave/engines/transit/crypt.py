@@ -7,7 +7,7 @@ other operations change nothing, and any node serves them.
 import base64
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Annotated, Any, Final, TypeAlias, override
+from typing import Annotated, Any, Final, override
 
 from cryptography.hazmat.primitives.asymmetric import rsa
 from msgspec import Meta, Raw, Struct
@@ -36,19 +36,19 @@ from conclave.sdk.fields.bodies import INTEGER_MAX
 from conclave.sdk.fields.marks import sent_as
 
 DATA_KEY_BITS: Final = (128, 256, 512)
-Padding: TypeAlias = Annotated[
+type Padding = Annotated[
     str,
     Meta(description="The padding of RSA: oaep, or pkcs1v15 for old systems; `oaep` by default."),
     one_of("oaep", "pkcs1v15"),
     normalized(str.lower),
 ]
-AssociatedData: TypeAlias = Annotated[str, batches.also_in_items("associated_data"), batches.BASE64]
-KeyVersion: TypeAlias = Annotated[
+type AssociatedData = Annotated[str, batches.also_in_items("associated_data"), batches.BASE64]
+type KeyVersion = Annotated[
     int,
     Meta(description="The version to use; 0 for the latest."),
     batches.also_in_items("key_version", batches.number_in),
 ]
-Nonce: TypeAlias = Annotated[str, Meta(description="Must be empty: the server chooses each nonce."), HIDDEN]
+type Nonce = Annotated[str, Meta(description="Must be empty: the server chooses each nonce."), HIDDEN]
 
 
 class Item(Struct):

@@ -7,14 +7,13 @@ calls follow one by one, so a batch takes one place at the holder. Formats: meas
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from types import MappingProxyType
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
-from msgspec import Meta, structs
+from msgspec import Meta, Struct, structs
 
 from conclave.engines.transit import batches, keyset, primitives, signatures
-from conclave.engines.transit.batches import Item
 from conclave.engines.transit.keyset import HMAC_KEY_BYTES, KEYS, Key, KeyVersion
 from conclave.engines.transit.primitives import EXTERNAL, HASHES, KeyType, PublicKey
 from conclave.engines.transit.signatures import MU, SignatureRules
@@ -27,9 +26,9 @@ BODY_BYTES_MAX: Final = 1 << 20
 PUBLIC_KEY_TASK: Final = "public-key/"
 """Followed by NAME/VERSION of an imported key: OpenBao stores no public keys, so they are fetched once."""
 
-Call: TypeAlias = Callable[[], Awaitable[dict[str, Any]]]
+type Call = Callable[[], Awaitable[dict[str, Any]]]
 """Gets the result of a checked item."""
-Reference: TypeAlias = Annotated[
+type Reference = Annotated[
     str, Meta(description="For the type external-key: a key of `sys/external-keys`, as CONFIGURATION:KEY.")
 ]
 
@@ -139,7 +138,7 @@ def verifies(public: PublicKey, message: bytes, signature: bytes, rules: Signatu
     return signatures.verifies(public, _signed_bytes(message, rules), signature, rules)
 
 
-def run(
+def run[Item: Struct](
     ctx: MountContext,
     items: Sequence[Item] | None,
     single: Item,

@@ -8,7 +8,7 @@ import base64
 import hashlib
 import hmac
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
@@ -32,7 +32,7 @@ PRIVATE_BYTES_MAX: Final = 4096
 NONCE_BYTES: Final = 12
 TAG_BYTES: Final = 16
 
-Cipher: TypeAlias = AESGCM | ChaCha20Poly1305 | XChaCha20Poly1305
+type Cipher = AESGCM | ChaCha20Poly1305 | XChaCha20Poly1305
 MlDsaPrivateKey = mldsa.MLDSA44PrivateKey | mldsa.MLDSA65PrivateKey | mldsa.MLDSA87PrivateKey
 MlDsaPublicKey = mldsa.MLDSA44PublicKey | mldsa.MLDSA65PublicKey | mldsa.MLDSA87PublicKey
 PrivateKey = ed25519.Ed25519PrivateKey | ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | MlDsaPrivateKey

@@ -8,7 +8,7 @@ Source: backups measured with Vault 2.0.1 and OpenBao 2.7.2.
 import re
 from collections.abc import Callable
 from datetime import datetime
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 import msgspec
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, mldsa, rsa
@@ -52,7 +52,7 @@ _CONVERGENT_VERSION: Final = 3
 _REWRAP: Final = "rewrap its data to a new key on the old server"
 _RSA_BITS_MAX: Final = 4096
 _FRACTION: Final = re.compile(r"\.(\d{1,9})")
-_Count: TypeAlias = Annotated[int, Meta(ge=0, lt=10**9)]
+type _Count = Annotated[int, Meta(ge=0, lt=10**9)]
 
 
 class UnsupportedKey(Exception):

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
 from conclave.formats.gotemplate import nodes
 from conclave.formats.gotemplate.budget import Budget
@@ -15,7 +15,6 @@ from conclave.formats.gotemplate.errors import TemplateError
 from conclave.formats.gotemplate.lexer import Kind, LexError, Token, tokens
 from conclave.formats.gotemplate.literals import character, number, string
 
-T = TypeVar("T")
 DEPTH_MAX: Final = 100
 """The maximum depth of nested blocks and parentheses."""
 PARSED_MAX: Final = 64
@@ -336,7 +335,7 @@ class _Parser:
             raise self._error(f'function "{token.text}" not defined', token.at)
         return nodes.Function(token.at, token.text)
 
-    def _literal(self, read: Callable[[str], T], token: Token) -> T:
+    def _literal[T](self, read: Callable[[str], T], token: Token) -> T:
         try:
             return read(token.text)
         except (ValueError, OverflowError) as error:

@@ -13,11 +13,11 @@ Sources: IANA's registries of special-purpose addresses; the clouds' pages about
 import re
 from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_network
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from conclave.formats.globs import matches_glob
 
-Address: TypeAlias = IPv4Address | IPv6Address
+type Address = IPv4Address | IPv6Address
 
 PORT_MAX: Final = 65535
 _RESERVED: Final = tuple(

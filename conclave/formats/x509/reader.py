@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -27,8 +27,7 @@ from conclave.formats import pem
 if TYPE_CHECKING:
     from conclave.formats.x509.repair import Extension, Parts
 
-Signed = TypeVar("Signed", x509.Certificate, x509.CertificateSigningRequest)
-MlDsaPublicKey: TypeAlias = mldsa.MLDSA44PublicKey | mldsa.MLDSA65PublicKey | mldsa.MLDSA87PublicKey
+MlDsaPublicKey = mldsa.MLDSA44PublicKey | mldsa.MLDSA65PublicKey | mldsa.MLDSA87PublicKey
 
 LIBRARY_ERRORS: Final = (
     ValueError,
@@ -188,7 +187,7 @@ def parameter_set(key: MlDsaPublicKey) -> int:
     return 44 if isinstance(key, mldsa.MLDSA44PublicKey) else 65 if isinstance(key, mldsa.MLDSA65PublicKey) else 87
 
 
-def _load(
+def _load[Signed: (x509.Certificate, x509.CertificateSigningRequest)](
     der: bytes, load: Callable[[bytes], Signed], *, is_request: bool
 ) -> tuple[Signed, x509.Extensions, Parts | None]:
     """Return the library's object, all extensions, and the original parts if they needed a repair."""
@@ -207,7 +206,7 @@ def _load(
     return view, x509.Extensions(found), parts
 
 
-def _parsed(view: Signed) -> Signed:
+def _parsed[Signed: (x509.Certificate, x509.CertificateSigningRequest)](view: Signed) -> Signed:
     """Parse the parts that the library reads at their first use."""
     _ = view.subject, view.extensions
     if isinstance(view, x509.Certificate):
@@ -215,7 +214,9 @@ def _parsed(view: Signed) -> Signed:
     return view
 
 
-def _sorted_extensions(parts: Parts, load: Callable[[bytes], Signed]) -> tuple[list[Extension], list[Extension]]:
+def _sorted_extensions[Signed: (x509.Certificate, x509.CertificateSigningRequest)](
+    parts: Parts, load: Callable[[bytes], Signed]
+) -> tuple[list[Extension], list[Extension]]:
     """Return the extensions that the library reads after their repair, and the others."""
     readable, unreadable = [], []
     for given in parts.extensions:
@@ -239,7 +240,9 @@ def _check_limits(extensions: x509.Extensions, only: x509.ObjectIdentifier | Non
             raise ValueError(f"the extension for {_LIMITING[each.oid]} is malformed")
 
 
-def _verifies(view: Signed, signed: bytes, key: CertificatePublicKeyTypes, *, accepts_sha1: bool) -> bool:
+def _verifies[Signed: (x509.Certificate, x509.CertificateSigningRequest)](
+    view: Signed, signed: bytes, key: CertificatePublicKeyTypes, *, accepts_sha1: bool
+) -> bool:
     try:
         digest, oid = view.signature_hash_algorithm, view.signature_algorithm_oid
         if (isinstance(key, ed25519.Ed25519PublicKey) and oid == SignatureAlgorithmOID.ED25519) or (

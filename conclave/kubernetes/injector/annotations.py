@@ -2,13 +2,13 @@
 
 import re
 from collections.abc import Collection, Mapping
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import conclave
 from conclave.formats.durations import parse_seconds
 from conclave.formats.text import clean_value
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]
 
 PREFIX: Final = "vault.hashicorp.com/"
 ANNOTATIONS_MAX: Final = 1000

@@ -2,7 +2,7 @@
 
 import base64
 import shlex
-from typing import Final
+from typing import Any, Final
 
 import jsonpatch
 import msgspec
@@ -203,7 +203,7 @@ def _patched(container: Json, notes: Annotations, name: str) -> Json:
             patched = jsonpatch.apply_patch(patched, [operation], in_place=True)
             if len(msgspec.json.encode(patched)) > CONTAINER_BYTES_MAX:
                 raise invalid(name, f"a patch that keeps the container below {CONTAINER_BYTES_MAX} bytes")
-        return msgspec.convert(patched, Json)
+        return msgspec.convert(patched, dict[str, Any])
     except (msgspec.MsgspecError, *_PATCH_ERRORS):
         raise invalid(name, "a JSON patch that fits the agent's container") from None
 

@@ -1,7 +1,7 @@
 """How the method reaches AWS: `config/client`, the rotation of its key, and the roles in other accounts."""
 
 import re
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct, structs
 
@@ -38,7 +38,7 @@ WEB_IDENTITY_FIELDS: Final[dict[str, object]] = {"identity_token_audience": "", 
 """Those of Vault Enterprise's workload identity federation, with their empty values."""
 FIXED_STS: Final = "use_sts_region_from_client has no effect while sts_endpoint is set: all logins go to that address"
 _ACCOUNT_ID: Final = re.compile(r"[0-9]{12}")
-_Text: TypeAlias = Annotated[str, Meta(max_length=2048)]
+type _Text = Annotated[str, Meta(max_length=2048)]
 _ONLY_EMPTY = Meta(description="Must be empty: Conclave issues no identity tokens for its own mounts.")
 
 

@@ -3,15 +3,13 @@
 Source: RFC 5280, section 4.
 """
 
-from typing import Final, TypeVar
+from typing import Final
 
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from conclave.caching import Memo
 from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate, read_certificates
-
-E = TypeVar("E", bound=x509.ExtensionType)
 
 UNREADABLE: Final = LIBRARY_ERRORS
 """The library's errors for malformed certificates, CRLs and OCSP responses."""
@@ -41,7 +39,7 @@ def with_key(certificate: Certificate) -> Certificate:
     return certificate
 
 
-def extension(certificate: Certificate, kind: type[E]) -> E | None:
+def extension[E: x509.ExtensionType](certificate: Certificate, kind: type[E]) -> E | None:
     """Return an extension, if the certificate has it."""
     return next((each.value for each in certificate.extensions if isinstance(each.value, kind)), None)
 

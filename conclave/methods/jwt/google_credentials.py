@@ -12,7 +12,7 @@ Source: RFC 7523; Google's pages "Using OAuth 2.0 for server to server applicati
 
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import quote
 
 import msgspec
@@ -40,8 +40,6 @@ from conclave.providers.google.credentials import (
 from conclave.sdk import InvalidRequest, MountContext, Unavailable
 from conclave.sdk.connectors.http_client import HttpClients
 from conclave.sdk.formats import TextError, clean_value, decode_text, read_file
-
-T = TypeVar("T")
 
 SIGNING_ADDRESS: Final = "https://iamcredentials.googleapis.com/v1/projects/-/serviceAccounts"
 SCOPES: Final = (
@@ -117,7 +115,7 @@ class AccessTokens:
         signed = await self._as_principal(ctx, "signJwt", {"payload": msgspec.json.encode(claims).decode()}, _Signed)
         return await self._exchanged(TOKEN_ADDRESS, signed.signed_jwt)
 
-    async def _as_principal(self, ctx: MountContext, verb: str, value: object, as_type: type[T]) -> T:
+    async def _as_principal[T](self, ctx: MountContext, verb: str, value: object, as_type: type[T]) -> T:
         headers = {"Authorization": f"Bearer {await ctx.call(partial(_default_token, CLOUD_SCOPE))}"}
         address = f"{SIGNING_ADDRESS}/{quote(self._config.impersonate_principal, safe='@')}:{verb}"
         return result(

@@ -5,7 +5,7 @@ Source: Google's reference "Admin SDK: Directory API", `groups.list` and `users.
 
 import asyncio
 from http import HTTPStatus
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import quote, urlencode
 
 from msgspec import Struct
@@ -15,8 +15,6 @@ from conclave.methods.jwt.provider_config import ProviderConfig
 from conclave.providers.google.api import repeated
 from conclave.sdk import InvalidRequest, MountContext, Unavailable
 from conclave.sdk.connectors.http_client import HttpClients, rejected
-
-T = TypeVar("T")
 
 DIRECTORY_ADDRESS: Final = "https://admin.googleapis.com/admin/directory/v1"
 GROUPS_MAX: Final = 1000
@@ -90,7 +88,7 @@ class Workspace:
             query["pageToken"] = page.next_page_token
         raise Unavailable(f"Google's directory sends more than {PAGES_MAX} pages of groups")
 
-    async def _get(self, ctx: MountContext, path: str, query: dict[str, str], as_type: type[T]) -> T:
+    async def _get[T](self, ctx: MountContext, path: str, query: dict[str, str], as_type: type[T]) -> T:
         headers = {"Authorization": f"Bearer {await self._tokens.current(ctx)}"}
         address = f"{DIRECTORY_ADDRESS}/{path}?{urlencode(query)}"
         reply = await repeated(lambda: self._clients.call("GET", address, headers=headers))

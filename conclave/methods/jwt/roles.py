@@ -6,7 +6,7 @@ values.
 
 from collections.abc import Mapping
 from functools import cached_property
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Meta, Struct
@@ -18,8 +18,6 @@ from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.fields.marks import sent_as
 from conclave.sdk.formats import Seconds, SignedSeconds
 from conclave.sdk.jwt import Leeways
-
-T = TypeVar("T")
 
 BROWSER: Final = "oidc"
 TOKEN: Final = "jwt"  # noqa: S105  (a type of roles)
@@ -212,7 +210,7 @@ def _check_mappings(mappings: Mapping[str, str]) -> None:
             raise InvalidRequest(f'multiple keys are mapped to metadata key "{target}"')
 
 
-def _either(sent: T | None, before: T) -> T:
+def _either[T](sent: T | None, before: T) -> T:
     return before if sent is None else sent
 
 

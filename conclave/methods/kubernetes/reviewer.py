@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import Awaitable
-from typing import Final, TypeVar
+from typing import Final
 
 from conclave.methods.kubernetes.accounts import Account, Verdict, account_of, annotations, review, still_exists
 from conclave.methods.kubernetes.roles import Role
@@ -11,8 +11,6 @@ from conclave.sdk.auth.provider_health import ProviderHealth
 from conclave.sdk.connectors.kubernetes_client import ApiServer
 from conclave.sdk.connectors.kubernetes_objects import stored_selector
 from conclave.sdk.jwt import Claims
-
-T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
@@ -84,7 +82,7 @@ class Reviewer:
         if not selector.matches(labels):
             raise PermissionDenied(OTHER_NAMESPACE)
 
-    async def _watched(self, provider: str, call: Awaitable[T]) -> T:
+    async def _watched[T](self, provider: str, call: Awaitable[T]) -> T:
         """Return the result of a call, and record the provider's health.
 
         A rejection counts as a failure only for the method's own token: any client can send a token without rights.

@@ -12,7 +12,7 @@ import ssl
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import urlsplit
 
 from conclave.methods.ldap.messages import Codec, Kind, Message, Search
@@ -29,8 +29,6 @@ from conclave.sdk.connectors.ldap_client import (
     tls_context,
 )
 from conclave.sdk.connectors.retries import Backoff
-
-T = TypeVar("T")
 
 CONNECTIONS_MAX: Final = 256
 """Limit of the simultaneous logins of a mount; further ones wait."""
@@ -60,7 +58,7 @@ class Connector:
         self._loaded: tuple[Codec, ssl.SSLContext | None] | None = None
 
     @external_call("ldap", "session")
-    async def run(self, work: Callable[[Connection], Awaitable[T]]) -> T:
+    async def run[T](self, work: Callable[[Connection], Awaitable[T]]) -> T:
         """Run `work` on a new connection; if that fails, on a connection to the next address.
 
         Raises:

@@ -8,7 +8,7 @@ placeholder from data.
 import json
 from collections.abc import Callable
 from enum import Enum, auto
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from conclave.formats.typed_json import Raw
 from conclave.migration.kv.model import Metadata, Secret, Version
@@ -16,7 +16,7 @@ from conclave.migration.kv.model import Metadata, Secret, Version
 PLACEHOLDER: Final = b"{}"
 MARK: Final = "incomplete_import_from_version"
 
-SameData: TypeAlias = Callable[[Raw, Raw], bool]
+type SameData = Callable[[Raw, Raw], bool]
 
 
 class Relation(Enum):

@@ -6,7 +6,7 @@ The format is documented in docs/reference/kv.md. A change that older programs w
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 from itertools import pairwise
-from typing import Final, TypeVar
+from typing import Final
 
 from conclave.core.importing.report import Report
 from conclave.formats import typed_json
@@ -14,8 +14,6 @@ from conclave.formats.durations import parse_seconds
 from conclave.formats.typed_json import Raw
 from conclave.migration.kv.json_stream import JsonStream
 from conclave.migration.kv.model import Metadata, Secret, is_addressable
-
-T = TypeVar("T")
 
 FORMAT: Final = "conclave-kv"
 VERSION: Final = 1
@@ -73,7 +71,7 @@ def _secrets(stream: JsonStream) -> Iterator[tuple[int, Secret]]:
         yield line, secret
 
 
-def _typed(stream: JsonStream, as_type: type[T]) -> T:
+def _typed[T](stream: JsonStream, as_type: type[T]) -> T:
     stream.peek()
     line = stream.line
     text = stream.value()

@@ -6,7 +6,7 @@ A path that can be read and written is a setting. One that ends in a name, and w
 
 import re
 from collections.abc import Callable, Iterable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -17,7 +17,7 @@ from conclave.sdk.engine import Declaration, Engine, Operation
 from conclave.sdk.fields.descriptions import Field, fields_of
 from conclave.sdk.fields.root_rotation import SCHEDULE_FIELDS
 
-Fields: TypeAlias = dict[str, Any]
+type Fields = dict[str, Any]
 
 _UNRESTRICTING: Final = frozenset(
     {

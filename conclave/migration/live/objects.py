@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from http import HTTPStatus
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from conclave.core.importing.values import is_empty, is_same, with_new_ids, without_values
 from conclave.core.policy.store import CEILING_POLICY, DEFAULT_POLICY
@@ -22,8 +22,6 @@ from conclave.migration.remote import ONLY_LISTED, Refused, Remote, concurrently
 from conclave.sdk.errors import RequestError
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.importing.fitting import fitted
-
-T = TypeVar("T")
 
 CONFLICT_REMEDY: Final = "Keep it, change it by hand, or delete it on the target and run the command again."
 BY_HAND: Final = "Write it by hand in a form that Conclave accepts."
@@ -88,7 +86,7 @@ class Copier:
 
     # -- in the main thread --
 
-    def ask(self, path: str, question: Callable[[str], T], consequence: str = "") -> T | None:
+    def ask[T](self, path: str, question: Callable[[str], T], consequence: str = "") -> T | None:
         """Return the source's answer about a path; None after reporting a refusal."""
         try:
             return question(path)
@@ -109,7 +107,7 @@ class Copier:
             found += [name + each for each in self.names(folder + name)] if name.endswith("/") else [name]
         return found
 
-    def each(self, folder: str, work: Callable[[T], Copied], items: Sequence[T]) -> Iterator[Copied]:
+    def each[T](self, folder: str, work: Callable[[T], Copied], items: Sequence[T]) -> Iterator[Copied]:
         """Work on the items of a folder concurrently, with a progress bar."""
         for done, copied in enumerate(concurrently(work, items, self.source, self.target), 1):
             self.show_progress(f"Copying {folder}", done, len(items))

@@ -20,7 +20,7 @@ import time
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from email.utils import parsedate_to_datetime
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode
 
 from conclave.formats.backoff import backoff_seconds
@@ -33,7 +33,7 @@ from conclave.sdk.connectors.http_client import CALL_SECONDS_MAX, HttpClients, N
 from conclave.sdk.connectors.retries import attempts_for, retry_after, with_retries
 from conclave.sdk.errors import InvalidRequest, Unavailable
 
-Fields: TypeAlias = Mapping[str, Any]
+type Fields = Mapping[str, Any]
 """The parameters of an action: strings, numbers, and lists of those or of mappings. Empty ones are left out."""
 
 PAGES_MAX: Final = 20

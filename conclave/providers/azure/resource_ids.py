@@ -6,7 +6,7 @@ Source: Azure Resource Manager, "Naming rules and restrictions for Azure resourc
 """
 
 import re
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from msgspec import Meta
 
@@ -17,7 +17,7 @@ ID_CHARACTERS_MAX: Final = 2048
 _GUID: Final = "[0-9A-Fa-f]{8}(?:-[0-9A-Fa-f]{4}){3}-[0-9A-Fa-f]{12}"
 _SEGMENT: Final = re.compile(r"(?!\.+\Z)[^/\\?#%\x00-\x1f\x7f]{1,260}")
 
-Guid: TypeAlias = Annotated[str, Meta(pattern=rf"^{_GUID}\Z")]
+type Guid = Annotated[str, Meta(pattern=rf"^{_GUID}\Z")]
 """An id in a response, which later requests have in their paths."""
 
 

@@ -18,7 +18,7 @@ import math
 import re
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import AsyncExitStack, suppress
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 from urllib.parse import quote, urlencode
 
 from msgspec import Struct, field
@@ -40,8 +40,6 @@ from conclave.sdk.connectors.retries import (
 from conclave.sdk.engine import MountContext
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.formats import NANOSECONDS
-
-T = TypeVar("T")
 
 PAGES_MAX: Final = 20
 THROTTLED_SECONDS_MAX: Final = 300.0
@@ -80,7 +78,7 @@ class _Failure(Struct):
     error: Fault
 
 
-class _Page(Struct, Generic[T]):
+class _Page[T](Struct):
     value: list[T]
     graph_link: str | None = field(default=None, name="@odata.nextLink")
     resource_link: str | None = field(default=None, name="nextLink")
@@ -118,7 +116,7 @@ class Session:
         self.graph = Service(self, "Microsoft Graph", account.cloud.graph, "/v1.0")
         self.resources = Service(self, "Resource Manager", account.cloud.resource_manager)
 
-    async def patiently(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def patiently[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Run `work`, and repeat it until the deadline while it raises `NotReplicated`."""
         backoff = Backoff(UNTIL_DEADLINE)
         while True:
@@ -170,7 +168,7 @@ class Service:
             send, when=lambda each: fault_of(each).code in retry_on, attempts_max=DOUBTFUL_ATTEMPTS
         )
 
-    async def read(self, path: str, as_type: type[T], query: Mapping[str, str] | None = None) -> T | None:
+    async def read[T](self, path: str, as_type: type[T], query: Mapping[str, str] | None = None) -> T | None:
         """Return an object; None if it is not found.
 
         Raises:
@@ -181,7 +179,7 @@ class Service:
             return None
         return self.checked(reply, f"reading {path}").read(as_type)
 
-    async def items(self, path: str, as_type: type[T], query: Mapping[str, str]) -> list[T]:
+    async def items[T](self, path: str, as_type: type[T], query: Mapping[str, str]) -> list[T]:
         """Return the items on all pages of a list; errors as for `read`."""
         address: str | None = self._address_of(path, query)
         found: list[T] = []

@@ -17,7 +17,7 @@ import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from http import HTTPStatus
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 from urllib.parse import quote, urlencode
 
 from msgspec import Meta, Struct
@@ -30,7 +30,6 @@ from conclave.sdk.engine import MountContext
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.formats import NANOSECONDS
 
-T = TypeVar("T")
 Bearer = Annotated[str, Meta(pattern=r"\A[!-~]+\Z")]
 
 TARGET: Final = "google"
@@ -218,7 +217,7 @@ class Google:
         self._clients = ctx.resource("google", _Nothing(), lambda _: HttpClients())
         self._token = ctx.resource("google token", access, lambda _: SharedToken())
 
-    async def get(self, service: str, path: str, as_type: type[T], query: Mapping[str, str] | None = None) -> T:
+    async def get[T](self, service: str, path: str, as_type: type[T], query: Mapping[str, str] | None = None) -> T:
         """Return an object, or raise `Rejected`."""
         return result(await self.call("GET", service, path, query=query), as_type)
 
@@ -340,7 +339,7 @@ class Google:
         return "/".join([self.access.address(service), *(quote(each, safe="@") for each in segments)])
 
 
-def result(reply: Reply, as_type: type[T], *, is_late: bool = False) -> T:
+def result[T](reply: Reply, as_type: type[T], *, is_late: bool = False) -> T:
     """Return the body of a successful response.
 
     Args:

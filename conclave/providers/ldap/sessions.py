@@ -9,7 +9,7 @@ import asyncio
 import threading
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import ExitStack, asynccontextmanager, nullcontext
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct
 
@@ -27,9 +27,6 @@ from conclave.sdk.connectors.ldap_client import (
     hidden,
 )
 from conclave.sdk.connectors.retries import ATTEMPTS_MAX, UNTIL_DEADLINE, Backoff
-
-A = TypeVar("A")
-T = TypeVar("T")
 
 TARGET: Final = "directory"
 """The target that leases and scheduled tasks wait for while the directory is unreachable."""
@@ -90,7 +87,7 @@ class Session:
         self._in_use = threading.Lock()
         self._is_closed = False
 
-    async def read(self, search: Callable[[Directory], T]) -> T:
+    async def read[T](self, search: Callable[[Directory], T]) -> T:
         """Run a search. Without a response, it raises `NotSent`: nothing has changed."""
         try:
             return await self._request(search, is_idempotent=True)
@@ -124,7 +121,7 @@ class Session:
             self._opened.close()
             self._in_use.release()
 
-    async def _request(self, send: Callable[[Directory], T], *, is_idempotent: bool) -> T:
+    async def _request[T](self, send: Callable[[Directory], T], *, is_idempotent: bool) -> T:
         backoff = Backoff(UNTIL_DEADLINE)
         while True:
             directory = await self.connect()
@@ -141,7 +138,7 @@ class Session:
         self._opened.close()
         return self._opened.enter_context(connected(settings))
 
-    async def _call(self, work: Callable[[A], T], argument: A) -> T:
+    async def _call[A, T](self, work: Callable[[A], T], argument: A) -> T:
         def run() -> T:
             try:
                 with self._in_use:

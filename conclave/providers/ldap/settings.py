@@ -1,7 +1,7 @@
 """The fields of `config` that say how a directory is reached, and the passwords of `binddn`."""
 
 import math
-from typing import TYPE_CHECKING, Annotated, Final, Self, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Final, Self
 
 from msgspec import Meta, Struct
 from msgspec.structs import replace
@@ -15,34 +15,30 @@ OLD_PASSWORD_SECONDS: Final = 600
 """How long the former password of `binddn` is tried as well: replicas get the new one later."""
 SECRET_FIELDS: Final = ("bindpass", "client_tls_key", "next_password", "last_password", "rotated_ns")
 
-Urls: TypeAlias = Annotated[
+type Urls = Annotated[
     str | None, Meta(description="Addresses, separated by commas and tried in order; `ldap://127.0.0.1` by default.")
 ]
-BindPassword: TypeAlias = Annotated[str | None, Meta(description="The password of `binddn`."), confidential()]
-StartTls: TypeAlias = Annotated[bool | None, Meta(description="Whether ldap:// connections use StartTLS.")]
-InsecureTls: TypeAlias = Annotated[bool | None, Meta(description="Whether to accept any certificate.")]
-Authorities: TypeAlias = Annotated[
-    str | None, Meta(description="CA certificates for the directory, as PEM."), MULTILINE
-]
-ClientCertificate: TypeAlias = Annotated[
+type BindPassword = Annotated[str | None, Meta(description="The password of `binddn`."), confidential()]
+type StartTls = Annotated[bool | None, Meta(description="Whether ldap:// connections use StartTLS.")]
+type InsecureTls = Annotated[bool | None, Meta(description="Whether to accept any certificate.")]
+type Authorities = Annotated[str | None, Meta(description="CA certificates for the directory, as PEM."), MULTILINE]
+type ClientCertificate = Annotated[
     str | None, Meta(description="A client certificate for the directory, as PEM."), MULTILINE
 ]
-ClientKey: TypeAlias = Annotated[
+type ClientKey = Annotated[
     str | None, Meta(description="The private key of `client_tls_cert`, as PEM."), confidential(), MULTILINE
 ]
-TlsVersion: TypeAlias = Annotated[
+type TlsVersion = Annotated[
     str | None,
     Meta(
         description="The lowest or highest TLS version, as the name says: `tls12` by default, or `tls10`, `tls11` or `tls13`."
     ),
     one_of("tls10", "tls11", "tls12", "tls13"),
 ]
-ConnectionTimeout: TypeAlias = Annotated[
+type ConnectionTimeout = Annotated[
     Seconds | None, Meta(description="Time limit for connecting to one address; `30s` by default.")
 ]
-RequestTimeout: TypeAlias = Annotated[
-    Seconds | None, Meta(description="Time limit for one response; `90s` by default.")
-]
+type RequestTimeout = Annotated[Seconds | None, Meta(description="Time limit for one response; `90s` by default.")]
 
 
 class DirectoryConfig(Struct, frozen=True, array_like=True):

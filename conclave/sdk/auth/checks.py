@@ -1,7 +1,6 @@
 """Checks and conversions that several auth methods share."""
 
 from collections.abc import Iterable
-from typing import TypeVar
 
 from msgspec import Struct, structs
 
@@ -12,10 +11,8 @@ from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
 from conclave.sdk.fields.cidrs import contains
 from conclave.sdk.names import DEFAULT
 
-S = TypeVar("S", bound=Struct)
 
-
-def overwritten(stored: S, sent: Struct) -> S:
+def overwritten[S: Struct](stored: S, sent: Struct) -> S:
     """Return a record with the values of the request's fields of the same names; None keeps the stored value."""
     values = {name: getattr(sent, name, None) for name in stored.__struct_fields__}
     return structs.replace(stored, **{name: value for name, value in values.items() if value is not None})

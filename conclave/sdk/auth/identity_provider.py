@@ -13,7 +13,7 @@ import asyncio
 import hashlib
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
-from typing import Any, Final, TypeVar, override
+from typing import Any, Final, override
 from urllib.parse import urljoin
 
 import msgspec
@@ -27,8 +27,6 @@ from conclave.sdk.connectors.retries import is_throttled, is_transient, with_ret
 from conclave.sdk.errors import RequestError, Unavailable
 from conclave.sdk.formats import shown_address
 from conclave.sdk.jwt import BadToken, Claims, PublicKey, SignedToken, read_key_set, verified_claims
-
-T = TypeVar("T")
 
 PAUSE_SECONDS: Final = 2.0
 KEYS_SECONDS_MAX: Final = 600.0
@@ -220,7 +218,7 @@ class Provider(Copyable):
         self._discovered, self.issuer = found, found.issuer
         return found
 
-    async def _document(self, address: str, as_type: type[T]) -> T:
+    async def _document[T](self, address: str, as_type: type[T]) -> T:
         target = address
         for _ in range(REDIRECTS_MAX + 1):
             reply = await self.call("GET", target)

@@ -1,6 +1,6 @@
 """Roles of an auth method at `role/{name}`, as jwt and kubernetes have them. Names are lower case."""
 
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final
 
 from msgspec import Struct
 
@@ -11,7 +11,6 @@ from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import Reported, roles_in
 from conclave.sdk.errors import InvalidRequest, or_not_found
 
-R = TypeVar("R", bound=Struct)
 ROLES: Final = Collection("role/{name}", "role", Struct, str.lower)  # Each method reads them as its `role_type`.
 role_path: Final = ROLES.path
 
@@ -41,7 +40,7 @@ class RoleMethod(Engine):
     exists = exists_in(ROLES)
 
 
-def role_at_renewal(ctx: Context, token: IssuedToken, kind: type[R]) -> R:
+def role_at_renewal[R: Struct](ctx: Context, token: IssuedToken, kind: type[R]) -> R:
     """Return the current role of a token.
 
     Raises:

@@ -5,7 +5,7 @@ stay unchanged. Some fields have an older name: after a write with that name, re
 "Tokens", section on token parameters; JSON and messages recorded from a real server.
 """
 
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
@@ -16,8 +16,6 @@ from conclave.sdk.fields.cidrs import check_cidrs
 from conclave.sdk.fields.marks import POLICY_NAMES, null_means, older_name_of, one_of
 from conclave.sdk.fields.metadata import check_metadata
 from conclave.sdk.names import ROOT
-
-T = TypeVar("T")
 
 POLICIES_MAX: Final = 1000
 """Limit of policies per role or user, the same as for a token."""
@@ -121,11 +119,11 @@ def describe(parameters: TokenParameters) -> dict[str, Any]:
     return shown | {older: value for older in parameters.older_names if (value := shown[_OLDER_NAMES[older]])}
 
 
-def _first(one: T | None, other: T | None) -> T | None:
+def _first[T](one: T | None, other: T | None) -> T | None:
     return other if one is None else one
 
 
-def _either(sent: T | None, before: T) -> T:
+def _either[T](sent: T | None, before: T) -> T:
     return before if sent is None else sent
 
 

@@ -23,7 +23,7 @@ import ssl
 import zlib
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 from urllib.parse import urlencode
 
 import msgspec
@@ -47,7 +47,6 @@ if TYPE_CHECKING:
 
     from conclave.sdk.connectors.http_pool import ConnectionPool, StreamedReply
 
-T = TypeVar("T")
 
 CALL_SECONDS_MAX: Final = 8.0
 """The limit for opening a connection."""
@@ -144,7 +143,7 @@ class Reply(Struct, frozen=True):
         except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             raise Unavailable(f"the external system returned {self.status} with a body that is not JSON") from None
 
-    def read(self, as_type: type[T]) -> T:
+    def read[T](self, as_type: type[T]) -> T:
         """Return the value in the body as a type.
 
         Raises:

@@ -8,7 +8,7 @@ import os
 from collections.abc import Mapping
 from datetime import datetime
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import quote
 
 from msgspec import Struct
@@ -18,8 +18,6 @@ from conclave.formats.text import clean_value
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, Reply, check_address, rejected
 from conclave.sdk.connectors.retries import with_default_retries
 from conclave.sdk.errors import InvalidRequest, Unavailable
-
-T = TypeVar("T")
 
 HOST_VARIABLES: Final = ("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT_HTTPS")
 """Environment variables in each pod."""
@@ -177,7 +175,7 @@ class OwnCluster:
         self._settings = HttpSettings("")
         self._client = HttpClient(self._settings)
 
-    async def read(self, path: str, as_type: type[T]) -> T:
+    async def read[T](self, path: str, as_type: type[T]) -> T:
         """Return an object or a collection."""
         return (await self._call("GET", path)).read(as_type)
 

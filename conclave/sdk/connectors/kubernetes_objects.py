@@ -8,7 +8,7 @@ Source: the API reference of Kubernetes, LabelSelector and PolicyRule; its page 
 
 import functools
 import re
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 import msgspec
 from msgspec import Struct
@@ -17,8 +17,6 @@ from msgspec.inspect import DictType, ListType, StrType, StructType, Type, type_
 from conclave.sdk.engine import Context
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.yaml_text import read_yaml
-
-T = TypeVar("T", bound=Struct)
 
 RULES_MAX: Final = 100
 CACHED_TEXTS_MAX: Final = 64
@@ -132,7 +130,7 @@ def _selector_or_fault(text: str) -> Selector | str:
         return str(error)
 
 
-def _parsed(text: str, as_type: type[T], *, ignores_other_keys: bool = False) -> T:
+def _parsed[T: Struct](text: str, as_type: type[T], *, ignores_other_keys: bool = False) -> T:
     given = read_yaml(text)
     if not isinstance(given, dict):
         raise _NoObject("it is not an object")

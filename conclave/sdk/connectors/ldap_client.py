@@ -27,7 +27,7 @@ import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache, lru_cache
-from typing import Any, Final, Literal, NamedTuple, TypeVar
+from typing import Any, Final, Literal, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -70,7 +70,6 @@ _CUT: Final = re.compile("reset by peer|EOF occurred|session terminated")
 _SYSTEM_ERROR: Final = re.compile(r"\[Errno -?\d+\] ([^'\"]+)")
 _CERTIFICATE_ERROR: Final = re.compile(r"certificate verify failed: (.+?)(?: \(_ssl\.c:\d+\))?\Z", re.DOTALL)
 
-T = TypeVar("T")
 Scope = Literal["base", "one", "subtree"]
 # ldap3 uses older names of pyasn1, and its import would fail under `python -W error`.
 warnings.filterwarnings("ignore", "(tagMap|typeMap) is deprecated", DeprecationWarning)

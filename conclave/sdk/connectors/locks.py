@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import AsyncIterator, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
-from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from msgspec import Struct
@@ -12,8 +11,6 @@ from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.connectors.resources import Lasting
 from conclave.sdk.engine import MountContext
 from conclave.sdk.errors import Unavailable
-
-T = TypeVar("T")
 
 
 class _NoSettings(Struct, frozen=True):
@@ -52,7 +49,7 @@ async def locked(
         yield
 
 
-async def latest(ctx: MountContext, path: str, as_type: type[T]) -> T | None:
+async def latest[T](ctx: MountContext, path: str, as_type: type[T]) -> T | None:
     """Read a record in a step, which fails if the leadership or the token was lost during the wait for a lock."""
     return await ctx.atomically(lambda step: step.storage.get(path, as_type))
 

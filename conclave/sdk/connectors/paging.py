@@ -5,19 +5,17 @@ Only the position is taken from a link. Its address is never followed, because t
 
 import re
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import parse_qsl
 
 from conclave.sdk.connectors.http_client import Reply
 from conclave.sdk.errors import Unavailable
 
-T = TypeVar("T")
-
 PAGES_MAX: Final = 20
 _NEXT: Final = re.compile(r'<([^<>]*)>[^<]*?;\s*rel="?next\b', re.IGNORECASE)
 
 
-async def linked_pages(
+async def linked_pages[T](
     get: Callable[[dict[str, str]], Awaitable[Reply]], as_type: type[list[T]], position: str, what: str
 ) -> list[T]:
     """Return the items of all pages.

@@ -15,16 +15,12 @@ from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import suppress
 from contextvars import copy_context
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
 
 from conclave.sdk.connectors.deadlines import confirm_leadership, has_deadline
 from conclave.sdk.engine import Resource
-
-S = TypeVar("S", bound=Struct)
-R = TypeVar("R", bound=Resource)
-T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
@@ -81,7 +77,7 @@ class ResourcePool:
         self._opened: OrderedDict[tuple[str, str], _Opened] = OrderedDict()
         self._closing: set[asyncio.Task[None]] = set()
 
-    def get(self, mount_uuid: str, name: str, settings: S, make: Callable[[S], R]) -> R:
+    def get[S: Struct, R: Resource](self, mount_uuid: str, name: str, settings: S, make: Callable[[S], R]) -> R:
         """Return the open resource with this name and these settings, or open it."""
         key = (mount_uuid, name)
         opened = old = self._opened.get(key)
@@ -108,7 +104,7 @@ class ResourcePool:
         version, thing = opened.resource.copy()
         return Copy(opened.settings, version, thing) if isinstance(thing, Substitute) else None
 
-    def of_type(self, kind: type[R]) -> list[R]:
+    def of_type[R: Resource](self, kind: type[R]) -> list[R]:
         """Return the open resources of one type, of all mounts."""
         return [opened.resource for opened in self._opened.values() if isinstance(opened.resource, kind)]
 
@@ -195,7 +191,7 @@ class BlockingCalls:
     def __init__(self) -> None:
         self._places: dict[str, asyncio.Semaphore] = {}
 
-    async def run(self, mount_uuid: str, work: Callable[[], T]) -> T:
+    async def run[T](self, mount_uuid: str, work: Callable[[], T]) -> T:
         """Run a call; return its result or raise its exception."""
         places = self._places.setdefault(mount_uuid, asyncio.Semaphore(CALLS_MAX))
         await places.acquire()

@@ -10,7 +10,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from enum import Enum
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final
 
 from msgspec import Struct
 
@@ -20,7 +20,6 @@ from conclave.sdk.connectors.http_client import NotSent
 from conclave.sdk.databases.placeholders import Syntax
 from conclave.sdk.databases.statements import filled, placeholders_in
 
-T = TypeVar("T")
 INLINE_CHARACTERS_MAX: Final = 2_048
 """Longer statements are scanned in a thread, because that can take more than 5 ms."""
 MESSAGE_CHARACTERS_MAX: Final = 1_000
@@ -244,7 +243,7 @@ def hidden(text: str, passwords: Sequence[str], new_passwords: Sequence[str] = (
     return re.sub("\0+", "[password]", "".join(characters))
 
 
-async def scanned(statements: Sequence[str], work: Callable[[], T]) -> T:
+async def scanned[T](statements: Sequence[str], work: Callable[[], T]) -> T:
     """Return the result of work on statements, without delaying other requests."""
     return work() if sum(map(len, statements)) <= INLINE_CHARACTERS_MAX else await asyncio.to_thread(work)
 

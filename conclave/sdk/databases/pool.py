@@ -8,7 +8,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -17,7 +17,6 @@ from conclave.sdk.connectors.deadlines import confirm_leadership, seconds_left
 from conclave.sdk.databases import NotAdmitted, NotReady
 from conclave.sdk.formats import parse_seconds
 
-C = TypeVar("C")
 OPEN_MAX: Final = 100
 WAIT_SECONDS_MAX: Final = CALL_SECONDS_MAX
 """The longest wait for the response to a ping."""
@@ -50,7 +49,7 @@ def limits(details: dict[str, Any]) -> Limits:
     return Limits(max_open, max_open if max_idle == 0 else max(0, min(max_idle, max_open)), lifetime)
 
 
-class Pool(Generic[C]):
+class Pool[C]:
     """Connections of a driver.
 
     Args:

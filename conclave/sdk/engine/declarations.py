@@ -4,7 +4,7 @@ import functools
 import inspect
 import re
 from collections.abc import Callable, Iterable
-from typing import Any, Final, Literal, TypeAlias, TypeVar
+from typing import Any, Final, Literal
 
 from msgspec import Struct
 
@@ -13,8 +13,7 @@ from conclave.sdk.engine.spellings import Spelling
 from conclave.sdk.engine.works import Works, fault_of
 from conclave.sdk.messages import Operation
 
-Handler = TypeVar("Handler", bound=Callable[..., Any])
-AuthKind: TypeAlias = Literal["", "new", "renewed"]
+type AuthKind = Literal["", "new", "renewed"]
 
 
 class Declaration(Struct, frozen=True):
@@ -52,7 +51,7 @@ _DECLARATIONS: Final = "__conclave_operations__"
 PLACEHOLDER: Final = re.compile(r"\{(\w+)(\.\.\.)?\}")
 
 
-def operation(
+def operation[Handler: Callable[..., Any]](
     pattern: str,
     *,
     read: type[Struct] | bool = False,
@@ -171,7 +170,7 @@ def operation(
     return declare
 
 
-def with_declarations(handler: Handler, *declarations: Declaration) -> Handler:
+def with_declarations[Handler: Callable[..., Any]](handler: Handler, *declarations: Declaration) -> Handler:
     """Mark a function as the handler of these operations, and return it."""
     handler.__dict__.setdefault(_DECLARATIONS, []).extend(declarations)
     return handler

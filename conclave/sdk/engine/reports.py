@@ -16,7 +16,7 @@ A login needs no `note_use` if it sets `Login.role`. `engines/kv/reports.py` is 
 """
 
 from collections.abc import Callable, Iterator
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -118,7 +118,7 @@ class CheckedSchedule(Struct, frozen=True):
     fault: Callable[[Storage, Any, Times], str]
 
 
-Reported: TypeAlias = Stored | Certificates | Checked | CheckedSchedule
+type Reported = Stored | Certificates | Checked | CheckedSchedule
 
 
 def roles_in(directory: str, *, area: str = "", is_lower_case: bool = False) -> Stored:

@@ -1,7 +1,7 @@
 """What an engine returns: responses, and the results of an auth method's logins and renewals."""
 
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -33,7 +33,7 @@ class Response(Struct):
     hashed_data: dict[Any, msgspec.Raw] | None = None  # by audit device, for a remembered one; the pipeline sets it
 
 
-Later: TypeAlias = Coroutine[Any, Any, "Response"]
+type Later = Coroutine[Any, Any, Response]
 """The response of a coroutine."""
 
 
@@ -117,5 +117,5 @@ class IssuedToken(Struct, frozen=True):
     evidence: str = ""  # likewise
 
 
-Renewal: TypeAlias = "TokenParameters | Awaitable[TokenParameters | None] | None"
+type Renewal = TokenParameters | Awaitable[TokenParameters | None] | None
 """The new settings of a token, or a coroutine for them; None if the method cannot renew it."""

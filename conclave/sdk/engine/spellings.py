@@ -5,13 +5,13 @@ anything judges it, so that policies, approvals, quotas and the audit log see on
 """
 
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
 from conclave.sdk.engine.storage import Storage
 
-Normalize: TypeAlias = Callable[[str], str]
+type Normalize = Callable[[str], str]
 """Returns the normal spelling of a name. It must not raise, add or remove slashes, or change its own result."""
 
 

@@ -1,10 +1,8 @@
 """The storage of a mount, as an engine sees it. `sdk/records.py` implements it."""
 
-from typing import Protocol, TypeVar, overload
+from typing import Protocol, overload
 
 from msgspec import Struct
-
-T = TypeVar("T")
 
 
 class Storage(Protocol):
@@ -13,8 +11,8 @@ class Storage(Protocol):
     @overload
     def get(self, path: str) -> bytes | None: ...
     @overload
-    def get(self, path: str, as_type: type[T]) -> T | None: ...
-    def recall(self, path: str, as_type: type[T]) -> T | None:
+    def get[T](self, path: str, as_type: type[T]) -> T | None: ...
+    def recall[T](self, path: str, as_type: type[T]) -> T | None:
         """Return a record like `get`, but cached while it stays the same; the caller must not change it.
 
         With `bytes`, it is the raw record.

@@ -12,7 +12,7 @@ Source: RFC 8259; features measured on a real server.
 import sys
 from collections.abc import Callable, Mapping
 from functools import cache
-from typing import Any, Final, TypeVar, get_type_hints
+from typing import Any, Final, get_type_hints
 
 import msgspec
 from msgspec import Raw, Struct
@@ -25,8 +25,6 @@ from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import InvalidRequest, TooLarge
 from conclave.sdk.fields.marks import NULL_MEANS, marked_fields
 from conclave.sdk.formats import DATA_KIND
-
-S = TypeVar("S", bound=Struct)
 
 VALUE_BYTES_MAX: Final = 1 << 20
 """The largest value that a secrets engine stores: 1 MiB, as in Vault."""
@@ -137,7 +135,7 @@ class _Field(Struct, frozen=True):
     characters_max: int  # a longer string is converted anyway, which rejects it; 0: there is no limit
 
 
-def decode_fields(struct_type: type[S], request: Request) -> tuple[S, list[str]]:
+def decode_fields[S: Struct](struct_type: type[S], request: Request) -> tuple[S, list[str]]:
     """Return an operation's fields, and the sorted names of unknown ones.
 
     Writes take them from the body, all others from the query.
@@ -172,7 +170,7 @@ def _takes_data(struct_type: type[Struct]) -> bool:
     return any(isinstance(_bare(kind), msgspec.inspect.RawType) or _special_kind(kind) == DATA_KIND for kind in kinds)
 
 
-def convert_fields(struct_type: type[S], given: Mapping[str, Any]) -> S:
+def convert_fields[S: Struct](struct_type: type[S], given: Mapping[str, Any]) -> S:
     """Convert the plain values within another field (a mount's `config`) to fields; unknown ones are ignored.
 
     Raises:
@@ -186,7 +184,7 @@ def converters_of(struct_type: type[Struct]) -> dict[str, Callable[[Any], Any]]:
     return {name: field.convert for name, field in _describe(struct_type)[0].items() if not field.is_raw}
 
 
-def _fill(struct_type: type[S], given: Mapping[str, Any], *, is_json: bool) -> tuple[S, list[str]]:
+def _fill[S: Struct](struct_type: type[S], given: Mapping[str, Any], *, is_json: bool) -> tuple[S, list[str]]:
     declared, required = _describe(struct_type)
     values: dict[str, Any] = {}
     unknown: list[str] = []

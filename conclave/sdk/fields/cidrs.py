@@ -7,15 +7,15 @@ into sorted ranges without overlaps, and searched by bisection.
 import ipaddress
 from bisect import bisect_right
 from collections.abc import Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from conclave.caching import Memo
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest
 
-Interface: TypeAlias = ipaddress.IPv4Interface | ipaddress.IPv6Interface
-Address: TypeAlias = ipaddress.IPv4Address | ipaddress.IPv6Address
-_Ranges: TypeAlias = tuple[list[int], list[int]]  # first and last addresses, in order
+type Interface = ipaddress.IPv4Interface | ipaddress.IPv6Interface
+type Address = ipaddress.IPv4Address | ipaddress.IPv6Address
+type _Ranges = tuple[list[int], list[int]]  # first and last addresses, in order
 
 CIDRS_MAX: Final = 1024
 """Limit of ranges per list: more than the largest published address lists of cloud services."""

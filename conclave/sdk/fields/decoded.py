@@ -6,7 +6,7 @@ A rule must judge the meaning of a value, not its spelling: 1 and "true" are one
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import cache, partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct, structs
 
@@ -24,7 +24,7 @@ from conclave.sdk.fields.marks import (
     marked_fields,
 )
 
-Decode: TypeAlias = Callable[[Any], list[Any] | None]
+type Decode = Callable[[Any], list[Any] | None]
 """Returns the entries of a list, the "key=value" pairs of a map, or else the one value; None if it is invalid."""
 ENTRIES_MAX: Final = 50_000
 """Limit of the entries in a text that is normalised one by one: about 20 ms."""

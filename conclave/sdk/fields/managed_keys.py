@@ -3,14 +3,14 @@
 Engines reject these fields, because the client would believe that its key is in an HSM.
 """
 
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 from msgspec import Meta
 
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import HIDDEN
 
-ManagedKey: TypeAlias = Annotated[str, Meta(description="Must be empty: managed keys are not supported."), HIDDEN]
+type ManagedKey = Annotated[str, Meta(description="Must be empty: managed keys are not supported."), HIDDEN]
 
 
 def reject_managed_key(*references: str) -> None:

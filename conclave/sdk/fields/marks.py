@@ -24,7 +24,7 @@ The other marks only shape the forms of the web interface and the descriptions, 
 
 from collections.abc import Callable, Mapping
 from functools import cache
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec import NODEFAULT, Meta, Struct, structs
 
@@ -48,8 +48,6 @@ FORM: Final = "form."
 """Starts the marks that set an attribute of `descriptions.Field`."""
 COMMON_NAMES: Final = "__conclave_common__"
 KEEPS_OMITTED: Final = "__conclave_keeps_omitted__"
-
-S = TypeVar("S", bound=type[Struct])
 
 
 class Reference(Struct, frozen=True):
@@ -250,7 +248,7 @@ def group(title: str) -> Meta:
     return _for_forms(group=title)
 
 
-def common(*names: str) -> Callable[[S], S]:
+def common[S: type[Struct]](*names: str) -> Callable[[S], S]:
     """Name the fields of a Struct that most people set. Forms show them in this order, and fold the others away.
 
     Without this mark, forms show the first six fields.
@@ -265,7 +263,7 @@ def common(*names: str) -> Callable[[S], S]:
     return mark
 
 
-def keeps_omitted(declared: S) -> S:
+def keeps_omitted[S: type[Struct]](declared: S) -> S:
     """Mark a Struct whose omitted fields stay unchanged, so that forms send only changes. Subclasses do not inherit this."""
     setattr(declared, KEEPS_OMITTED, True)
     return declared

@@ -3,7 +3,7 @@
 Clients such as Terraform send them empty, and expect them in a read. `sdk/root_credentials/` applies them.
 """
 
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
@@ -14,20 +14,20 @@ from conclave.sdk.fields.marks import HIDDEN
 SCHEDULE_FIELDS: Final = ("rotation_period", "rotation_schedule", "rotation_window", "rotation_policy")
 _ONLY_EMPTY = Meta(description="Must be empty: the mount's own password is not changed on a schedule.")
 
-Period: TypeAlias = Annotated[
+type Period = Annotated[
     Seconds | None, Meta(description="Time between two rotations of the mount's own credential; 0: none.")
 ]
-Cron: TypeAlias = Annotated[
+type Cron = Annotated[
     str | None,
     Meta(description="A cron schedule instead of `rotation_period`; in UTC, or in the zone after `CRON_TZ=`."),
 ]
-Window: TypeAlias = Annotated[
+type Window = Annotated[
     Seconds | None,
     Meta(description="How late a rotation of `rotation_schedule` may start; at least an hour. 0: any time."),
 ]
-Policy: TypeAlias = Annotated[str | None, Meta(description="Must be empty: there are no rotation policies."), HIDDEN]
-Disabled: TypeAlias = Annotated[bool | None, Meta(description="Whether automatic rotations are suspended.")]
-Overwrite: TypeAlias = Annotated[
+type Policy = Annotated[str | None, Meta(description="Must be empty: there are no rotation policies."), HIDDEN]
+type Disabled = Annotated[bool | None, Meta(description="Whether automatic rotations are suspended.")]
+type Overwrite = Annotated[
     bool | None, Meta(description="Store the credential of this request even if a rotation has replaced it.")
 ]
 

@@ -1,17 +1,15 @@
 """The field `keep_stored`, for writes that replace a whole configuration whose secrets no read returns. Pure."""
 
 from collections.abc import Mapping, Sequence
-from typing import Annotated, Any, Final, TypeAlias, TypeVar
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import HIDDEN
 
-S = TypeVar("S", bound=Struct)
-
 KEEP_STORED: Final = "keep_stored"
-KeepStored: TypeAlias = Annotated[
+type KeepStored = Annotated[
     list[str],
     Meta(
         description="Names of secret fields to keep from the stored configuration, if the address and CA stay the same."
@@ -20,7 +18,7 @@ KeepStored: TypeAlias = Annotated[
 ]
 
 
-def with_stored(sent: S, names: Sequence[str], stored: Mapping[str, Any]) -> S:
+def with_stored[S: Struct](sent: S, names: Sequence[str], stored: Mapping[str, Any]) -> S:
     """Return a request's fields with the stored values of some.
 
     Args:

@@ -7,13 +7,11 @@ import base64
 import datetime as dt
 import json
 from collections.abc import Iterator, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
 from conclave.formats.durations import NANOSECONDS
-
-T = TypeVar("T")
 
 _ZERO_TIME: Final = "0001-01-01T00:00:00Z"
 
@@ -113,7 +111,7 @@ def _seconds_at(text: str) -> int:
     return int(dt.datetime.fromisoformat(text).timestamp())
 
 
-def _as(kind: type[T], value: Any, name: str) -> T:
+def _as[T](kind: type[T], value: Any, name: str) -> T:
     if value is None:
         return kind()
     if type(value) is not kind:

@@ -18,7 +18,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from enum import Enum
-from typing import Any, ClassVar, Final, TypeVar, override
+from typing import Any, ClassVar, Final, override
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -33,7 +33,6 @@ from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES, SWITCH_SECONDS, RootSchedule, schedule_in
 from conclave.sdk.rotation import CALL_SHARE, PasswordRotation, Rotation
 
-S = TypeVar("S", bound=Struct)
 State = Enum("State", "WRITTEN ONLY_COPY DISPLACED")
 _Sent = Enum("_Sent", "NOTHING SAME OTHER RENAMED")
 """The secret of a write: none to screen, the stored one, another, or one that replaces a rotated one under a new name."""
@@ -148,7 +147,9 @@ class RootCredential(Rotation, ABC):
 
     # -- the configuration --
 
-    def write(self, ctx: MountContext, sent: S, store: Callable[[MountContext, S], Response]) -> Response | Later:
+    def write[S: Struct](
+        self, ctx: MountContext, sent: S, store: Callable[[MountContext, S], Response]
+    ) -> Response | Later:
         """Pass the `screened` fields to `store`, for a handler that is no coroutine."""
 
         async def later() -> Response:
@@ -159,7 +160,7 @@ class RootCredential(Rotation, ABC):
         is_other = has_history and self._kind(ctx, sent) in {_Sent.OTHER, _Sent.RENAMED}
         return later() if is_other or self.has_second(ctx) else store(ctx, sent)
 
-    async def screened(self, ctx: MountContext, sent: S) -> S:
+    async def screened[S: Struct](self, ctx: MountContext, sent: S) -> S:
         """Return the fields of a write that may be stored.
 
         Raises:
@@ -179,7 +180,7 @@ class RootCredential(Rotation, ABC):
             raise InvalidRequest(f"{UNTRIED} ({str(error) or 'no response in time'})") from None
         raise InvalidRequest(UNPROVEN)
 
-    async def without_known_secret(self, ctx: MountContext, sent: S) -> S:
+    async def without_known_secret[S: Struct](self, ctx: MountContext, sent: S) -> S:
         """Return the fields of a write, without a secret that is stored already or that a rotation has replaced."""
         kind = self._kind(ctx, sent)
         is_stale = kind is _Sent.OTHER and await self._was_replaced(ctx, sent)
@@ -350,7 +351,7 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
         return has_room and not self.moves(ctx, sent)
 
     @override
-    async def screened(self, ctx: MountContext, sent: S) -> S:
+    async def screened[S: Struct](self, ctx: MountContext, sent: S) -> S:
         if self._state(ctx) is State.DISPLACED and self._kind(ctx, sent) is _Sent.SAME:
             with suppress(RequestError, OSError), within(PROBE_SECONDS_MAX):
                 await self._keep_working(ctx)

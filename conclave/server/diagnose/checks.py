@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -21,7 +21,7 @@ EXIT_CODES: Final = {Status.SKIPPED: 0, Status.OK: 0, Status.FAIL: 1, Status.WAR
 EXIT_INCOMPLETE: Final = 4
 """The configuration or the storage cannot be opened, so other checks were impossible."""
 
-Check: TypeAlias = Callable[[ServerConfig, str], Iterator[Result]]
+type Check = Callable[[ServerConfig, str], Iterator[Result]]
 """Gets the configuration and its own name, and yields one result for each item that it has checked."""
 
 _CHECKS: Final[Mapping[str, Mapping[str, Check]]] = {

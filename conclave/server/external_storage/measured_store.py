@@ -2,12 +2,10 @@
 
 import time
 from collections.abc import Awaitable
-from typing import TypeVar, override
+from typing import override
 
 from conclave.cluster.external.stores.store import Change, Store
 from conclave.telemetry.metrics import Metrics, Summary
-
-T = TypeVar("T")
 
 
 class MeasuredStore(Store):
@@ -34,7 +32,7 @@ class MeasuredStore(Store):
     async def close(self) -> None:
         await self._driver.close()
 
-    async def _timed(self, call: Awaitable[T], times: Summary) -> T:
+    async def _timed[T](self, call: Awaitable[T], times: Summary) -> T:
         began_seconds = time.perf_counter()
         try:
             result = await call

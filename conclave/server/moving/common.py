@@ -3,7 +3,6 @@
 import contextlib
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
-from typing import TypeAlias
 
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.external.offline import OfflineStore
@@ -16,7 +15,7 @@ from conclave.server.options import StartFailed
 from conclave.storage.errors import StorageError
 from conclave.storage.state.overlay import Overlay
 
-ShowProgress: TypeAlias = Callable[[str, int, int], None]
+type ShowProgress = Callable[[str, int, int], None]
 """Gets the name of a phase, the amount that is done, and the total; 0 if that is unknown."""
 
 

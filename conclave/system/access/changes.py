@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from time import perf_counter, thread_time
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec import Struct, structs
 
@@ -28,8 +28,6 @@ from conclave.system.access.holders import Holder
 from conclave.system.access.patterns import examples, literal_start, overlap, pattern_of
 from conclave.system.access.policy_holders import described, holders_with
 from conclave.system.access.reader import Reader
-
-T = TypeVar("T")
 
 CHANGES_MAX: Final = 10_000
 """Limit of the rows in a response, together with their exceptions."""
@@ -132,7 +130,7 @@ class Budget:
         yield
         self._left -= thread_time() - self._began
 
-    async def steps(self, items: Iterable[T]) -> AsyncIterator[T]:
+    async def steps[T](self, items: Iterable[T]) -> AsyncIterator[T]:
         """Yield items, and let other requests run in between; raises `Spent`."""
         for item in items:
             if perf_counter() > self._step_ends:

@@ -15,7 +15,7 @@ import os
 from collections.abc import AsyncIterator, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final, TypeVar
+from typing import IO, TYPE_CHECKING, Final
 
 from msgspec import structs
 
@@ -50,7 +50,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 DISK_RESERVE_BYTES: Final = 256 << 20
 """Disk space that a restore leaves free, because the log and the state continue to grow."""
@@ -296,7 +295,7 @@ def has_space(directory: Path, needed_bytes: int) -> bool:
     return disk.f_bavail * disk.f_frsize >= DISK_RESERVE_BYTES + needed_bytes
 
 
-async def paced(store: ReplicatedState, pieces: Iterator[T]) -> AsyncIterator[T]:
+async def paced[T](store: ReplicatedState, pieces: Iterator[T]) -> AsyncIterator[T]:
     """Iterate in the thread for reading, and pause after each piece for as long as it took: half of one core at most."""
     loop = asyncio.get_running_loop()
     while True:
@@ -309,7 +308,7 @@ async def paced(store: ReplicatedState, pieces: Iterator[T]) -> AsyncIterator[T]
         await asyncio.sleep(seconds)
 
 
-async def unpaced(store: ReplicatedState, pieces: Iterator[T]) -> AsyncIterator[T]:
+async def unpaced[T](store: ReplicatedState, pieces: Iterator[T]) -> AsyncIterator[T]:
     """Iterate in the thread for reading, without pauses, because writers wait."""
     while (piece := await store.in_thread(lambda: next(pieces, None))) is not None:
         yield piece

@@ -24,7 +24,7 @@ import logging
 import os
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final, TypeVar
+from typing import IO, TYPE_CHECKING, Final
 
 from msgspec import Struct
 
@@ -42,7 +42,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 LOOK_SECONDS: Final = 1.0
 """How often to check whether a snapshot is due."""
@@ -256,7 +255,7 @@ async def failure_of(work: Awaitable[object], message: str, known: str = "") -> 
     return ""
 
 
-def expired(snapshots: Sequence[T], retain_count: int) -> Sequence[T]:
+def expired[T](snapshots: Sequence[T], retain_count: int) -> Sequence[T]:
     """Return the snapshots to delete, of those from the oldest up to the newest verified one."""
     return snapshots[:-retain_count]
 

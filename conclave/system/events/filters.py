@@ -7,7 +7,7 @@ expressions that are also globs, because a client must not be able to make the s
 import re
 from collections import deque
 from collections.abc import Callable, Mapping
-from typing import Final, NoReturn, TypeAlias
+from typing import Final, NoReturn
 
 import msgspec
 
@@ -18,7 +18,7 @@ FILTER_CHARACTERS_MAX: Final = 2048
 DEPTH_MAX: Final = 16
 SELECTORS: Final = ("data_path", "event_type", "namespace", "operation", "source_plugin_mount")
 
-Filter: TypeAlias = Callable[[Mapping[str, str]], bool]
+type Filter = Callable[[Mapping[str, str]], bool]
 """Takes the value of each selector."""
 
 _WORD: Final = re.compile(r'==|!=|[()]|"(?:[^"\\]|\\.)*"|`[^`]*`|[^\s()"`=!]+|\S')

@@ -6,17 +6,15 @@ find too many, but never too few.
 
 from collections import Counter
 from collections.abc import Collection, Hashable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from conclave.system.events.selection import has_type
-
-T = TypeVar("T", bound=Hashable)
 
 SEGMENTS_MAX: Final = 16
 """The depth of the tree; the rest of a pattern is ignored."""
 
 
-class _Branch(Generic[T]):
+class _Branch[T: Hashable]:
     """The patterns that start with the same segments.
 
     Attributes:
@@ -60,7 +58,7 @@ class _Branch(Generic[T]):
             self.lengths -= Counter([len(name)])
 
 
-class PatternIndex(Generic[T]):
+class PatternIndex[T: Hashable]:
     """Members with patterns of paths and of event types."""
 
     def __init__(self) -> None:

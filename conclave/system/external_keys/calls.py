@@ -1,6 +1,6 @@
 """What a holder is asked, and the messages of a PKCS#11 library's process. Pure; it imports little, for that process."""
 
-from typing import Annotated, Final, Literal, Protocol, TypeAlias
+from typing import Annotated, Final, Literal, Protocol
 
 from msgspec import Meta, Struct, msgpack
 
@@ -9,7 +9,7 @@ CALL_SECONDS_MAX: Final = 8.0
 LOGIN_SECONDS_MAX: Final = 30
 """The limit for loading a library and logging in. That goes on after its caller has given up."""
 LENGTH_BYTES: Final = 4
-Fault: TypeAlias = Literal["", "call", "key", "pin", "session", "unclear"]
+type Fault = Literal["", "call", "key", "pin", "session", "unclear"]
 _MECHANISMS: Final = {
     "AES_GCM": 0x1087,
     "ECDSA": 0x1041,

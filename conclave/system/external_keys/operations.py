@@ -3,7 +3,7 @@
 import contextlib
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta
@@ -33,8 +33,6 @@ from conclave.system.external_keys.settings import (
     shown,
 )
 from conclave.system.external_keys.signatures import public_key_of
-
-S = TypeVar("S", Settings, KeySettings)
 
 _CONFIG: Final = "external-keys/configs/{config}"
 _KEY: Final = _CONFIG + "/keys/{key}"
@@ -192,7 +190,7 @@ def _new_settings(ctx: Context, config: str, body: WriteConfig) -> Settings:
     return settings
 
 
-def _merged(ctx: Context, kind: type[S], body: S, stored: Callable[[], S]) -> S:
+def _merged[S: (Settings, KeySettings)](ctx: Context, kind: type[S], body: S, stored: Callable[[], S]) -> S:
     """Return the fields of a write. A patch keeps the stored ones that it does not name, so null removes one."""
     fields = msgspec.to_builtins(body)
     if ctx.request.operation is Operation.PATCH:
@@ -211,7 +209,9 @@ def _verifying() -> Iterator[None]:
         raise InvalidRequest(f"verification failed: {error}") from None
 
 
-async def _check_change(ctx: RequestContext, config: str, key: str, old: S, new: S, *, verify: bool) -> list[str]:
+async def _check_change[S: (Settings, KeySettings)](
+    ctx: RequestContext, config: str, key: str, old: S, new: S, *, verify: bool
+) -> list[str]:
     """Reject a change that gives a mount another key, and return the warnings for one that may do so."""
     changed = changed_fields(old, new, _KEY_SELECTORS + _HOLDER_SELECTORS)
     if not changed or not (use := await _find_use(ctx, config, key)):

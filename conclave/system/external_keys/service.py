@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, TypeVar, override
+from typing import Final, override
 
 from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
 from cryptography.hazmat.primitives.hashes import HashAlgorithm
@@ -36,7 +36,6 @@ from conclave.system.external_keys.settings import Settings
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 SEARCH_SECONDS: Final = 600
 """How often the leader looks for tokens that it does not renew yet, such as those of a namespace that was sealed."""
@@ -242,7 +241,7 @@ class _Key(ExternalKey):
         client = token and (token.entity_id or token.accessor or token.created_ns)  # A batch token has no accessor.
         return await holder.call(call, self.ctx.mount.uuid, (self.reference, client), is_anonymous=self.is_anonymous)
 
-    async def _computed(self, call: Call, work: Callable[[], T]) -> T:
+    async def _computed[T](self, call: Call, work: Callable[[], T]) -> T:
         return work() if len(call.data) <= ON_LOOP_BYTES_MAX else await self.ctx.in_thread(work)
 
     @contextlib.contextmanager

@@ -7,7 +7,7 @@ import asyncio
 import base64
 from collections.abc import Coroutine
 from contextvars import Context
-from typing import Any, Final, TypeAlias, TypeVar, override
+from typing import Any, Final, override
 from urllib.parse import quote
 from weakref import WeakValueDictionary
 
@@ -19,8 +19,6 @@ from conclave.system.external_keys.calls import CALL_SECONDS_MAX, Call, Holder, 
 from conclave.system.external_keys.limits import Forbidden
 from conclave.system.external_keys.settings import Settings
 from conclave.system.seals.transit import keep_renewed
-
-T = TypeVar("T")
 
 BATCHES_MAX: Final = 2
 """Simultaneous calls with the same key and parameters. With one, a lost connection would stop them all."""
@@ -57,7 +55,7 @@ class _Response(Struct, frozen=True):
     errors: tuple[str, ...] = ()
 
 
-_Results: TypeAlias = tuple[_Data, ...] | RequestError
+type _Results = tuple[_Data, ...] | RequestError
 
 
 class Transit(Holder):
@@ -187,7 +185,7 @@ class Transit(Holder):
             return 0
         return auth.lease_duration if auth else 0
 
-    def _spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def _spawn[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.create_task(work, context=Context())  # without the deadline of the current request
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

@@ -21,7 +21,7 @@ from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -48,8 +48,6 @@ from conclave.system.importing.translation import translate
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
-File = TypeVar("File", Spool, Scratch)
 
 SILENCE_SECONDS_MAX: Final = 30
 """The longest pause in the stream, so that a stalled command does not block further imports."""
@@ -261,11 +259,11 @@ class ImportJob:
 
     # -- the thread --
 
-    async def _in_thread(self, work: Callable[[], T]) -> T:
+    async def _in_thread[T](self, work: Callable[[], T]) -> T:
         with no_space():
             return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
-    def _open(self, kind: Callable[[Path], File]) -> File:
+    def _open[File: (Spool, Scratch)](self, kind: Callable[[Path], File]) -> File:
         file = kind(self._directory)
         self._files.callback(file.close)
         return file

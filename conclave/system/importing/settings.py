@@ -1,7 +1,7 @@
 """The settings of the whole server: CORS, headers, and the rotation of the encryption key."""
 
 from collections.abc import Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from conclave.core.importing.context import Import
 from conclave.core.seal import rotation
@@ -17,8 +17,6 @@ from conclave.core.state.cluster_settings import (
 from conclave.core.state.view import AREA_SETTINGS
 from conclave.sdk.importing import Record
 from conclave.system.importing.target import Obstacles
-
-T = TypeVar("T")
 
 _CORS: Final = "sys/config/cors"
 _AUDITED_HEADERS: Final = "sys/audited-headers-config/audited-headers"
@@ -71,7 +69,7 @@ def _ui_headers_of(run: Import, headers: Record) -> dict[str, list[str]]:
     return found
 
 
-def _merged(own: Mapping[str, T], imported: Mapping[str, T], kind: str, obstacles: Obstacles) -> dict[str, T]:
+def _merged[T](own: Mapping[str, T], imported: Mapping[str, T], kind: str, obstacles: Obstacles) -> dict[str, T]:
     for name, value in own.items():
         if imported.get(name, value) != value:
             obstacles.add(f"{kind} {name}")

@@ -2,15 +2,13 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from conclave.core.local_node import LocalNode
 from conclave.core.scope import Scope
 from conclave.core.state.view import StateView
 from conclave.storage.state.overlay import FLUSH_BYTES
 from conclave.system.backup.archiving.service import Archives
-
-T = TypeVar("T")
 
 IDLE_FACTOR: Final = 1
 BUSY_FACTOR: Final = 48
@@ -39,7 +37,7 @@ class Pace:
         self._factor = BUSY_FACTOR
         self._counted, self._counted_seconds = self._count(), node.store.monotonic_seconds()
 
-    async def commit(self, step: Callable[[StateView], T]) -> T:
+    async def commit[T](self, step: Callable[[StateView], T]) -> T:
         """Pause for the last step, run this one, and return its result once all that it has seen and changed is committed.
 
         Raises:

@@ -6,7 +6,7 @@ ones that the leader's configuration can open to clients without a token (`Unsaf
 
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
-from typing import Annotated, Any, TypeAlias
+from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
@@ -28,7 +28,7 @@ from conclave.system.unseal.ceremonies import (
 from conclave.system.unseal.pgp_keys import encrypt_token
 from conclave.system.unseal.recovery_keys import NO_RECOVERY_KEYS
 
-Started: TypeAlias = Response | Coroutine[Any, Any, Response | Step]
+type Started = Response | Coroutine[Any, Any, Response | Step]
 """The response to the start of a ceremony; it waits if there are PGP keys."""
 
 

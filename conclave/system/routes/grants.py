@@ -6,7 +6,7 @@ They need no rule of their own, because each of their writes and reads needs one
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Annotated
+from typing import Annotated, Any
 from weakref import WeakValueDictionary
 
 from msgspec import Meta, Struct
@@ -15,7 +15,7 @@ from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext
 from conclave.core.local_node import LocalNode
 from conclave.formats.duration_fields import Seconds
-from conclave.sdk.engine import Handler, Later, Operation, Response, Works, operation
+from conclave.sdk.engine import Later, Operation, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, permission_denied
 from conclave.sdk.names import GRANT_POLICIES
 from conclave.sdk.registry import load_modules
@@ -57,7 +57,7 @@ class AddMember(RemoveMember):
     create: Annotated[bool, Meta(description="Create the group if it does not exist.")] = False
 
 
-def _changing(path: str, fields: type[Struct]) -> Callable[[Handler], Handler]:
+def _changing[Handler: Callable[..., Any]](path: str, fields: type[Struct]) -> Callable[[Handler], Handler]:
     return operation(path, update=fields, is_granted=True, audited_in_clear=("summary",), works=Works.IN_NAMESPACES)
 
 

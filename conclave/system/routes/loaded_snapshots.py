@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import aclosing, contextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import IO, TYPE_CHECKING, Annotated, TypeAlias
+from typing import IO, TYPE_CHECKING, Annotated
 
 from msgspec import Meta, Struct
 
@@ -29,7 +29,7 @@ from conclave.system.routes.snapshots import upload_to_leader
 if TYPE_CHECKING:
     from conclave.storage.archive.catalog import Archive
 
-_Download: TypeAlias = Callable[[], AsyncGenerator[bytes]]
+type _Download = Callable[[], AsyncGenerator[bytes]]
 
 
 class ArchivedState(Struct):

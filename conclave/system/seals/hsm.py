@@ -8,7 +8,7 @@ restart. A rejected PIN is not sent again, because modules lock the user after a
 import contextlib
 import threading
 from collections.abc import Callable, Iterator
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import pkcs11
 from pkcs11 import Attribute, KeyType, Mechanism, ObjectClass
@@ -17,8 +17,6 @@ from conclave.config.seals import Pkcs11Seal
 from conclave.sdk.seals import BlockingService, SealFailed, secret_text
 from conclave.storage.barrier.seal import StoredKey
 from conclave.system.pkcs11_tokens import GCM, attribute, decrypted, encrypted, found_token, public_half
-
-T = TypeVar("T")
 
 _CLASSES: Final = {Mechanism.AES_GCM: ObjectClass.SECRET_KEY, Mechanism.RSA_PKCS_OAEP: ObjectClass.PRIVATE_KEY}
 """The class of the key that decrypts, by mechanism."""
@@ -34,7 +32,7 @@ class _Login:
         self._owner: Hsm | None = None
         self._session: Any = None
 
-    def run(self, owner: Hsm, work: Callable[[Any], T]) -> T:
+    def run[T](self, owner: Hsm, work: Callable[[Any], T]) -> T:
         """Run `work` in the seal's session; in a new one if there is none, or if it fails there."""
         with self._lock:
             if self._owner is owner:

@@ -29,7 +29,7 @@ import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from enum import IntEnum
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 from msgspec import Struct
@@ -74,7 +74,7 @@ CHANGING: Final = "the root key is being changed at this moment; try again"
 NOT_ACCEPTED: Final = "no other unsealed node has accepted the new root key in time; nothing has changed, try again"
 
 
-UnsealedMembers: TypeAlias = tuple[tuple[int, int], ...]
+type UnsealedMembers = tuple[tuple[int, int], ...]
 """Raft id and `Peer.unsealing` of the members that were unsealed at a certain time."""
 
 

@@ -16,7 +16,7 @@ import random
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from msgspec import structs
 
@@ -52,7 +52,7 @@ UNSAVED_EVENTS_MAX: Final = 1000
 UNSAVED_SECONDS_MAX: Final = 600
 """The cursor is saved after passing this many events that are not selected, or those of this time."""
 
-Found: TypeAlias = tuple[Cursor, Event]
+type Found = tuple[Cursor, Event]
 
 
 class Batch(NamedTuple):

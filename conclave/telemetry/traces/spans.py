@@ -13,15 +13,14 @@ import re
 from collections.abc import Callable, Coroutine, Generator, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, Final, TypeAlias, TypeVar, override
+from typing import Any, Final, override
 
 from opentelemetry import trace
 from opentelemetry.context import Context
 from opentelemetry.trace import NonRecordingSpan, SpanContext, StatusCode, TraceFlags, Tracer
 from opentelemetry.trace import SpanKind as SpanKind  # noqa: PLC0414  (part of the interface)
 
-T = TypeVar("T")
-Attributes: TypeAlias = Mapping[str, str | int | bool]
+type Attributes = Mapping[str, str | int | bool]
 
 CHILDREN_MAX: Final = 128
 """Limit of the spans below a request in one process. Revoking many leases makes a call for each."""
@@ -123,7 +122,7 @@ def parent_in(traceparent: str, *, is_from_client: bool) -> SpanContext | None:
     return parent if parent.is_valid else None
 
 
-class Within(Coroutine[Any, Any, T], Generator[Any, Any, T]):
+class Within[T](Coroutine[Any, Any, T], Generator[Any, Any, T]):
     """Runs each step of a coroutine within a span. Unlike an `async def`, it passes on a `close` before the first step.
 
     Args:

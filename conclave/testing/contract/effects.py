@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from random import Random
-from typing import Any, Final, NamedTuple, TypeAlias, override
+from typing import Any, Final, NamedTuple, override
 from unittest.mock import patch
 
 import msgspec
@@ -28,7 +28,7 @@ from conclave.testing.vault import FakeVault
 WAIT_SECONDS_MAX: Final = 30
 _ACCESSES: Final = ("get", "derived", "exists", "delete", "listing", "list_piece")
 
-Where: TypeAlias = tuple[Any, ...]
+type Where = tuple[Any, ...]
 """A place in the storage or in the response, down to a single value."""
 
 

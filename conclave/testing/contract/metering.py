@@ -7,7 +7,7 @@ import socket
 from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from contextlib import ExitStack, contextmanager
 from itertools import chain
-from typing import Any, Final, NamedTuple, TypeAlias, override
+from typing import Any, Final, NamedTuple, override
 from unittest.mock import patch
 
 from conclave.core.request.outcomes import Outcome
@@ -29,7 +29,7 @@ WAIT_SECONDS_MAX: Final = 30
 _ENTRY_BYTES: Final = 512 << 10
 _RECORD_OVERHEAD_BYTES: Final = 512  # for its name, its encryption and the markers of its directories
 
-Log: TypeAlias = Sequence[tuple[int, int, bytes]]
+type Log = Sequence[tuple[int, int, bytes]]
 """Committed entries; they define a state."""
 
 

@@ -9,7 +9,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, Final, TypeAlias, cast
+from typing import Any, Final, cast
 
 import msgspec
 
@@ -19,7 +19,7 @@ from conclave.workers.ipc.messages import Message, Reply, Verdict
 
 log = logging.getLogger(__name__)
 
-Replied: TypeAlias = Callable[[Reply], None]
+type Replied = Callable[[Reply], None]
 
 LENGTH_BYTES: Final = 8
 _encode = msgspec.msgpack.Encoder().encode

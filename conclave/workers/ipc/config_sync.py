@@ -11,7 +11,6 @@ import pickle
 import socket
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 from msgspec import Struct
 
@@ -25,8 +24,6 @@ from conclave.core.state.http_settings import HttpSettings
 from conclave.sdk.registry import EntryPoint
 from conclave.storage.barrier.keyring import Keyring
 from conclave.workers.ipc.channel import LENGTH_BYTES
-
-T = TypeVar("T")
 
 
 class VaultRules(Struct, frozen=True):
@@ -101,7 +98,7 @@ def receive(source: socket.socket) -> tuple[int, WorkerConfig]:
     return generation, from_main(_exactly(source, length), WorkerConfig)
 
 
-def from_main(data: bytes | bytearray, kind: type[T]) -> T:
+def from_main[T](data: bytes | bytearray, kind: type[T]) -> T:
     """Return an object that the main process has pickled."""
     found = pickle.loads(data)  # noqa: S301  (from the parent, over a socket without a name)
     assert isinstance(found, kind), "both processes run the same program"

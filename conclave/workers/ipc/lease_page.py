@@ -6,11 +6,11 @@ whatever the processor's memory order. The page contains only numbers.
 
 import struct
 from mmap import mmap
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from conclave.storage.checksums import checksum
 
-Memory: TypeAlias = mmap | bytearray
+type Memory = mmap | bytearray
 
 _FIELDS: Final = struct.Struct("=d9q")
 PAGE_BYTES: Final = _FIELDS.size + 4

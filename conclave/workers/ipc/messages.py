@@ -1,7 +1,7 @@
 """The messages between a worker and the main process. Both run the same program, so these types have no versions."""
 
 from enum import IntEnum
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -121,6 +121,4 @@ class Drop(_Message):
     stream: int
 
 
-Message: TypeAlias = (
-    Reply | Relay | Count | Barrier | Record | Commit | Borrow | Render | Log | Used | Poll | Pull | Drop
-)
+type Message = Reply | Relay | Count | Barrier | Record | Commit | Borrow | Render | Log | Used | Poll | Pull | Drop

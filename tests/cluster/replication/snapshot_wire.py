@@ -5,7 +5,7 @@ from collections.abc import Callable, Container, Coroutine
 
 from conclave.cluster.membership.records import Member, MembershipRecord, encode_record
 from conclave.cluster.raft import ConfState
-from conclave.cluster.replication.snapshot_transfer import SnapshotReceiver, SnapshotSender, T
+from conclave.cluster.replication.snapshot_transfer import SnapshotReceiver, SnapshotSender
 from conclave.cluster.transport.frames import ChunkReply, ChunkRequest
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.store import Applied, StateStore
@@ -39,11 +39,11 @@ def content(state: StateStore) -> dict[bytes, bytes]:
     return pairs
 
 
-async def inline(function: Callable[[], T]) -> T:
+async def inline[T](function: Callable[[], T]) -> T:
     return function()
 
 
-async def in_thread(function: Callable[[], T]) -> T:
+async def in_thread[T](function: Callable[[], T]) -> T:
     return await asyncio.to_thread(function)
 
 
@@ -84,5 +84,5 @@ class Wire:
             await self.arrival.wait()
 
 
-def run(test: Coroutine[None, None, T]) -> T:
+def run[T](test: Coroutine[None, None, T]) -> T:
     return run_on_loop(test)

@@ -15,7 +15,6 @@ from conclave.cluster.replication.snapshot_transfer import (
     REQUESTS_MAX,
     SILENCE_SECONDS_MAX,
     SnapshotSender,
-    T,
 )
 from conclave.cluster.transport.frames import ChunkReply, ChunkRequest
 from conclave.storage.snapshot.stream import Progress, advance
@@ -312,7 +311,7 @@ def test_a_closed_sender_has_closed_its_reader_only_after_the_thread_was_done(tm
     async def scenario() -> tuple[int, list[bytes]]:
         started, go_on = asyncio.Event(), asyncio.Event()
 
-        async def slow(function: Callable[[], T]) -> T:
+        async def slow[T](function: Callable[[], T]) -> T:
             started.set()
             await go_on.wait()
             return function()

@@ -16,7 +16,6 @@ from conclave.cluster.replication.snapshot_transfer import (
     Descriptor,
     SnapshotReceiver,
     SnapshotSender,
-    T,
     TransferFailed,
 )
 from conclave.cluster.transport.frames import ChunkReply, ChunkRequest
@@ -283,7 +282,7 @@ def test_a_fetch_that_is_cancelled_while_it_opens_the_installer_closes_it(tmp_pa
     async def scenario() -> None:
         started, go_on = asyncio.Event(), asyncio.Event()
 
-        async def slow(function: Callable[[], T]) -> T:
+        async def slow[T](function: Callable[[], T]) -> T:
             started.set()
             await go_on.wait()
             return function()

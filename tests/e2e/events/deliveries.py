@@ -11,12 +11,12 @@ import math
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from tests.e2e.processes.history import SHOWN_MAX
 from tests.simulator.linearizability import Kind, Operation
 
-Write: TypeAlias = tuple[str, int]
+type Write = tuple[str, int]
 """A key and a version."""
 
 

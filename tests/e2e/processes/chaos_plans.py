@@ -13,7 +13,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatch
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct
 
@@ -25,8 +25,6 @@ from tests.e2e.processes.health.states import STATE_FAULTS
 from tests.e2e.processes.load import UNREACHED, places_of
 from tests.e2e.processes.worker_faults import WORKER_FAULTS
 from tests.support.harness import Node, wait_until
-
-R = TypeVar("R", bound=Run)
 
 MOMENT_SECONDS_MAX: Final = 0.5
 """Faults come at any moment: so much later than the one before, at most."""
@@ -135,7 +133,7 @@ def failover(run: Run, rounds: int) -> None:
     run.load.only(run.places)
 
 
-def chaos(run: R, schedule: Schedule, kinds: Mapping[str, Callable[[R], None]] = RAFT_FAULTS) -> None:
+def chaos[R: Run](run: R, schedule: Schedule, kinds: Mapping[str, Callable[[R], None]] = RAFT_FAULTS) -> None:
     """Draw faults until the time is up, each kind once before any comes again."""
     absent = {
         *(() if run.runtime.small_disks else ("fill-disk",)),

@@ -10,6 +10,7 @@ import json
 import pkgutil
 import re
 import sys
+from annotationlib import Format, get_annotations
 from collections.abc import Iterator
 from importlib import import_module
 from typing import Any, get_args, get_origin
@@ -29,7 +30,7 @@ from conclave.telemetry.prometheus import kind_of
 
 def routes() -> Iterator[str]:
     """Yield each operation, with its fields and with the rights that it does not need."""
-    mounts = {
+    mounts: dict[str, Any] = {
         "sys": System,
         **engines.REGISTRY,
         **{f"auth/{name}": method for name, method in methods.REGISTRY.items()},
@@ -106,9 +107,10 @@ def signature(name: str) -> dict[str, Any] | None:
     else:
         found = pkgutil.resolve_name(name)
     try:
-        parameters = [each for each in inspect.signature(found).parameters.values() if each.name not in {"self", "_"}]
+        declared = inspect.signature(found, annotation_format=Format.FORWARDREF).parameters
     except TypeError, ValueError:
         return None
+    parameters = [each for each in declared.values() if each.name not in {"self", "_"}]
     return {
         "is_async": inspect.iscoroutinefunction(found),
         "parameters": [(each.name, each.kind.name, each.default is each.empty) for each in parameters],
@@ -120,7 +122,7 @@ def _members(kind: Any) -> set[str]:
     names: set[str] = set()
     for each in kind.__mro__ if inspect.isclass(kind) else ():
         if str(each.__module__).startswith("conclave."):
-            names |= {*vars(each), *inspect.get_annotations(each)}
+            names |= {*vars(each), *get_annotations(each, format=Format.FORWARDREF)}
             for constructor in filter(inspect.isfunction, map(vars(each).get, ("__init__", "__post_init__"))):
                 names |= {step.argval for step in dis.get_instructions(constructor) if step.opname == "STORE_ATTR"}
     return {name for name in names if not name.startswith("_")}

@@ -3,11 +3,11 @@
 import re
 from collections.abc import Iterable
 from ipaddress import ip_address, ip_network
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from asn1crypto import pem, x509
 
-Fact: TypeAlias = tuple[str, str]
+type Fact = tuple[str, str]
 _HARMLESS: Final = {"key_identifier", "authority_key_identifier"}
 _FLAGS: Final = {
     "server_auth": "server_flag",

@@ -8,7 +8,7 @@ import argparse
 import re
 import sys
 from collections import Counter
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct, field
 
@@ -20,7 +20,7 @@ from tests.engines.pki.world import Mount, authority
 from tests.support.fakes import data_of
 from tests.support.harness import free_ports
 
-Result: TypeAlias = set[Fact] | str
+type Result = set[Fact] | str
 """The content of a certificate, or the message of a rejection."""
 UNEXPLAINED: Final = "unexplained"
 

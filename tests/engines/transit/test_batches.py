@@ -3,7 +3,7 @@
 import asyncio
 import base64
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import pytest
@@ -19,7 +19,6 @@ from conclave.sdk.engine import Operation, Response
 from tests.clients import client
 from tests.support.fakes import FakeContext, data_of, request_for
 
-T = TypeVar("T")
 HELLO = base64.b64encode(b"hello").decode()
 
 
@@ -28,7 +27,7 @@ class Threads(FakeContext):
 
     pieces = 0
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def in_thread[T](self, work: Callable[[], T]) -> T:
         self.pieces += 1
         return work()
 

@@ -8,7 +8,7 @@ import inspect
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from importlib import import_module
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 
@@ -46,7 +46,7 @@ class NotStored(NamedTuple):
     reason: str
 
 
-Change: TypeAlias = Gated | Harmless | Renamed | NotStored
+type Change = Gated | Harmless | Renamed | NotStored
 
 
 def problems(

@@ -4,7 +4,7 @@ import enum
 import runpy
 import sys
 from types import ModuleType, SimpleNamespace
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 import pytest
 from msgspec import defstruct
@@ -19,7 +19,7 @@ from tests.support.features import Planned
 CHECKS = "engines.checking"
 """A module that checks the new feature."""
 NEW = Planned.NEW
-OLD = SimpleNamespace(name="OLD", version=NEW.version - 1)
+OLD: Any = SimpleNamespace(name="OLD", version=NEW.version - 1)
 ADDED = "methods.approle.method:Role.added_text"
 A, B = ("a", str), ("b", int, 0)
 

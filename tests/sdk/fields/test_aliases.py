@@ -9,7 +9,8 @@ from conclave.sdk import Context, Engine, Response, operation
 from conclave.sdk.fields.descriptions import fields_of
 from conclave.sdk.fields.marks import confidential, needs, normalized
 from conclave.sdk.formats import Seconds
-from tests.clients import client, data_of, rejection
+from tests.clients import client, rejection
+from tests.support.fakes import data_of
 from tests.support.features import Planned
 
 type Owner = Annotated[str, needs(Planned.NEW)]

@@ -6,14 +6,12 @@ from enum import Enum
 from functools import partial
 from pathlib import PurePath
 from random import Random
-from typing import Final, TypeVar, override
+from typing import Final, override
 
 from conclave.storage.archive.objects import STEP_SECONDS_MAX, ObjectStore, Stamp
 from conclave.storage.archive.segment import Segment
 from conclave.storage.errors import ObjectStoreError
 from tests.simulator.nodes.loop import VirtualLoop
-
-T = TypeVar("T")
 
 FILE_PREFIX: Final = "archive"
 LATENCY_SECONDS_MAX: Final = 0.02
@@ -47,7 +45,7 @@ class Bucket(ObjectStore):
         self._link = link
         self._on_segment = on_segment
 
-    async def _call(self, action: Callable[[], T]) -> T:
+    async def _call[T](self, action: Callable[[], T]) -> T:
         """Perform a request. Once it is sent, it takes effect, whatever becomes of its sender."""
         if (link := self._link()) is not Link.WORKING:
             if link is Link.ONE_WAY:
@@ -129,5 +127,5 @@ class Bucket(ObjectStore):
 
 class _InstantBucket(Bucket):
     @override
-    async def _call(self, action: Callable[[], T]) -> T:
+    async def _call[T](self, action: Callable[[], T]) -> T:
         return action()

@@ -5,7 +5,7 @@ Each step is repeated until it has its effect. Each command ends with a primary,
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Operation, Response
@@ -16,8 +16,6 @@ from tests.simulator.clusters.disturbances import all_down, all_frozen
 from tests.simulator.clusters.regions import INSIST_SECONDS_MAX, Regions
 from tests.simulator.clusters.world import ClusterWorld
 from tests.support.fakes import data_of
-
-C = TypeVar("C", bound=Cluster)
 
 CONFIG: Final = "sys/storage/raft/snapshot-auto/config/main"
 DR: Final = "sys/replication/dr/"
@@ -78,7 +76,7 @@ async def pair(world: ClusterWorld, route: str = "update-primary", token: str = 
         await world.pause_before(deadline, f"{secondary.name} cannot be paired: {outcome!r}")
 
 
-async def try_to_pair(
+async def try_to_pair[C: Cluster](
     send: Callable[[C, str, Any], Awaitable[Outcome | None]], primary: C, secondary: C, route: str
 ) -> Outcome | None:
     """Send the writes of a pairing until one fails, and return the last outcome."""

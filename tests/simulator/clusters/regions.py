@@ -3,7 +3,7 @@
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Coroutine, Iterable, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Operation, Response
@@ -16,8 +16,6 @@ from tests.simulator.nodes.loop import current_process
 from tests.simulator.nodes.world import Broken
 from tests.simulator.production import ProductionWorld
 from tests.support.fakes import data_of
-
-T = TypeVar("T")
 
 INSIST_SECONDS_MAX: Final = 90.0
 
@@ -58,7 +56,7 @@ class Regions(ProductionWorld, ABC):
         """The machine whose process is running."""
         return next(each for each in self.servers if isinstance(each, Machine) and current_process() in each.lives)
 
-    def draw(self, table: Mapping[T, int]) -> T:
+    def draw[T](self, table: Mapping[T, int]) -> T:
         """Return a key of a table of weights."""
         return self.random.choices(list(table), list(table.values()))[0]
 

@@ -13,12 +13,9 @@ import asyncio
 import contextvars
 import selectors
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar, TypeVarTuple
+from typing import Any
 
 from tests.simulator.nodes.threads import THREAD_SECONDS, VirtualThreads
-
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
 
 class Stuck(Exception):
@@ -85,11 +82,11 @@ class Process:
         """Let the clock go on that counts while the machine sleeps, and nothing else."""
         self._jumped_seconds += seconds
 
-    def post(self, callback: Callable[[*Ts], object], *arguments: *Ts) -> None:
+    def post[*Ts](self, callback: Callable[[*Ts], object], *arguments: *Ts) -> None:
         """Have something run in this process, soon."""
         self._loop.call_soon(callback, *arguments, context=self.context)
 
-    def start(self, coroutine: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
+    def start[T](self, coroutine: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
         """Start a task of this process."""
         return self._loop.create_task(coroutine, name=name, context=self.context)
 
@@ -186,7 +183,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         cell.append(handle)
         return handle
 
-    def run_in_executor(  # type: ignore[override]  # as in asyncio, with the arguments' types left open
+    def run_in_executor[T](  # type: ignore[override]  # as in asyncio, with the arguments' types left open
         self, executor: object, func: Callable[..., T], *args: Any
     ) -> asyncio.Future[T]:
         """See `asyncio.loop`."""

@@ -6,7 +6,7 @@ import zlib
 from collections import Counter
 from collections.abc import Callable, Coroutine
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.replica import NodeState
@@ -17,8 +17,6 @@ from tests.simulator.nodes.faults import Faults, draw
 from tests.simulator.nodes.loop import VirtualLoop
 from tests.simulator.nodes.network import Network
 from tests.simulator.nodes.server import Server
-
-T = TypeVar("T")
 
 CLIENTS: Final = 5
 MEMBERS_MAX: Final = 5
@@ -176,7 +174,7 @@ class World:
         """The machines that are up and take part."""
         return [s for s in self.servers if s.node_state in (NodeState.LEADER, NodeState.FOLLOWER)]
 
-    async def call(
+    async def call[T](
         self, server: Server, coroutine: Coroutine[Any, Any, T], seconds: float = OPERATION_SECONDS_MAX
     ) -> T | None:
         """Run something within a server's process; None if it failed, or did not end in time."""

@@ -7,7 +7,7 @@ several travel in one batch. In the end, each client looks for all that was ackn
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from conclave.cluster.replica import NodeState
 from conclave.core.node.validation import AGE_NS_MAX
@@ -268,7 +268,7 @@ async def single_write(client: Client) -> None:
     client.expect(data_of(outcome)["version"] == 1, "one write made several versions")
 
 
-Contest: TypeAlias = Callable[[Client], Awaitable[None]]
+type Contest = Callable[[Client], Awaitable[None]]
 CONTESTS: Final[tuple[Contest, ...]] = (
     versions,
     flood,

@@ -21,7 +21,7 @@ from conclave.api.ui.navigation import PERSON
 from conclave.api.ui.pages import answers
 from conclave.api.ui.pages.access import related
 from conclave.api.ui.pages.access.related import Details, Link
-from conclave.api.ui.routing import H, action, page
+from conclave.api.ui.routing import Handler, action, page
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
 from conclave.sdk.fields.descriptions import Field
@@ -67,7 +67,9 @@ ENTITY: Final = Kind("entity", "People", "person", ENTITIES)
 GROUP: Final = Kind("group", "Groups", "people", GROUPS)
 
 
-def _at(declare: Callable[[str], Callable[[H], H]], kinds: Iterable[Kind], *endings: str) -> Callable[[H], H]:
+def _at[H: Handler](
+    declare: Callable[[str], Callable[[H], H]], kinds: Iterable[Kind], *endings: str
+) -> Callable[[H], H]:
     def declare_all(handler: H) -> H:
         for kind in kinds:
             for ending in endings:
@@ -77,12 +79,12 @@ def _at(declare: Callable[[str], Callable[[H], H]], kinds: Iterable[Kind], *endi
     return declare_all
 
 
-def record_page(*kinds: Kind, view: str = "") -> Callable[[H], H]:
+def record_page[H: Handler](*kinds: Kind, view: str = "") -> Callable[[H], H]:
     """Declare a page of records, by id and by name."""
     return _at(lambda pattern: page(pattern, view=view), kinds, "id/{key}", "name/{key...}")
 
 
-def record_action(name: str, *kinds: Kind) -> Callable[[H], H]:
+def record_action[H: Handler](name: str, *kinds: Kind) -> Callable[[H], H]:
     """Declare an action on records, by id and by name."""
     return _at(lambda pattern: action(pattern, name), kinds, "id/{key}", "name/{key...}")
 

@@ -6,7 +6,7 @@ That code blocks, so it gets a thread. Its requests return to the event loop, an
 import asyncio
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from conclave.api.ui.client import ApiClient
 from conclave.api.ui.context import PageContext
@@ -16,15 +16,13 @@ from conclave.client.settings import Settings
 from conclave.migration.remote import Remote
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
 
-T = TypeVar("T")
-
 PAGES_MAX: Final = 4
 """Pages that do such work at once; others wait."""
 _POLL_SECONDS: Final = 1.0
 _threads: Final = ThreadPoolExecutor(PAGES_MAX, "kv-page")
 
 
-async def with_remote(ctx: PageContext, work: Callable[[Remote], T]) -> T:
+async def with_remote[T](ctx: PageContext, work: Callable[[Remote], T]) -> T:
     """Return the result of some bounded work, which must consume its iterators. Failed requests are not repeated.
 
     Raises:

@@ -14,7 +14,7 @@ from conclave.api.ui.context import PageContext
 from conclave.api.ui.mounts import Mount
 from conclave.api.ui.navigation import LOADED_SNAPSHOTS, RECOVERY_PATH
 from conclave.api.ui.pages.kv.values import UNKNOWN, canonical, patch_between
-from conclave.api.ui.routing import H, action, page
+from conclave.api.ui.routing import Handler, action, page
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
 from conclave.sdk.fields.bodies import merge_patch
 
@@ -23,17 +23,17 @@ _PATTERNS: Final = {VERSIONED: "data/{name...}", "kv": "{name...}", "cubbyhole":
 KINDS: Final = frozenset(_PATTERNS)
 
 
-def secret_page(view: str = "") -> Callable[[H], H]:
+def secret_page[H: Handler](view: str = "") -> Callable[[H], H]:
     """Declare a page at the path of a secret's data, in each of the engines."""
     return _for_each_engine(lambda engine, pattern: page(pattern, view=view, engine=engine))
 
 
-def secret_action(name: str) -> Callable[[H], H]:
+def secret_action[H: Handler](name: str) -> Callable[[H], H]:
     """Declare an action like `secret_page`."""
     return _for_each_engine(lambda engine, pattern: action(pattern, name, engine=engine))
 
 
-def _for_each_engine(declaration: Callable[[str, str], Callable[[H], H]]) -> Callable[[H], H]:
+def _for_each_engine[H: Handler](declaration: Callable[[str, str], Callable[[H], H]]) -> Callable[[H], H]:
     def declare(handler: H) -> H:
         for engine, pattern in _PATTERNS.items():
             declaration(engine, pattern)(handler)

@@ -1,10 +1,10 @@
 """Declares the parameter types of short functions, and limits the size of their results."""
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
-Function: TypeAlias = Callable[..., Any]
-Table: TypeAlias = dict[str, Function]
+type Function = Callable[..., Any]
+type Table = dict[str, Function]
 
 SIZE_MAX: Final = 100_000
 """The most elements or characters that a function generates from a number."""

@@ -7,7 +7,7 @@ accepted at the end of the file and before the start of a run. It must start lik
 import json
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec import Struct
@@ -15,7 +15,7 @@ from msgspec import Struct
 from conclave.core.audit.chain.files import LogFile
 from conclave.core.audit.chain.links import CLAIMS_MAX, Checkpoint, Link, link_of
 
-Check: TypeAlias = Callable[[bytes], Mapping[int, str]]
+type Check = Callable[[bytes], Mapping[int, str]]
 """Returns the epoch of each valid one among some claims, by its position."""
 
 BATCH_BYTES_MAX: Final = 8 << 20

@@ -15,7 +15,7 @@ import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from functools import lru_cache, partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from conclave.core.audit.chain.files import LogFile
 from conclave.core.audit.chain.links import link_of
@@ -28,7 +28,7 @@ from conclave.core.audit.search.spellings import LOOKUP, MEANT
 from conclave.formats.text import TextError
 from conclave.sdk.names import bare_name, without_realm
 
-Words: TypeAlias = tuple[bytes, ...]
+type Words = tuple[bytes, ...]
 """A line must have one of them."""
 
 _TEST: Final = b'"operation":"update","namespace":{"id":"root"},"path":"%b' % TEST_PATH.encode()

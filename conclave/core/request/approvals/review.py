@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import structs
 
@@ -29,7 +29,7 @@ from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError
 from conclave.sdk.names import display_name, login_name
 
 DENIED: Final = "this request was denied"
-Find: TypeAlias = Callable[[StateView, str], HeldRequest | None]
+type Find = Callable[[StateView, str], HeldRequest | None]
 
 
 class Review:

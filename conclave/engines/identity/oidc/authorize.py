@@ -6,7 +6,7 @@ returns to the application. Source: OpenID Connect Core 1.0, section 3.1.2; RFC 
 
 from functools import cache
 from pathlib import Path
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
@@ -21,7 +21,7 @@ from conclave.sdk.crypto import new_base62
 from conclave.sdk.formats import NANOSECONDS
 
 PARAMETER_CHARACTERS_MAX: Final = 4096
-Parameter: TypeAlias = Annotated[str, Meta(max_length=PARAMETER_CHARACTERS_MAX)]
+type Parameter = Annotated[str, Meta(max_length=PARAMETER_CHARACTERS_MAX)]
 
 
 class Application(Struct):

@@ -11,7 +11,7 @@ Source: Vault's page "Identity tokens", "Token contents and templates".
 import contextlib
 import re
 from collections.abc import Iterable
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Meta
@@ -29,7 +29,7 @@ TEMPLATE_CHARACTERS_MAX: Final = 8192
 CLAIMS_BYTES_MAX: Final = 44 * 1024
 """Limit of a token's filled templates, so that it stays below `jwt.TOKEN_CHARACTERS_MAX`."""
 
-Template: TypeAlias = Annotated[
+type Template = Annotated[
     Annotated[str, Meta(max_length=TEMPLATE_CHARACTERS_MAX)] | None,
     Meta(
         description="Further claims, as JSON (plain or in Base64) or as comma-separated pairs such as "

@@ -4,7 +4,7 @@ A handler gets a request only after its URL, nonce, signature and account are ve
 """
 
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import msgspec
 
@@ -34,7 +34,7 @@ class Call(NamedTuple):
         return self.signer
 
 
-Responder: TypeAlias = Callable[[Call], Response]
+type Responder = Callable[[Call], Response]
 
 
 def serve(ctx: MountContext, directory: Directory, sent: jws.Signed, respond: Responder) -> Response:

@@ -6,7 +6,7 @@ Pure. `sdk/jwt.py` checks the signatures. Source: RFC 8555, section 6.2; RFC 751
 import base64
 from collections.abc import Mapping
 from hashlib import sha256
-from typing import Annotated, Any, Final, NamedTuple, TypeVar
+from typing import Annotated, Any, Final, NamedTuple
 
 import msgspec
 from cryptography.hazmat.primitives.asymmetric import rsa
@@ -16,8 +16,6 @@ from conclave.engines.pki.acme.problems import Problem
 from conclave.sdk import jwt
 from conclave.sdk.body_check import is_too_deep
 from conclave.sdk.formats import base64_text
-
-T = TypeVar("T")
 
 RSA_BITS_MIN: Final = 2048
 RSA_BITS_MAX: Final = 8192
@@ -118,7 +116,7 @@ class Message(NamedTuple):
         except jwt.BadToken:
             raise Problem("malformed", "the signature is invalid") from None
 
-    def read(self, as_type: type[T]) -> T:
+    def read[T](self, as_type: type[T]) -> T:
         """Return the payload; an empty one counts as an object without members.
 
         Raises:
@@ -146,7 +144,7 @@ def parse(sent: Signed, url: str) -> Message:
     return Message(header, payload, f"{sent.protected}.{sent.payload}".encode(), signature)
 
 
-def _json(text: bytes, as_type: type[T], field: str) -> T:
+def _json[T](text: bytes, as_type: type[T], field: str) -> T:
     if is_too_deep(text):
         raise Problem("malformed", f"invalid '{field}': it is nested too deeply")
     try:

@@ -7,15 +7,13 @@ share authorizations: every renewal proves its names again.
 import re
 from enum import StrEnum
 from hashlib import sha256
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct
 
 from conclave.engines.pki.acme.identifiers import Identifier
 from conclave.engines.pki.acme.jws import Key
 from conclave.sdk import Storage
-
-T = TypeVar("T")
 
 ACCOUNTS: Final = "acme/accounts/"
 ORDERS: Final = "acme/orders/"
@@ -145,7 +143,7 @@ class Binding(Struct, frozen=True, array_like=True):
     created_ns: int
 
 
-def find(storage: Storage, directory: str, record_id: str, as_type: type[T]) -> T | None:
+def find[T](storage: Storage, directory: str, record_id: str, as_type: type[T]) -> T | None:
     """Return a record by an id that may come from a client."""
     return storage.get(directory + record_id, as_type) if _ID.fullmatch(record_id) else None
 

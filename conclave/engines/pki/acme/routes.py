@@ -5,7 +5,7 @@ All but the directory itself run on the leader, which has the nonces. Source: Va
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from conclave.engines.pki.acme import accounts, bindings, certificates, cleanup, directory, exchange, orders, settings
 from conclave.engines.pki.acme.challenges import validation
@@ -13,21 +13,7 @@ from conclave.engines.pki.acme.jws import Signed
 from conclave.engines.pki.acme.management import ManagementOperations
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.records import BINDINGS
-from conclave.sdk import (
-    Context,
-    Handler,
-    JobResult,
-    Later,
-    MountContext,
-    Page,
-    Response,
-    Step,
-    hints,
-    list_names,
-    operation,
-)
-
-T = TypeVar("T")
+from conclave.sdk import Context, JobResult, Later, MountContext, Page, Response, Step, hints, list_names, operation
 
 TASK_PREFIX: Final = "acme/"
 BODY_BYTES_MAX: Final = 64 * 1024
@@ -37,7 +23,7 @@ DIRECTORIES: Final = tuple(
 )
 
 
-def _in_directories(name: str, **declaration: Any) -> Callable[[Handler], Handler]:
+def _in_directories[Handler: Callable[..., Any]](name: str, **declaration: Any) -> Callable[[Handler], Handler]:
     def declare(handler: Handler) -> Handler:
         for prefix in DIRECTORIES:
             operation(prefix + name, **declaration)(handler)
@@ -46,7 +32,7 @@ def _in_directories(name: str, **declaration: Any) -> Callable[[Handler], Handle
     return declare
 
 
-def _signed(name: str, storage_bound: str = "") -> Callable[[Handler], Handler]:
+def _signed[Handler: Callable[..., Any]](name: str, storage_bound: str = "") -> Callable[[Handler], Handler]:
     return _in_directories(
         name, update=Signed, authenticated=False, body_bytes_max=BODY_BYTES_MAX, storage_bound=storage_bound
     )
@@ -167,7 +153,7 @@ def _serve(ctx: MountContext, issuer_ref: str, role: str, body: Signed, handler:
     return _within(ctx, issuer_ref, role, lambda found: exchange.serve(ctx, found, body, handler))
 
 
-def _within(ctx: Context, issuer_ref: str, role: str, respond: Callable[[directory.Directory], T]) -> T | Response:
+def _within[T](ctx: Context, issuer_ref: str, role: str, respond: Callable[[directory.Directory], T]) -> T | Response:
     try:
         found = directory.find(ctx, issuer_ref, role)
     except Problem as problem:

@@ -1,7 +1,7 @@
 """Extensions of certificates, built from the fields of roles and requests. Pure. Source: RFC 5280, section 4.2."""
 
 from collections.abc import Iterable, Sequence
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 
 import msgspec
 from cryptography import x509
@@ -14,8 +14,7 @@ from conclave.engines.pki.encoding.settings import Locations, check_url
 from conclave.sdk import InvalidRequest
 from conclave.sdk.x509 import Certificate, MlDsaPublicKey
 
-E = TypeVar("E", bound=x509.ExtensionType)
-Extension: TypeAlias = x509.Extension[x509.ExtensionType]
+type Extension = x509.Extension[x509.ExtensionType]
 
 LEAF_USAGES: Final = ("DigitalSignature", "KeyAgreement", "KeyEncipherment")
 KEY_USAGES: Final = {
@@ -72,7 +71,7 @@ def key_identifier(key: PublicKey) -> Extension:
     return extension(x509.SubjectKeyIdentifier.from_public_key(key))
 
 
-def find(signed: Certificate | SigningRequest, kind: type[E]) -> E | None:
+def find[E: x509.ExtensionType](signed: Certificate | SigningRequest, kind: type[E]) -> E | None:
     """Return the value of an extension, if it is present."""
     return next((each.value for each in signed.extensions if type(each.value) is kind), None)
 

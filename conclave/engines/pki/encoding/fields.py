@@ -1,7 +1,7 @@
 """Fields that several operations share, and the merging of partial writes."""
 
 from functools import partial
-from typing import Annotated, Final, TypeAlias, TypeVar
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct, structs
 
@@ -11,8 +11,6 @@ from conclave.sdk import MULTILINE, Context, InvalidRequest, Operation, normaliz
 from conclave.sdk.fields.cidrs import normal_address
 from conclave.sdk.fields.marks import implied_by
 from conclave.sdk.formats import Seconds
-
-S = TypeVar("S", bound=Struct)
 
 NAMES_MAX: Final = 256
 """Entries in most lists."""
@@ -26,42 +24,40 @@ KEYSTORE_PASSWORD: Final = "changeit"  # noqa: S105  # Java's well-known default
 HOST_NAMES: Final = normalized(spellings.host, only_denies=True)
 """Marks names that may be a host's, which ignores case, or a person's, which may not."""
 
-String: TypeAlias = Annotated[str, Meta(max_length=TEXT_CHARACTERS_MAX)]
-Strings: TypeAlias = Annotated[list[String], Meta(max_length=NAMES_MAX)]
-CommonName: TypeAlias = Annotated[
+type String = Annotated[str, Meta(max_length=TEXT_CHARACTERS_MAX)]
+type Strings = Annotated[list[String], Meta(max_length=NAMES_MAX)]
+type CommonName = Annotated[
     String, HOST_NAMES, implied_by(partial(spellings.in_punycode, "common_name"), only_denies=True)
 ]
-Csr: TypeAlias = Annotated[str, Meta(description="Required. The certificate signing request, in PEM form."), MULTILINE]
-IssuerRef: TypeAlias = Annotated[
+type Csr = Annotated[str, Meta(description="Required. The certificate signing request, in PEM form."), MULTILINE]
+type IssuerRef = Annotated[
     String,
     Meta(description="The name or id of the issuer, or `default`."),
     refers_to("issuers", also=("default",), name_key="issuer_name"),
 ]
-IssuerName: TypeAlias = Annotated[str, Meta(description="A name for the issuer, unique in the mount.")]
-KeyName: TypeAlias = Annotated[str, Meta(description="A name for the key, unique in the mount.")]
-KeyRef: TypeAlias = Annotated[
+type IssuerName = Annotated[str, Meta(description="A name for the issuer, unique in the mount.")]
+type KeyName = Annotated[str, Meta(description="A name for the key, unique in the mount.")]
+type KeyRef = Annotated[
     String,
     Meta(description="If the path ends in `existing`: the key's name or id."),
     refers_to("keys", also=("default",), name_key="key_name"),
 ]
-ExternalKeyRef: TypeAlias = Annotated[
+type ExternalKeyRef = Annotated[
     String, Meta(description="Required for `kms`. A key of `sys/external-keys`, as `CONFIGURATION:KEY`.")
 ]
-KeyType: TypeAlias = Annotated[
+type KeyType = Annotated[
     String, Meta(description="The key type: `rsa`, `ec`, `ed25519` or `mldsa`."), one_of(*KEY_TYPES)
 ]
-KeyBits: TypeAlias = Annotated[
+type KeyBits = Annotated[
     int,
     Meta(
         description="The key size. RSA: 2048 (by default), 3072, 4096 or 8192. EC: 224, 256 (by default), 384 or 521. "
         "ML-DSA: 44 (by default), 65 or 87."
     ),
 ]
-SignatureBits: TypeAlias = Annotated[
-    int, Meta(description="The hash size of RSA signatures: 256 (by default), 384 or 512.")
-]
-UsePss: TypeAlias = Annotated[bool, Meta(description="Use PSS instead of PKCS#1 v1.5 for RSA signatures.")]
-KeyUsages: TypeAlias = Annotated[
+type SignatureBits = Annotated[int, Meta(description="The hash size of RSA signatures: 256 (by default), 384 or 512.")]
+type UsePss = Annotated[bool, Meta(description="Use PSS instead of PKCS#1 v1.5 for RSA signatures.")]
+type KeyUsages = Annotated[
     Strings,
     Meta(description="Key usages; CA certificates always get `CertSign` and `CRLSign`."),
     one_of(
@@ -75,22 +71,22 @@ KeyUsages: TypeAlias = Annotated[
     ),
     normalized(str.lower),
 ]
-Purposes: TypeAlias = Annotated[
+type Purposes = Annotated[
     Strings,
     Meta(description="Extended key usages."),
     one_of("ServerAuth", "ClientAuth", "CodeSigning", "EmailProtection", "TimeStamping", "OCSPSigning"),
     normalized(str.lower),
 ]
-PurposeOids: TypeAlias = Annotated[Strings, Meta(description="Further extended key usages, as OIDs.")]
-Backdating: TypeAlias = Annotated[Seconds, Meta(description="How far certificates are backdated; 0 means `30s`.")]
-Countries: TypeAlias = Annotated[Strings, Meta(description="The subject's country codes (C).")]
-Provinces: TypeAlias = Annotated[Strings, Meta(description="The subject's states or provinces (ST).")]
-Localities: TypeAlias = Annotated[Strings, Meta(description="The subject's cities (L).")]
-Streets: TypeAlias = Annotated[Strings, Meta(description="The subject's street addresses.")]
-PostalCodes: TypeAlias = Annotated[Strings, Meta(description="The subject's postal codes.")]
-Organizations: TypeAlias = Annotated[Strings, Meta(description="The subject's organizations (O).")]
-Units: TypeAlias = Annotated[Strings, Meta(description="The subject's organizational units (OU).")]
-MarksLeaf: TypeAlias = Annotated[bool, Meta(description="Add basic constraints that say `CA:FALSE`.")]
+type PurposeOids = Annotated[Strings, Meta(description="Further extended key usages, as OIDs.")]
+type Backdating = Annotated[Seconds, Meta(description="How far certificates are backdated; 0 means `30s`.")]
+type Countries = Annotated[Strings, Meta(description="The subject's country codes (C).")]
+type Provinces = Annotated[Strings, Meta(description="The subject's states or provinces (ST).")]
+type Localities = Annotated[Strings, Meta(description="The subject's cities (L).")]
+type Streets = Annotated[Strings, Meta(description="The subject's street addresses.")]
+type PostalCodes = Annotated[Strings, Meta(description="The subject's postal codes.")]
+type Organizations = Annotated[Strings, Meta(description="The subject's organizations (O).")]
+type Units = Annotated[Strings, Meta(description="The subject's organizational units (OU).")]
+type MarksLeaf = Annotated[bool, Meta(description="Add basic constraints that say `CA:FALSE`.")]
 
 
 class CertificateFields(Struct):
@@ -171,7 +167,7 @@ class CertificateFields(Struct):
             raise InvalidRequest('"jks_private_key_alias" must have only printable characters of 16 bits')
 
 
-def merged(ctx: Context, current: S, body: S) -> S:
+def merged[S: Struct](ctx: Context, current: S, body: S) -> S:
     """Return settings with the fields that the request contains. In a PATCH, null restores a field's default."""
     is_patch = ctx.request.operation is Operation.PATCH
     sent = {name for name, value in ctx.request.parameters().items() if is_patch or value is not None}

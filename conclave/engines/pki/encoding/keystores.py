@@ -10,7 +10,7 @@ import hashlib
 import hmac
 import struct
 from collections.abc import Callable, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from cryptography import x509
 from cryptography.hazmat import asn1
@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from conclave.sdk.x509 import FIRST, OCTETS, SEQUENCE, SET, encode
 
-Random: TypeAlias = Callable[[int], bytes]
+type Random = Callable[[int], bytes]
 
 ITERATIONS: Final = 2048
 """OpenSSL's default. It does not protect a weak password."""

@@ -5,7 +5,7 @@ Each type declares the fields of a write, and is stored as it is, with the names
 
 import re
 from operator import attrgetter
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
@@ -21,8 +21,8 @@ URLS_MAX: Final = 16
 """URLs of one kind; each certificate contains them all."""
 CRL_ENTRIES_DEFAULT: Final = 100_000
 _URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://[!-z|~][ -z|~]*")  # paths of LDAP URLs often have spaces
-_UrlList: TypeAlias = Annotated[list[String], Meta(max_length=URLS_MAX)]
-_Replicated: TypeAlias = Annotated[bool, ignored("there is no performance replication")]
+type _UrlList = Annotated[list[String], Meta(max_length=URLS_MAX)]
+type _Replicated = Annotated[bool, ignored("there is no performance replication")]
 
 
 class Cluster(Struct):

@@ -1,6 +1,6 @@
 """The keys of issuers, and their signatures: an internal key signs in a thread, an external key in its holder."""
 
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from conclave.engines.pki.encoding.algorithms import PrivateKey, PublicKey, Scheme
 from conclave.sdk import MountContext
@@ -17,7 +17,7 @@ class LinkedKey(NamedTuple):
         return self.public
 
 
-SigningKey: TypeAlias = PrivateKey | LinkedKey
+type SigningKey = PrivateKey | LinkedKey
 
 
 async def signature(ctx: MountContext, key: SigningKey, scheme: Scheme, message: bytes) -> bytes:

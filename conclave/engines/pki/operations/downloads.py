@@ -24,7 +24,6 @@ from conclave.engines.pki.store.inventory import REVOCATIONS, find_certificate
 from conclave.sdk import (
     Context,
     Engine,
-    Handler,
     InvalidRequest,
     Later,
     MountContext,
@@ -49,7 +48,7 @@ _TRIMMED: Final = "trimmed pem"  # of the paths without an issuer
 _PEM_PIECE_BYTES: Final = 48 * 1024  # whole lines
 
 
-def _public(*patterns: str) -> Callable[[Handler], Handler]:
+def _public[Handler: Callable[..., Any]](*patterns: str) -> Callable[[Handler], Handler]:
     """Declare reads that need no token."""
 
     def declare(handler: Handler) -> Handler:

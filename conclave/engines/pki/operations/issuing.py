@@ -5,7 +5,7 @@ Only the leader signs with an external key.
 """
 
 from collections.abc import Callable, Coroutine, Iterable
-from typing import Annotated, Any, Final, TypeAlias, override
+from typing import Annotated, Any, Final, override
 
 from msgspec import Meta, Struct, field, structs
 
@@ -36,7 +36,7 @@ from conclave.sdk import (
 from conclave.sdk.engine import Match
 from conclave.sdk.formats import NANOSECONDS
 
-Result: TypeAlias = Response | Coroutine[Any, Any, Step]
+type Result = Response | Coroutine[Any, Any, Step]
 AT_ONCE_BITS_MAX: Final = 4096
 """A larger RSA key signs in a thread."""
 _NAME_FIELDS: Final = ("common_name", "alt_names", "ip_sans", "uri_sans", "other_sans", "serial_number", "user_ids")

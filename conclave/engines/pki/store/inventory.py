@@ -11,7 +11,7 @@ covers, and tidy visits only expired records. The certificates of one second sha
 
 from collections.abc import Callable, Iterator
 from heapq import merge
-from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 
@@ -24,7 +24,7 @@ from conclave.sdk.x509 import Certificate
 _DATED_CHARACTERS: Final = len("40/6b/1f/c4/07/9a/")
 _CROWDED_NAMES: Final = 1024
 """A directory of this size gets a cache of its sorted names. A role with `not_after` puts all its certificates into few."""
-_Run: TypeAlias = Iterator[list[str]]
+type _Run = Iterator[list[str]]
 """Serial numbers as sorted strings, in pieces. Each piece takes bounded work, and may be empty."""
 
 
@@ -63,10 +63,7 @@ class Revocation(Expiring, frozen=True):
     position: int  # in the CRL store of its authority
 
 
-R = TypeVar("R", bound=Expiring)
-
-
-class IndexedSerialStore(Generic[R]):
+class IndexedSerialStore[R: Expiring]:
     """Records of one type, by any serial number, with an index by expiry."""
 
     def __init__(self, directory: str, record_type: type[R]) -> None:
@@ -116,7 +113,7 @@ class IndexedSerialStore(Generic[R]):
         return f"{self._directory}-by-time/{_time_directory(record.expires_at)}{serial:x}"
 
 
-class SerialStore(Generic[R]):
+class SerialStore[R: Expiring]:
     """Records of one type. A record needs no index entry if its serial number starts with its expiry."""
 
     def __init__(self, directory: str, record_type: type[R]) -> None:

@@ -3,7 +3,7 @@
 import inspect
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from msgspec import json, structs
 
@@ -24,7 +24,7 @@ class Write(NamedTuple):
     run: Callable[[RequestContext], object] | None = None  # replaces the handler
 
 
-Planned: TypeAlias = Callable[[RequestContext], Write]
+type Planned = Callable[[RequestContext], Write]
 """It is called again in the step that writes, so that a list keeps what others have changed meanwhile."""
 
 

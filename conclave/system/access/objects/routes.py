@@ -11,7 +11,7 @@ request. Here, a request belongs to an object if its group has a route of that o
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct, structs
 
@@ -38,7 +38,7 @@ _BY_BODY: Final = {
 }
 """Updates whose body names an object, by engine, kind of object and effect. Their handlers check the guards."""
 
-_Candidate: TypeAlias = tuple[str, str, Mapping[str, str]]
+type _Candidate = tuple[str, str, Mapping[str, str]]
 """A path in the mount, an operation, and the fields that name the object if the path does not."""
 
 

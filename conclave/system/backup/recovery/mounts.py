@@ -12,7 +12,7 @@ import logging
 from collections.abc import Callable, Iterator
 from functools import partial
 from http import HTTPStatus
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from msgspec import Struct, msgpack, structs
 
@@ -88,9 +88,9 @@ class _Checksum(NamedTuple):
     value: bytes
 
 
-_Item: TypeAlias = _Record | Job | PastAlias | _Checksum
-_Piece: TypeAlias = list[_Item]
-_Key: TypeAlias = tuple[str, str, str, str]
+type _Item = _Record | Job | PastAlias | _Checksum
+type _Piece = list[_Item]
+type _Key = tuple[str, str, str, str]
 """The ids of the snapshot, of its mount and of the target's namespace, and the target's path."""
 
 

@@ -9,7 +9,7 @@ all records again, so after one, the plaintexts are compared.
 
 from collections.abc import Callable, Iterator
 from itertools import takewhile
-from typing import Final, TypeAlias
+from typing import Final
 
 from conclave.storage.barrier.cipher import ID_BYTES, Barrier
 from conclave.storage.barrier.tree import name_in, record_at
@@ -21,7 +21,7 @@ PIECE_KEYS: Final = 64
 STEP_BYTES: Final = 16 << 10
 """Records between two yields: a yield costs more than a small record."""
 
-_Pairs: TypeAlias = Iterator[tuple[bytes, bytes]]
+type _Pairs = Iterator[tuple[bytes, bytes]]
 
 
 class Differences:

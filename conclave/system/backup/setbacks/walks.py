@@ -5,7 +5,7 @@ import contextlib
 import logging
 from collections.abc import Callable, Generator, Iterator
 from itertools import chain
-from typing import Final, TypeAlias
+from typing import Final
 
 from conclave.core.local_node import LocalNode
 from conclave.core.routing.mounts import Mount
@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 
 STEPS_AT_ONCE: Final = 1024
 
-Steps: TypeAlias = Iterator[Mount | None]
+type Steps = Iterator[Mount | None]
 """A walk. The engine of a yielded mount is imported before the next step."""
 
 

@@ -1,4 +1,6 @@
-"""`conclave` with a planted fault: a deposed leader is not fenced. `make fault NAME=chaos STORE=… PLANT=fencing` must notice it.
+"""`conclave` with a planted fault: a deposed leader is not fenced.
+
+`make fault NAME=chaos STORE=… PLANT=fencing` must notice it.
 
 When the store rejects a leader's write, the write is repeated against the current head, as if it had no condition. Claims
 keep their condition, so elections work as before.

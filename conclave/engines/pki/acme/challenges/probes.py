@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, aclosing
 from hashlib import sha256
 from ipaddress import IPv6Address, ip_address
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import urljoin, urlsplit
 
 import aiohttp
@@ -35,8 +35,6 @@ from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.connectors.http_pool import ConnectionPool, NotConnected, parsed
 from conclave.sdk.formats import Tls, client_tls
 from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate
-
-T = TypeVar("T")
 
 PORTS: Final = {"http": 80, "https": 443}
 ATTEMPT_SECONDS_MAX: Final = 7.0
@@ -142,7 +140,7 @@ class Prober:
 
         _check_certificate(await self._reach(host, PORTS["https"], handshake), host, expected)
 
-    async def _reach(self, host: str, port: int, connect: Callable[[str], Awaitable[T]]) -> T:
+    async def _reach[T](self, host: str, port: int, connect: Callable[[str], Awaitable[T]]) -> T:
         """Return the result for the first address of a host that accepts a connection."""
         usable = list(filter(is_permitted, await self._addresses(host)))
         allowed = list(filter(self._settings.allows_address, usable))

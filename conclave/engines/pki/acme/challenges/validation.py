@@ -8,7 +8,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 from zlib import crc32
 
 from msgspec import Struct
@@ -37,7 +37,7 @@ RETRY_SECONDS: Final = (2, 4, 8, 16)
 STRANGER_LOOKUPS_MAX: Final = 8
 """Half of a mount's threads. A lookup blocks one until the resolver gives up, and strangers can name slow DNS servers."""
 
-_Call: TypeAlias = Callable[[Callable[[], Any]], Awaitable[Any]]
+type _Call = Callable[[Callable[[], Any]], Awaitable[Any]]
 
 
 class _Waiting(Struct, frozen=True, array_like=True, order=True):

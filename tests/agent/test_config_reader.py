@@ -106,17 +106,17 @@ def test_unusual_values_that_vault_takes_are_taken(tmp_path: Path, text: str, wa
 
 
 @pytest.mark.parametrize(
-    ("heredoc", "contents", "is_warned"),
+    ("heredoc", "contents"),
     [
-        ("<<-EOT\n    a\n  EOT", "  a\n", True),
-        ("<<-EOT\n  a\n\n  b\n  EOT", "  a\n\n  b\n", True),
-        ("<<EOT\na\n  EOT", "a\n  ", True),
-        ("<<-EOT\n  a\n    b\n  EOT", "a\n  b\n", False),
-        ("<<EOT\n  a\nEOT", "  a\n", False),
+        ("<<-EOT\n    a\n  EOT", "  a\n"),
+        ("<<-EOT\n  a\n\n  b\n  EOT", "  a\n\n  b\n"),
+        ("<<EOT\na\n  EOT", "a\n  "),
+        ("<<-EOT\n  a\n    b\n  EOT", "a\n  b\n"),
+        ("<<EOT\n  a\nEOT", "  a\n"),
     ],
 )
-def test_a_heredoc_that_a_release_read_differently_is_named(tmp_path, heredoc, contents, is_warned):
+def test_a_heredoc_is_read_as_by_vault(tmp_path, heredoc, contents):
     config, warnings = loaded(tmp_path, AUTH + f'template {{ destination = "d"\ncontents = {heredoc}\n}}')
 
     assert config.template[0].contents == contents
-    assert [each.partition(" keeps")[0] for each in warnings] == [f"{tmp_path}/b.hcl:3: this heredoc"] * is_warned
+    assert not warnings

@@ -8,7 +8,7 @@ FLAG, DATE = "-revoke-batch-tokens", "2030-01-01T00:00:00Z"
 
 
 @pytest.mark.parametrize("words", [["rotate"], ["key-status"], ["rekey", "-nonce=n", "c2hhcmU="]])
-@pytest.mark.parametrize(("expiry", "text"), [(DATE, DATE), (None, "no batch tokens"), (UNKNOWN, "upgraded")])
+@pytest.mark.parametrize(("expiry", "text"), [(DATE, DATE), (None, "no batch tokens"), (UNKNOWN, "estimating")])
 def test_the_date_is_printed(server, shell, words, expiry, text):
     for route in (
         "POST /v1/sys/rotate",

@@ -583,7 +583,7 @@ def test_an_explanation_of_a_person_starts_with_what_is_missing(shell):
 
 @pytest.mark.parametrize(("line", "is_record"), [('{"time":"2026-01-01T00:00:00Z"}\n', True), ("text\n", False)])
 def test_an_audit_log_without_any_chain_gets_its_likely_cause(shell, tmp_path, line, is_record):
-    shell.server.respond("GET /v1/sys/audit-chain", body=envelope(data={"checkpoints": []}))
+    shell.server.respond("GET /v1/sys/audit-chain", body=envelope(data={"checkpoints": [], "epoch_ends_ns": {}}))
     (tmp_path / "audit.log").write_text(line * 2)
 
     run = shell("audit", "verify", str(tmp_path / "audit.log"))

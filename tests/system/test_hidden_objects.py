@@ -8,25 +8,12 @@ from tests.clients import client
 from tests.support.fakes import data_of
 from tests.support.shop import approval, person, policy_with, rule, token_with
 from tests.system.loaded_snapshots import Past, loaded
-from tests.system.reports.reporting import paths
 
 
 @pytest.fixture
 def vault():
     with client() as started:
         yield started
-
-
-@pytest.mark.parametrize("num_uses", [0, 1])
-@pytest.mark.parametrize(
-    ("denied", "expected"), [("sys/auth/j/tune", []), ("sys/mounts/auth/j/tune", []), ("sys/auth/k/tune", ["auth/j/"])]
-)
-def test_a_report_hides_a_mount_whose_settings_are_denied_at_any_route(vault, denied, expected, num_uses):
-    vault.write("sys/auth/j", {"type": "jwt"})
-    vault.write("identity/group-alias", {"name": "a", "mount_accessor": vault.data("sys/auth/j")["accessor"]})
-    token = token_with(vault, rule("*", "read") + rule(denied, "deny"), num_uses=num_uses)
-
-    assert paths(vault, "incompatible", token=token) == expected
 
 
 def test_a_survey_hides_a_denied_group_before_the_identity_engine_is_imported(vault, monkeypatch):

@@ -13,7 +13,7 @@ from conclave.core.request.outcomes import Outcome
 from conclave.core.seal import join_proofs
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InternalError, InvalidRequest
-from conclave.storage.barrier.seal import SealConfig
+from conclave.storage.barrier.seal import SealConfig, unseal_public_key_of
 from conclave.system.join import requests
 from conclave.system.join.joiner import NO_CHALLENGE, WRONG_KEY
 from conclave.system.join.requests import Challenge, JoinFailed, JoinTarget
@@ -348,7 +348,7 @@ class FakeLeader:
         if not self.is_reachable or self.is_down(target):
             raise JoinFailed("cannot reach it")
         assert target == TARGET
-        key = join_proofs.JoinKeys(join_proofs.join_key(self.unseal_key), b"", None)
+        key = join_proofs.JoinKeys(join_proofs.join_key(self.unseal_key), b"", unseal_public_key_of(self.unseal_key))
         sealed = join_proofs.create_challenge(key, node_id, now_seconds=0, random=bytes)
         return Challenge(sealed, SealConfig(1, 1))
 

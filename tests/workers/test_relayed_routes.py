@@ -137,19 +137,17 @@ def test_a_custom_secret_id_is_registered_once(worker):
     assert ("already registered" in rejection(worker.finish()), worker.sent) == (True, REDONE)
 
 
-@pytest.mark.parametrize(("is_upgraded", "sent"), [(True, SERVED), (False, RELAYED)])
-def test_a_worker_issues_identity_tokens_except_during_an_upgrade(worker, monkeypatch, is_upgraded, sent):
+def test_a_worker_issues_identity_tokens(worker):
     worker.main.write("identity/oidc/key/k", {"allowed_client_ids": ["*"], "algorithm": "ES256"})
     worker.main.write("identity/oidc/role/r", {"key": "k"})
     worker.main.write("sys/policies/acl/id", {"policy": 'path "identity/oidc/token/r" { capabilities = ["read"] }'})
     token = auth_of(worker.main.write("auth/approle/login", worker.approle(token_policies="id"))).client_token
     expected = worker.main.data("identity/oidc/token/r", token=token)["token"]
     worker.read("identity/oidc/token/r", token=token)
-    monkeypatch.setattr(worker.local.pipeline.runtime, "_is_upgraded", is_upgraded)
 
     issued = worker.data("identity/oidc/token/r", token=token)["token"]
 
-    assert worker.sent == sent
+    assert worker.sent == SERVED
     assert len({jwt.decode(each, options={"verify_signature": False})["iss"] for each in (issued, expected)}) == 1
 
 

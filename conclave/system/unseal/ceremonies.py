@@ -313,8 +313,8 @@ def new_token_text(random: Random) -> str:
 
 
 def create_root_token(view: StateView, text: str) -> None:
-    """Store a root token with this text."""
-    Tokens(view).create(policies=[ROOT], path="auth/token/root", display_name="root", text=text)
+    """Store a root token with this random text."""
+    Tokens(view).create(policies=[ROOT], path="auth/token/root", display_name="root", text=text, is_indexed=True)
 
 
 def encode_token(token: str, otp: str) -> str:

@@ -4,6 +4,7 @@ import pytest
 from msgspec import structs
 
 from conclave.cluster.features import PROTOCOL, PROTOCOL_MIN
+from conclave.cluster.health import Check, Condition
 from conclave.cluster.membership.records import Member, MembershipRecord
 from conclave.cluster.membership.roster import Roster
 from conclave.cluster.raft import ConfState
@@ -18,10 +19,12 @@ RECORD = MembershipRecord(
 
 
 def announce(node_id: str, *, is_sealed: bool | None = False, address: str = "", is_corrupt: bool = False) -> Announce:
-    return Announce(node_id, address, f"http://{node_id}", "0.1.0", node_id, is_sealed, 0, 90, 3, is_corrupt=is_corrupt)
+    conditions = (Condition.of(Check.STATE, "it is corrupt"),) if is_corrupt else ()
+    known = (node_id, address, f"http://{node_id}", "0.6.0", node_id, is_sealed, 0, 90, 3)
+    return Announce(*known, protocol=PROTOCOL, conditions=conditions)
 
 
-SEALED = rank_of(structs.replace(announce("n", is_sealed=True), protocol=PROTOCOL))
+SEALED = rank_of(announce("n", is_sealed=True))
 CORRUPT = rank_of(announce("n", is_corrupt=True))
 
 

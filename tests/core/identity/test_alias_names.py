@@ -9,8 +9,6 @@ from conclave.core.identity import alias_names
 from conclave.core.identity.entities import MISSPELLED_GROUP, MISSPELLED_USER, Identities
 from conclave.core.login.accounts import RESTRICTED_ENTITY, RESTRICTED_GROUP
 from conclave.core.request.outcomes import Outcome
-from conclave.core.state.view import AREA_IDENTITY
-from conclave.crypto.primitives import hash_text
 from conclave.methods import REGISTRY
 from conclave.sdk.engine import Response
 from tests.clients import Client, auth_of, client, is_done, rejection
@@ -416,12 +414,3 @@ def test_a_renewal_does_not_shed_the_denial_of_a_group_that_matched_in_another_c
 
 
 # -- earlier releases --
-
-
-def test_a_single_spelling_has_the_records_that_earlier_releases_read(sso: Provider) -> None:
-    alias_id = data_of(sso.alias("entity", "Ann"))["id"]
-    storage = sso.vault.fake.view().area(AREA_IDENTITY)
-
-    found = {storage.get(f"alias_key/{sso.accessor}/{hash_text(name, 'conclave-alias')}") for name in ("Ann", "ann")}
-
-    assert found == {alias_id.encode()}

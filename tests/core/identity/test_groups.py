@@ -223,20 +223,17 @@ def test_a_login_leaves_an_external_group_that_has_lost_its_alias(identities: Id
     assert identities.rights(one.id).policies == ()
 
 
-def test_an_external_group_has_more_members_than_its_record_names_for_older_programs(
+def test_an_external_group_has_more_members_than_a_record_may_name(
     identities: Identities, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("conclave.core.identity.groups.ENTRIES_MAX", 3)
-    everybody = external(identities, "everybody")
+    external(identities, "everybody")
     members = people(identities, 5)
 
     for member in members:
         identities.follow_groups("auth_1", member.id, ["everybody"])
 
     assert all(identities.rights(member.id).policies == ("of-everybody",) for member in members)
-    named = identities.groups.find(everybody.id)
-    assert named is not None
-    assert named.member_entity_ids == [member.id for member in members[:3]]
     identities.follow_groups("auth_1", members[4].id, [])
     assert identities.rights(members[4].id).policies == ()
 

@@ -38,6 +38,7 @@ from conclave.core.tokens.store import REVOKED_PREFIXES, RevokedPrefix, RevokedP
 from conclave.sdk.errors import TooManyRequests
 from conclave.sdk.records import Records
 from tests.clients import client
+from tests.support.old_layouts import INDEXED, tokens_in_form
 
 
 @pytest.fixture
@@ -220,7 +221,8 @@ def test_tokens_that_never_end_are_ended_by_prefix_too(view: StateView) -> None:
 
 
 def test_tokens_of_an_earlier_version_that_never_end_have_no_lease_and_no_prefix(view: StateView) -> None:
-    endless = structs.replace(token(view, ttl_seconds=0), has_lease=False)
+    with tokens_in_form(INDEXED):
+        endless = structs.replace(token(view, ttl_seconds=0), has_lease=False)
     view.area(AREA_TOKENS).put(endless.name, endless)
     leases_of(view).remove(f"{endless.path}/h{endless.name}")
     token(view)

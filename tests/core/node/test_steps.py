@@ -311,18 +311,3 @@ async def test_a_response_too_long_for_the_log_does_not_keep_its_request_from_ha
         recalled = await outcome_of(nodes, request, commits=1)
 
         assert rejection(recalled) == f"Unavailable: {RESPONSE_LOST}"
-
-
-@on_loop
-async def test_what_an_older_leader_recorded_before_it_wrapped_it_is_not_shown() -> None:
-    async with pair() as nodes:
-        clear = outcomes.encode(Response({"password": "x"}))
-
-        async def respond_to_in_clear(_body: bytes, _asker: str) -> bytes:
-            return msgspec.msgpack.encode(LeaderReply(VERSION, Reply.RESPONSE, clear))
-
-        nodes.leader.replica.handler = respond_to_in_clear
-
-        outcome = await nodes.standby.read("users/creds", token=nodes.leader.root, wrap_ttl_seconds=60)
-
-        assert rejection(outcome) == f"Unavailable: {LOST_IN_THE_MIDST}"

@@ -104,26 +104,6 @@ async def test_an_empty_upload_is_a_request_all_the_same() -> None:
     assert isinstance(await leader.uploads.send(request_with(pieces())), Response)
 
 
-async def failing_after_a_whole_piece() -> AsyncIterator[bytes]:
-    yield bytes(10)
-    raise InvalidRequest(BROKEN_OFF)
-
-
-@on_loop
-async def test_an_older_leader_cannot_take_an_abort_for_the_end() -> None:
-    names = RpcRequest.__struct_fields__
-    released = msgspec.defstruct("Released", names[: names.index("is_aborted")], array_like=True)
-    leader = Leader()
-
-    with pytest.raises(InvalidRequest):
-        await leader.uploads.send(request_with(failing_after_a_whole_piece()))
-
-    bodies = [msgspec.msgpack.encode(msgspec.structs.replace(rpc, request=None)) for rpc in leader.questions]
-    seen = [msgspec.msgpack.decode(body, type=released) for body in bodies]
-    assert [bool(msgspec.structs.asdict(rpc)["piece"]) for rpc in seen] == [True, True]
-    assert (leader.content, leader.tasks) == (bytes(10), set())
-
-
 @on_loop
 async def test_a_rejection_ends_the_upload_early() -> None:
     leader = Leader()

@@ -497,11 +497,10 @@ async def test_a_wrapping_token_without_a_commit_is_not_returned(end):
             await task
 
 
-@pytest.mark.parametrize(("change", "value"), [("is_overloaded", True), ("protocol", 0)])
 @on_loop
-async def test_a_response_that_the_leader_cannot_wrap_is_not_returned(change, value):
+async def test_a_response_that_the_leader_cannot_wrap_is_not_returned():
     async with started_pair() as (leader, standby):
-        setattr(leader.replica, change, value)
+        leader.replica.is_overloaded = True
 
         with pytest.raises(Unavailable):
             await wrapping(standby)

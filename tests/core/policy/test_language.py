@@ -15,7 +15,7 @@ from conclave.core.policy.language import (
     read_document,
     unpack_rules,
 )
-from conclave.core.policy.rules import ZERO_DENIAL_NS, ZERO_TIME_NS, Rule
+from conclave.core.policy.rules import ZERO_TIME_NS, Rule
 from conclave.sdk.errors import InvalidRequest
 from tests.core.policy.notation import policy_of
 
@@ -31,8 +31,8 @@ def block(body):
         ('capabilities = ["read"], capabilities = ["list"]', {"capabilities": {"read", "list"}}),
         ('capabilities = ["patch"], policy = "read"', {"capabilities": {"patch", "read", "list"}}),
         ('capabilities = ["read", "deny"]', {"capabilities": {"deny"}}),
-        ('capabilities = ["recover"]', {"capabilities": {"recover"}, "has_newer_words": True}),
-        ('policy = "deny", expiration = 0', {"capabilities": {"deny"}, "expires_ns": ZERO_DENIAL_NS}),
+        ('capabilities = ["recover"]', {"capabilities": {"recover"}}),
+        ('policy = "deny", expiration = 0', {"capabilities": {"deny"}, "expires_ns": ZERO_TIME_NS}),
         ("expiration = 0", {"expires_ns": ZERO_TIME_NS}),
         ('expiration = "1970-01-01T01:00:02+01:00"', {"expires_ns": 2 * 10**9}),
         ('required_parameters = ["a", 1, true, false]', {"required_parameters": ("a", "1", "true", "false")}),
@@ -49,10 +49,10 @@ def block(body):
         ("min_wrapping_ttl = 5, max_wrapping_ttl = 0", {"min_wrapping_ttl_seconds": 5}),
         (
             'subscribe_event_types = ["a"], subscribe_event_types = ["b"]',
-            {"event_types": {"a", "b"}, "has_newer_words": True},
+            {"event_types": {"a", "b"}},
         ),
-        ("control_group = []", {"has_newer_words": True}),
-        ("mfa_methods = []", {"has_newer_words": True}),
+        ("control_group = []", {}),
+        ("mfa_methods = []", {}),
     ],
 )
 def test_a_block_is_parsed_and_stored_as_its_rule(body, fields):
@@ -157,20 +157,6 @@ def test_base64_may_be_longer_by_half(monkeypatch):
 
 def test_a_text_that_only_contains_base64_is_not_decoded():
     assert read_document("# YWJj").text == "# YWJj"
-
-
-@pytest.mark.parametrize(
-    ("text", "is_read"),
-    [
-        ('\ufeffpath "a\u00a0" {}\r\n', True),
-        ('path\u00a0"a" {}', False),
-        (block("") + block("expiration = 5"), False),
-        ('\ufeff {"path": {"a\t": {}}}', True),
-        ('{"path": {"a": {"capabilities": ["read",]}}}', False),
-    ],
-)
-def test_a_document_is_recognised_that_the_first_versions_read_otherwise(text, is_read):
-    assert language.is_read_by_earlier_versions(parse_policy("p", text), text) is is_read
 
 
 def test_parsed_rules_share_their_sets():

@@ -8,7 +8,7 @@ import pytest
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.language import pack_rules, parse_policy
 from conclave.core.policy.rules import ZERO_EXPIRATION
-from conclave.core.policy.store import PolicyStore, StoredPolicy
+from conclave.core.policy.store import StoredPolicy
 from conclave.sdk.engine import Operation
 from tests.clients import client, rejection
 
@@ -89,12 +89,10 @@ def test_no_request_is_permitted_that_either_release_denied(seed):
 
 
 @pytest.mark.parametrize("end", ENDS)
-def test_a_write_is_warned_of_and_stores_a_denial_that_no_release_takes_for_expired(end):
+def test_a_write_is_warned_of_and_stores_a_denial_that_holds(end):
     with client() as vault:
         written = vault.write("sys/policies/acl/p", {"policy": with_narrow('capabilities = ["deny"]', end)})
         token = vault.new_token(policies=["p"]).client_token
-        stored = PolicyStore.of(vault.fake.view()).read("p")
 
         assert list(written.warnings) == [ZERO_EXPIRATION]
         assert rejection(vault.read("secret/data/prod", token=token)).startswith("PermissionDenied")
-        assert stored.parsed.rules[1].expires_ns > NOW_NS * 10

@@ -223,7 +223,6 @@ def test_an_exact_rule_protects_a_singleton_from_changes(vault, read_only, path,
     text = rule(read_only, READ)
 
     assert outcome(holder(vault, ADMIN, text), "write", path) == expected
-    assert ("update" in reported(vault, stored(vault, text))) == (expected == "allowed")
 
 
 def test_a_narrower_read_reopens_a_wide_denial_for_a_rotation(vault):
@@ -297,37 +296,3 @@ def test_the_settings_of_key_rotation_need_no_sudo_but_a_rotation_does(vault):
     assert [outcome(client, each, "sys/rotate/config") for each in ("read", "write")] == ["allowed"] * 2
     assert outcome(client, "write", "sys/rotate") == "denied"
     assert (is_protected("sys/rotate/config"), is_protected("sys/rotate/keyring")) == (False, True)
-
-
-def reported(vault, name):
-    found = vault.read("sys/reports/findings", {"kind": "incompatible", "path": f"sys/policies/acl/{name}"})
-    return "".join(each["detail"] for each in found.data["findings"])
-
-
-@pytest.mark.parametrize(
-    "path", sorted({*(each[0] for each in ELSEWHERE), "+/sys/policy/*", "identity/entity/id/{{identity.entity.id}}"})
-)
-def test_the_report_names_a_rule_that_no_longer_restricts_other_policies(vault, path):
-    assert f'line 2: "{path}" no longer withholds' in reported(vault, stored(vault, rule("a") + rule(path, READ)))
-
-
-def test_the_report_names_a_rule_that_no_longer_withholds_sudo(vault):
-    assert "withholds sudo at" in reported(vault, stored(vault, rule("sys/leases/revoke-prefix/aws/*", UPDATE)))
-
-
-def test_the_report_names_no_ordinary_rule_and_no_guard(vault):
-    read = (
-        "*",
-        "sys/*",
-        "sys/mounts/*",
-        "sys/auth",
-        "sys/policies/acl/a",
-        "kv/data/a/*",
-        "aws/creds/*",
-        "pki/*",
-        "identity/group/name/leads",
-    )
-    text = "".join(rule(each, READ) for each in read) + rule("sys/policy/*", DENY) + rule("sys/policies/acl/*")
-    text += rule("pki/issue/web", UPDATE) + rule("transit/sign/*", UPDATE) + rule("sys/auth/*")
-
-    assert reported(vault, stored(vault, text)) == reported(vault, "default") == ""

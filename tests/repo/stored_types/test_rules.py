@@ -51,7 +51,9 @@ def test_a_new_field_of_an_approle_role_fails_with_its_remedies():
     found = approle_with_a_new_field()
 
     assert found.startswith(f"{ADDED} is a new field")
-    assert all(each in found for each in ("version 7", "needs(", "ignored_until(", "Gated(", "Harmless(", "changes.py"))
+    assert all(
+        each in found for each in ("version 10", "needs(", "ignored_until(", "Gated(", "Harmless(", "changes.py")
+    )
 
 
 @pytest.mark.parametrize("mark", [needs, ignored_until])

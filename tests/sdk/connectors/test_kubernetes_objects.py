@@ -32,7 +32,7 @@ def expression(operator: str, values: str = "[]") -> str:
     ],
 )
 def test_all_parts_of_a_selector_must_hold(text: str, labels: dict[str, str], is_selected: bool) -> None:
-    assert read_selector(text).value.matches(labels) is is_selected
+    assert read_selector(text).matches(labels) is is_selected
 
 
 @pytest.mark.parametrize(
@@ -61,13 +61,13 @@ def test_a_selector_that_could_admit_too_much_is_rejected(text: str, cause: str)
     "text", ['{"matchLabels":{}}', "matchExpressions: []", "---\n{}", "{} # all", "matchlabels: {}"]
 )
 def test_an_empty_selector_selects_every_namespace(text: str) -> None:
-    assert read_selector(text).value.matches({"team": "shop"})
+    assert read_selector(text).matches({"team": "shop"})
 
 
 def test_rules_are_read_in_any_case_and_from_a_whole_role() -> None:
     parsed = read_rules("kind: Role\nRules: [{Verbs: [get], resourcenames: [a], nonResourceUrls: [/b]}]")
 
-    assert parsed.value.rules == [Rule(["get"], resource_names=["a"], non_resource_urls=["/b"])]
+    assert parsed.rules == [Rule(["get"], resource_names=["a"], non_resource_urls=["/b"])]
 
 
 def test_a_misspelt_restriction_of_a_rule_is_rejected() -> None:

@@ -88,7 +88,7 @@ SOURCES = {
         webhooks/operations:_changed webhooks/operations:rotate_webhook_secret
     """,
     "a client gets it, and the state has at most a hash": """
-        tokens/store:_new_ids tokens/store:_new_ids tokens/store:_new_ids system/lifecycle:_create
+        tokens/store:_new_ids tokens/store:_new_ids system/lifecycle:_create
         unseal/ceremonies:start unseal/ceremonies:start routes/namespaces:lock_namespace
         routes/ceremonies:_start_for_pgp policy/passwords:_below access/approle:secret_ids ui/csrf:token_for
         routes/tools:random_bytes routes/tools:random_bytes_of routes/tools:random_bytes_of

@@ -37,7 +37,7 @@ def new_storage():
 def filled(expiries):
     storage = new_storage()
     for serial, end in expiries.items():
-        STORE.put(storage, serial, Expiring(end, "authority"), is_dated=True)
+        STORE.put(storage, serial, Expiring(end, "authority"))
     return storage
 
 

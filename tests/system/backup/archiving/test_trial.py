@@ -102,7 +102,6 @@ async def test_a_failing_member_does_not_block_a_change(tmp_path):
 @pytest.mark.parametrize(
     ("attribute", "value", "reason"),
     [
-        ("protocol", 6, "has an older version"),
         ("is_reachable", False, "does not respond"),
         ("announced", {"is_sealed": True}, "is sealed"),
     ],

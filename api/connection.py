@@ -25,7 +25,7 @@ import time
 from contextlib import suppress
 from enum import Enum
 from functools import partial
-from typing import TYPE_CHECKING, Final, cast, override
+from typing import Final, cast, override
 
 from msgspec import Struct, structs
 
@@ -56,9 +56,7 @@ from conclave.core.state.http_settings import InFlight
 from conclave.sdk.engine import AuditedHeader, Request, Response
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.sdk.registry import Registry
-
-if TYPE_CHECKING:
-    from conclave.api.asgi_bridge import AsgiBridge
+lazy from conclave.api.asgi_bridge import AsgiBridge
 
 log = logging.getLogger(__name__)
 

@@ -5,7 +5,9 @@ import datetime as dt
 import logging
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
+
+lazy from uvicorn.config import Config
 
 from conclave.api.handler import Handler
 from conclave.api.load.admission import Admission
@@ -19,9 +21,6 @@ from conclave.sdk.messages import REQUEST_SECONDS_MAX
 from conclave.telemetry import prometheus
 from conclave.telemetry.logs import ClientWarning
 from conclave.telemetry.metrics import Metrics
-
-if TYPE_CHECKING:
-    from uvicorn.config import Config
 
 log = logging.getLogger(__name__)
 

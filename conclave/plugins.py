@@ -13,6 +13,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
+lazy from importlib import metadata
 
 from conclave import engines, methods
 from conclave.core.routing.mounts import BUILT_IN_TYPES, NAMESPACE_TYPE_PREFIX, OLDER_TYPES
@@ -105,8 +106,6 @@ def problem_of(point: EntryPoint) -> str:
 
 
 def _entry_points(package: str) -> Iterator[EntryPoint]:
-    from importlib import metadata  # noqa: PLC0415  # Nodes without plugins save its time and memory.
-
     if not _PACKAGE.fullmatch(package):
         raise PluginError(f"plugins: {package[:200]!r} is not the name of a package; give it without a version or path")
     try:

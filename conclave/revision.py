@@ -9,6 +9,7 @@ import functools
 import os.path
 import time
 from typing import Final, NamedTuple
+lazy import subprocess
 
 ARCHIVED: Final = "$Format:%H %ct$"
 """The commit's hash and its time in seconds since 1970, or their placeholder."""
@@ -50,7 +51,6 @@ def _from_git() -> str:
     root = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))  # noqa: PTH120  (pathlib takes as long as the command)
     if not os.path.exists(os.path.join(root, ".git")):  # noqa: PTH110, PTH118  (a repository further up is not ours)
         return ""
-    import subprocess  # noqa: PLC0415  (it takes time, and an installed program does not need it)
 
     command = ["git", "-C", root, "log", "-1", "--no-show-signature", "--format=%H %ct"]
     try:

@@ -19,16 +19,17 @@ from conclave import revision
 from conclave.cli.registry import REGISTRY
 
 ROOT: Final = Path(__file__).resolve().parents[1]
-LIBRARIES: Final = {
-    "dotenv": "python-dotenv",
-    "tqdm": "tqdm",
-    "typing_extensions": "typing_extensions",
-    "yaml": "PyYAML",
-}
+LIBRARIES: Final = {"dotenv": "python-dotenv", "tqdm": "tqdm", "yaml": "PyYAML"}
 """The packed libraries and their distributions. They work without compiled code."""
-COMMANDS: Final = ("conclave.cli.main", *(place.partition(":")[0] for place in REGISTRY.values()))
+COMMANDS: Final = ("conclave.__main__", *(place.partition(":")[0] for place in REGISTRY.values()))
 FREQUENT: Final = (
-    *("conclave.cli.main", "conclave.client.api", "conclave.client.stored_token", "conclave.client.tls"),
+    *(
+        "conclave.__main__",
+        "conclave.cli.main",
+        "conclave.client.api",
+        "conclave.client.stored_token",
+        "conclave.client.tls",
+    ),
     *(REGISTRY[name].partition(":")[0] for name in ("kv get", "read", "run")),
 )
 """These and their imports also get bytecode, for starts without a cache. Other versions of Python use the source."""
@@ -37,8 +38,8 @@ _UNCHECKED_BYTECODE: Final = importlib.util.MAGIC_NUMBER + b"\1".ljust(12, b"\0"
 _MAIN: Final = b"""\
 import sys
 
-if sys.version_info < (3, 11):
-    sys.exit("conclave needs Python 3.11 or later; this is Python %d.%d." % sys.version_info[:2])
+if sys.version_info < (3, 15):
+    sys.exit("conclave needs Python 3.15 or later; this is Python %d.%d." % sys.version_info[:2])
 
 from pyz_start import start
 
@@ -122,7 +123,7 @@ def imports(module: str) -> dict[str, bool]:
             continue
         for name in names:
             if name.partition(".")[0] not in sys.stdlib_module_names:
-                found.setdefault(name, node in tree.body)
+                found.setdefault(name, node in tree.body and not node.is_lazy)
     return found
 
 

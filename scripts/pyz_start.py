@@ -1,6 +1,5 @@
 """Starts the command line inside conclave.pyz, with as little CPU time as possible."""
 
-import gc
 import marshal
 import os
 import stat
@@ -13,8 +12,8 @@ from types import CodeType
 from typing import cast
 from zipimport import zipimporter
 
-OBJECTS_PER_COLLECTION = 100_000
-"""More than a short command creates."""
+lazy import conclave.__main__  # It needs the importer.
+
 _HASH_BYTES = 8
 
 
@@ -58,11 +57,6 @@ def _cache_directory() -> Path | None:
 
 
 def start() -> int:
-    gc.set_threshold(OBJECTS_PER_COLLECTION)
     sys.path_hooks.insert(0, _Importer)
     sys.path_importer_cache.pop(sys.path[0], None)
-    from conclave.cli.main import main  # noqa: PLC0415  (it needs the importer)
-
-    code = main()
-    gc.freeze()  # saves the collection at exit
-    return code
+    return conclave.__main__.start()

@@ -11,10 +11,13 @@ from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
+lazy from cryptography import x509
+lazy from cryptography.hazmat.primitives import serialization
 
 from conclave.formats.client_tls import verify_like_go
 from conclave.formats.pem import as_file, certificates, private_key
 from conclave.formats.text import read_file
+lazy from conclave.api.sockets.client_certificates import RequestingContext
 
 _VERSIONS: Final = {"tls12": ssl.TLSVersion.TLSv1_2, "tls13": ssl.TLSVersion.TLSv1_3}
 _CIPHERS: Final = {
@@ -98,7 +101,6 @@ def new_context(
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         _configure(context, settings, files)
         return context
-    from conclave.api.sockets.client_certificates import RequestingContext  # noqa: PLC0415  # Other nodes need not load pyOpenSSL.
 
     requesting = RequestingContext(ssl.PROTOCOL_TLS_SERVER)
     _configure(requesting, settings, files)
@@ -146,9 +148,6 @@ def _load_pair(context: ssl.SSLContext, settings: TlsSettings, files: TlsFiles) 
 
 
 def _cause(error: ssl.SSLError, settings: TlsSettings, files: TlsFiles) -> str:
-    from cryptography import x509  # noqa: PLC0415  (9 MB that an agent with a TLS listener does not need)
-    from cryptography.hazmat.primitives import serialization  # noqa: PLC0415  (the same)
-
     reason = (error.reason or "unknown").lower().replace("_", " ")
     try:
         chain = x509.load_pem_x509_certificates(files.certificates.encode())

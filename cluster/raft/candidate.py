@@ -10,15 +10,11 @@ term with a shorter log, and count a vote that was given to the longer one; or w
 entries with the same index and term.
 """
 
-from typing import TYPE_CHECKING
-
 from conclave.cluster.raft import follower, leader
 from conclave.cluster.raft.messages import NO_NODE, Message, MessageKind
 from conclave.cluster.raft.quorum import VoteResult
 from conclave.cluster.raft.ready import MessageIgnored, Role
-
-if TYPE_CHECKING:
-    from conclave.cluster.raft.core import Raft
+lazy from conclave.cluster.raft.core import Raft
 
 
 def hup(raft: Raft, *, transfer: bool = False) -> None:

@@ -5,14 +5,10 @@ Rules: A node votes for one candidate per term, and only if the candidate's log 
 is acknowledged with the commit index, never rejected.
 """
 
-from typing import TYPE_CHECKING
-
 from conclave.cluster.raft import candidate
 from conclave.cluster.raft.messages import NO_NODE, Message, MessageKind, Snapshot
 from conclave.cluster.raft.ready import Role
-
-if TYPE_CHECKING:
-    from conclave.cluster.raft.core import Raft
+lazy from conclave.cluster.raft.core import Raft
 
 _VOTE_RESPONSE = {
     MessageKind.VOTE: MessageKind.VOTE_RESPONSE,

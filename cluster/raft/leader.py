@@ -6,7 +6,6 @@ never stops replication for good. Reads are served only after the first commit o
 """
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from conclave.cluster.raft.confchange import leaves_joint
 from conclave.cluster.raft.config import ReadOnly
@@ -30,9 +29,7 @@ from conclave.cluster.raft.messages import (
 )
 from conclave.cluster.raft.progress import Progress, ProgressState
 from conclave.cluster.raft.ready import MessageIgnored, Role
-
-if TYPE_CHECKING:
-    from conclave.cluster.raft.core import Raft
+lazy from conclave.cluster.raft.core import Raft
 
 
 def tick(raft: Raft) -> None:

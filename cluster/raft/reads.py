@@ -7,12 +7,9 @@ how long a read lease is valid.
 """
 
 from collections import deque
-from typing import TYPE_CHECKING
 
 from conclave.cluster.raft.messages import Message
-
-if TYPE_CHECKING:
-    from conclave.cluster.raft.tracker import Tracker
+lazy from conclave.cluster.raft.tracker import Tracker
 
 
 class Reads:

@@ -20,6 +20,7 @@ from conclave.agent.templates.programs import Child, Commands
 from conclave.agent.templates.runner import Templates
 from conclave.agent.templates.sources import Sources
 from conclave.agent.upstream import Upstream
+lazy from conclave.agent.persistence import Persistence
 
 log = logging.getLogger(__name__)
 
@@ -110,8 +111,6 @@ class _Agent:
         self._outputs.append(Templates(config, auth, sources, commands, child, self._metrics))
 
     def _add_persistence(self, settings: Persist, auth: AutoAuth | None, sources: Sources | None, cache: Cache) -> None:
-        from conclave.agent.persistence import Persistence  # noqa: PLC0415  (memory)
-
         persistence = Persistence(settings, auth, sources, cache)
         persistence.restore()
         self._process.workers.append(persistence)

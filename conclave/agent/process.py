@@ -27,6 +27,8 @@ from conclave.client.connection import Reply
 from conclave.client.errors import CommandError
 from conclave.telemetry import logs
 from conclave.telemetry.log_files import Rotation
+lazy from conclave.agent.proxy import listeners
+lazy from conclave.telemetry.systemd import Notifier
 
 log = logging.getLogger(__name__)
 
@@ -94,8 +96,6 @@ class Process:
     def listen(self, respond: Callable[[Listener, Request], Reply]) -> None:
         """Serve the configured listeners."""
         for settings in self._config.listener:
-            from conclave.agent.proxy import listeners  # noqa: PLC0415  (memory)
-
             listener = listeners.Listener(settings, respond)
             self.cleanup.callback(listener.close)
             self._reloads.append(listener.reload)
@@ -124,8 +124,6 @@ class Process:
 
     def _notify_systemd(self) -> None:
         if "NOTIFY_SOCKET" in self._options.environment:
-            from conclave.telemetry.systemd import Notifier  # noqa: PLC0415  (memory)
-
             notifier = Notifier(self._options.environment, lambda: "running")
             notifier.ready()
             self.cleanup.callback(notifier.stopping)

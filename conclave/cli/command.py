@@ -11,14 +11,15 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, TextIO
+from typing import Final, NamedTuple, TextIO
+lazy import getpass
 
 from conclave.cli.flags import Flag, Kind, Values, parse_flags
 from conclave.client.errors import EXIT_LOCAL, CommandError, ServerError, UsageError
 from conclave.formats.text import printable
-
-if TYPE_CHECKING:
-    from conclave.client.api import Client
+lazy from conclave.cli.settings import client_settings
+lazy from conclave.client.api import Client
+lazy from conclave.client.approvals import wait_for_result
 
 ANY_NUMBER: Final = 1 << 30
 """The upper bound of commands that accept any number of arguments."""
@@ -155,13 +156,8 @@ class Call:
     def client(self) -> Client:
         """The client, configured by flags, environment and the stored token."""
         if self._client is None:
-            from conclave.cli.settings import client_settings
-            from conclave.client.api import Client
-
             wait = None
             if self.flags.boolean("wait-for-approval"):
-                from conclave.client.approvals import wait_for_result
-
                 wait = partial(wait_for_result, self.warn)
             is_script = not self.can_prompt
             settings = client_settings(
@@ -239,7 +235,6 @@ class Call:
             raise CommandError("input is required, but -non-interactive forbids prompts")
         if not self.stdin.isatty():
             raise CommandError('stdin is not a terminal; pass "-" as the argument to read the value from stdin')
-        import getpass
 
         try:
             return getpass.getpass(prompt, stream=self.stderr).strip()

@@ -10,18 +10,17 @@ Then a read takes `app`, and a change stops. With -mount, a key is always litera
 import posixpath
 from collections.abc import Callable
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from conclave.cli.command import Call
 from conclave.cli.flags import Flag
 from conclave.client.errors import NEEDS_APPROVAL, NO_NAMESPACE, Intercepted, Missing, Rejected, ServerError, UsageError
 from conclave.client.responses import json_object, mount_in
 from conclave.formats.text import printable
-
-if TYPE_CHECKING:
-    from conclave.client.api import Client
-    from conclave.migration.kv.model import Folder
-
+lazy from conclave.client.api import Client
+lazy from conclave.migration.kv.model import Folder
+lazy from conclave.migration.kv.trees import exists
+lazy from conclave.migration.remote import Refused, Remote
 
 _FAMILIES: Final = frozenset({"data", "metadata", "delete", "undelete", "destroy", "subkeys"})
 _KV_TYPES: Final = frozenset({"kv", "generic", "cubbyhole", "ns_cubbyhole"})
@@ -189,10 +188,6 @@ def _as_in_policy(literal: KvPath, *, is_tree: bool = False) -> KvPath | None:
 
 def _exists(client: Client, place: KvPath, *, is_tree: bool = False) -> bool | None:
     """Tell whether there is a secret, or with `is_tree` a folder; None if the token cannot find out, or has a use limit."""
-    from conclave.migration.kv.model import Folder
-    from conclave.migration.kv.trees import exists
-    from conclave.migration.remote import Refused, Remote
-
     if place.has_unlimited_uses is False:
         return None
     with closing(Remote(client.settings._replace(show="", wrap_ttl=""), is_read_only=True)) as remote:
@@ -257,8 +252,6 @@ def kv_folder(call: Call, position: int = 0, *, is_change: bool = False) -> Fold
     Raises:
         UsageError: the argument is no path in a key/value engine.
     """
-    from conclave.migration.kv.model import Folder
-
     mount = call.flags.text("mount").strip("/ ")
     if not call.path_argument(position) and not mount:
         raise UsageError("Name a path, or a mount with -mount")

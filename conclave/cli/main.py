@@ -9,6 +9,7 @@ import io
 import os
 import sys
 from collections.abc import Sequence
+lazy import traceback
 
 from conclave.cli.command import Command, for_terminal, parse_call
 from conclave.cli.registry import ABSENT, NEEDS_LINUX, REGISTRY, find, load
@@ -25,6 +26,9 @@ from conclave.client.errors import (
     UsageError,
 )
 from conclave.formats.text import TextError
+lazy from conclave.cli.hints.advice import advice_for
+lazy from conclave.cli.output import show_held
+lazy from conclave.cli.usage import command_help, group_help, unknown_command
 
 _INSTALL = "run `pipx install .` in Conclave's source, or install the wheel of a release."
 _HELP = frozenset({"-h", "-help", "--help"})
@@ -74,8 +78,6 @@ def _dispatch(words: list[str]) -> int:
 
 
 def _show_group(name: str, words: list[str]) -> int:
-    from conclave.cli.usage import group_help, unknown_command
-
     if words and words[0] in {*_HELP, "help"}:
         sys.stdout.write(group_help(name))
         return EXIT_OK
@@ -95,8 +97,6 @@ def _flags_in_front(words: Sequence[str]) -> list[str]:
 
 def _run(declared: Command, words: list[str]) -> int:
     if any(word in _HELP for word in _flags_in_front(words)):
-        from conclave.cli.usage import command_help
-
         sys.stdout.write(command_help(declared))
         return EXIT_OK
     try:
@@ -123,14 +123,10 @@ def _call(declared: Command, words: list[str]) -> int:
     try:
         return declared.run(call)
     except Held as held:
-        from conclave.cli.output import show_held
-
         return show_held(call, declared, held)
     except UsageError:
         raise
     except CommandError as error:
-        from conclave.cli.hints.advice import advice_for
-
         is_guarded = isinstance(error, Rejected) and error.cause.endswith(NEEDS_APPROVAL)
         if is_guarded and not call.flags.boolean("wait-for-approval"):
             error.args = (f"{error}\nAdd -wait-for-approval to ask for one.",)
@@ -141,8 +137,6 @@ def _call(declared: Command, words: list[str]) -> int:
 
 def _fault(error: Exception) -> str:
     """Describe an unexpected error by its type and place only, because its message may contain secret input."""
-    import traceback
-
     if isinstance(error, OSError):
         return f"Error: {error.filename or type(error).__name__}: {error.strerror or 'failed'}"
     frames = traceback.extract_tb(error.__traceback__)

@@ -12,10 +12,10 @@ from conclave.cli.command import Call, Command
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, Held, ServerError, UsageError
 from conclave.client.responses import Secret, secret_of
 from conclave.client.spelling import did_you_mean
-from conclave.formats.documents import Fields, cell, compact_json, pretty_json, quoted_list, scalar
+from conclave.formats.documents.json_text import Fields, cell, compact_json, pretty_json, quoted_list, scalar
 from conclave.formats.durations import format_short
 from conclave.formats.text import shortened
-lazy from conclave.formats.yaml_text import yaml_document
+lazy from conclave.formats.documents.yaml_text import yaml_document
 
 _TOKEN_FIELDS: Final = {
     "token": "client_token",

@@ -1,7 +1,11 @@
 """Reads the files of PGP public keys that flags name, into the form that all servers accept: Base64 of the binary key."""
 
+lazy import base64
+lazy from pathlib import Path
+
 from conclave.client.errors import CommandError, UsageError
 from conclave.formats.text import clean_value, read_file
+lazy from conclave.crypto.pgp.keys import PgpError, binary_key
 
 
 def public_keys(names: str) -> list[str]:
@@ -22,11 +26,6 @@ def public_key(name: str) -> str:
 
 
 def _read(name: str) -> str:
-    import base64
-    from pathlib import Path
-
-    from conclave.crypto.pgp.keys import PgpError, binary_key
-
     if name.startswith("keybase:"):
         raise CommandError(f"{name}: keys are not fetched from Keybase; save the key in a file, and name that")
     try:

@@ -2,10 +2,9 @@
 
 import importlib
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from conclave.cli.command import Command
+lazy from conclave.cli.command import Command
 
 _AT: Final = "conclave.cli.commands."
 

@@ -4,11 +4,11 @@ Pure. Columns are as wide as their widest cell and separated by four spaces; an 
 followed by a line of dashes.
 """
 
-import textwrap
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
+lazy import textwrap
 
-from conclave.formats.documents import cell
+from conclave.formats.documents.json_text import cell
 from conclave.formats.durations import format_short
 
 GAP: Final = "    "

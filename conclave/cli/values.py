@@ -9,7 +9,7 @@ from typing import IO, Any, Final
 
 from conclave.cli import reading
 from conclave.client.errors import UsageError
-from conclave.formats.documents import compact_json, parse_json
+from conclave.formats.documents.json_text import compact_json, parse_json
 from conclave.formats.text import TextError, without_last_commas
 
 _NOT_JSON: Final = (

@@ -32,7 +32,7 @@ from conclave.client.origin import check_origin, may_be_stream
 from conclave.client.responses import HttpReply, Secret, held_request, json_object, rejection, secret_of
 from conclave.client.settings import APPROVAL_REASON, NO_APPROVAL, Settings
 from conclave.client.tls import tls_context
-from conclave.formats.documents import compact_json
+from conclave.formats.documents.json_text import compact_json
 from conclave.formats.text import printable
 
 RETRY_WAIT_SECONDS: Final = 1.0

@@ -9,12 +9,12 @@ import select
 import socket
 import ssl
 import time
-from base64 import b64encode
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import closing, suppress
 from typing import IO, Final, NamedTuple
 from urllib.parse import SplitResult, unquote, urljoin, urlsplit
+lazy from base64 import b64encode
 
 from conclave.client.errors import NoResponse, ServerError, Unreachable
 from conclave.client.settings import Settings

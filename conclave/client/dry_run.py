@@ -4,6 +4,7 @@ import re
 from collections.abc import Mapping
 from typing import IO, Final
 from urllib.parse import urlsplit
+lazy import shlex
 
 from conclave.client.settings import Settings
 
@@ -14,8 +15,6 @@ def curl_command(
     method: str, url: str, headers: Mapping[str, str], body: bytes | IO[bytes] | None, settings: Settings
 ) -> str:
     """Return the curl command for a request. Instead of the token, it contains the command that prints it."""
-    import shlex
-
     words = ["curl"] if method == "GET" else ["curl", "-X", method]
     files = {
         "--cacert": settings.ca_cert,

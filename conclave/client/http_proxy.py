@@ -7,6 +7,7 @@ from urllib.parse import urlsplit
 
 from conclave.client.errors import CommandError
 from conclave.formats.text import variable
+lazy from conclave.formats.network import proxies
 
 OWN_VARIABLES: Final = ("BAO_PROXY_ADDR", "VAULT_PROXY_ADDR", "BAO_HTTP_PROXY", "VAULT_HTTP_PROXY")
 _ADDRESS_VARIABLES: Final = (*OWN_VARIABLES, "HTTPS_PROXY", "https_proxy")
@@ -33,7 +34,6 @@ def proxy_for(address: str, environment: Mapping[str, str]) -> str:
     """
     if not (environment and address.startswith("https://")):
         return ""
-    from conclave.formats.network import proxies
 
     own = variable(environment, *OWN_VARIABLES)[1]
     proxy = proxies.proxy_url(own) if own else proxies.proxy_for(address, environment)

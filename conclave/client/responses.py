@@ -9,7 +9,7 @@ from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 
 from conclave.client.errors import NEEDS_APPROVAL, Held, Missing, Rejected, ServerError
-from conclave.formats.documents import Fields, parse_json
+from conclave.formats.documents.json_text import Fields, parse_json
 
 _AUTH_FIELDS: Final = {
     "client_token": "",

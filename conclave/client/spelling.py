@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from itertools import islice
 from typing import Final
+lazy from difflib import get_close_matches
 
 from conclave.formats.text import printable
 
@@ -20,8 +21,6 @@ def did_you_mean(word: str, choices: Iterable[str]) -> str:
 
 def nearest(word: str, choices: Iterable[str]) -> str:
     """Return the most similar other choice, or the only one that starts with the word; "" if there is none."""
-    from difflib import get_close_matches
-
     if not 0 < len(word) <= CHARACTERS_MAX:
         return ""
     by_lower = {each.lower(): each for each in islice(choices, CHOICES_MAX) if each != word}

@@ -14,12 +14,15 @@ import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
+lazy import hashlib
+lazy import subprocess
 
 from conclave.client.errors import CommandError
 from conclave.client.named_servers import SERVER_VARIABLE, NamedServers, home, is_present, text_of
 from conclave.client.settings import Settings
 from conclave.formats.files import replacing
 from conclave.formats.text import TextError, clean_value, decode_text, read_file, variable
+lazy from conclave.formats import hcl
 
 _SUFFIX: Final = ".server-token"
 
@@ -111,8 +114,6 @@ class TokenStore:
 
     def _ask(self, operation: str, token: str = "") -> str:
         """Run the helper. It has no time limit, because a keychain may wait for its password."""
-        import subprocess
-
         settings, variables = self._settings, dict(self._environment)
         namespace = settings.namespace
         if (
@@ -158,7 +159,6 @@ def _configured_helper(environment: Mapping[str, str]) -> str:
     for file in [_expanded(name, environment) for name in ([named] if named else ["~/.bao", "~/.vault"])]:
         if not (is_present(file) and file.is_file() and b"token_helper" in read_file(file).replace(b"\0", b"")):
             continue
-        from conclave.formats import hcl
 
         try:
             item = hcl.parse(decode_text(read_file(file), str(file))).body.get("token_helper")
@@ -177,6 +177,4 @@ def _expanded(path: str, environment: Mapping[str, str]) -> Path:
 
 
 def _digest(text: str) -> str:
-    import hashlib
-
     return hashlib.sha256(text.rstrip("/").encode()).hexdigest()[:32]

@@ -17,6 +17,7 @@ from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import Any, Final
 
 from conclave.config.interfaces import InterfaceAddress, interface_addresses
+lazy from conclave.formats import gotemplate
 
 type Found = list[InterfaceAddress]
 type Source = Callable[[], Found]
@@ -88,8 +89,6 @@ def _bracketed(found: str, fits: re.Match[str]) -> str:
 
 
 def _resolved(pipeline: str, source: Source) -> str:
-    from conclave.formats import gotemplate  # noqa: PLC0415  (most configurations have no template)
-
     shown = f"{{{{{pipeline.strip()}}}}}"
     try:
         every = source()

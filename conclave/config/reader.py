@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple, get_args, get_origin
+lazy from difflib import get_close_matches
 
 from msgspec import NODEFAULT, Struct, structs
 
@@ -479,7 +480,6 @@ class _Reader:
             if _plain(item.value) not in known.silent_values:
                 self._warn(f"{self._place(item)} has no effect: {known.reason}")
             return
-        from difflib import get_close_matches  # noqa: PLC0415  (only for a mistake)
 
         near = get_close_matches(item.key, fields, 1, 0.8) if self._warnings_count < WARNINGS_MAX else []
         self._warn(f"{self._place(item)}: unknown key, ignored{f'; did you mean {near[0]}?' if near else ''}")

@@ -15,6 +15,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from msgspec import Struct
+lazy import jwt
 
 from conclave.formats.text import clean_value
 
@@ -53,8 +54,6 @@ class Credentials(Struct, frozen=True, array_like=True):
 
     def signed(self, claims: Mapping[str, Any]) -> str:
         """Return a token with these claims. It must not run on the event loop."""
-        import jwt  # noqa: PLC0415  # Only nodes with signed tokens load it.
-
         key: Any = load_pem_private_key(self.private_key.encode(), None, unsafe_skip_rsa_key_validation=True)
         headers = {"kid": self.private_key_id} if self.private_key_id else {}
         return jwt.encode(dict(claims), jwt.Key.load(key, "RS256"), headers=headers)

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ed25519, padding, rsa
+lazy from nacl.bindings import crypto_sign, crypto_sign_BYTES
 
 
 def check_rsa(key: rsa.RSAPrivateKey) -> None:
@@ -34,8 +35,6 @@ def check_rsa(key: rsa.RSAPrivateKey) -> None:
 
 def ed25519_signer(key: ed25519.Ed25519PrivateKey) -> Callable[[bytes], bytes]:
     """Return a function like `key.sign`. It uses libsodium, which produces the same signatures in two thirds of the time."""
-    from nacl.bindings import crypto_sign, crypto_sign_BYTES  # noqa: PLC0415  (an idle node does not need it)
-
     secret = seed_and_public(key)
     return lambda message: crypto_sign(message, secret)[:crypto_sign_BYTES]
 

@@ -5,13 +5,11 @@ A new plugin of the database engine needs one in `DATABASES`.
 `docs/internals/writing-an-engine.md` is the guide, and lists the entries that tests and the manual need.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from conclave.sdk import Engine
 from conclave.sdk.registry import Registry
-
-if TYPE_CHECKING:
-    from conclave.sdk.databases import Plugin
+lazy from conclave.sdk.databases import Plugin
 
 REGISTRY: Final = Registry[Engine](
     {

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final
+lazy import fcntl
 
 _F_FULLFSYNC: Final = 51
 READER_PAUSES_SECONDS: Final = (0.01, 0.05, 0.2, 0.5, 1.0) if sys.platform == "win32" else ()
@@ -62,8 +63,6 @@ def _replace(fresh: Path, path: Path) -> None:
 def sync_file(descriptor: int) -> None:
     """Make a file durable. On macOS, `fsync` leaves the data in the drive's cache; source: its fsync(2)."""
     if sys.platform == "darwin":
-        import fcntl  # noqa: PLC0415  # Windows lacks it
-
         try:
             fcntl.fcntl(descriptor, _F_FULLFSYNC)
         except OSError as error:

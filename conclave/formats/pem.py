@@ -14,6 +14,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import pairwise
 from typing import Final
+lazy import ctypes
+lazy import tempfile
 
 from conclave.formats.text import TextError, decode_text
 
@@ -109,8 +111,6 @@ def as_file(text: str) -> Iterator[str]:
     macOS has no such files, and gets a private temporary one.
     """
     if sys.platform == "darwin":
-        import tempfile  # noqa: PLC0415  # it slows the start of commands
-
         with tempfile.NamedTemporaryFile(buffering=0) as named:
             named.write(text.encode("ascii"))
             yield named.name
@@ -129,7 +129,6 @@ def memory_file(name: str) -> int:
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name)
     # Portable builds of Python, such as conda-forge's, lack the function although the C library has it.
-    import ctypes  # noqa: PLC0415  # only these builds need it
 
     descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(name.encode(), _MFD_CLOEXEC)
     if descriptor < 0:

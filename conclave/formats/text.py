@@ -16,15 +16,13 @@ sentence with the source and the cause, but never the text itself, which may be 
 """
 
 import codecs
-import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import chain
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from pathlib import Path  # its import takes a third of the time of `conclave version`
+from typing import Final
+lazy import json
+lazy from pathlib import Path
 
 FILE_BYTES_MAX: Final = 1 << 20
 """The largest text file: 1 MiB, far more than any configuration, policy or bundle of certificates."""

@@ -18,7 +18,7 @@ Source: RFC 7515 (signatures), 7517 (keys), 7518 (algorithms), 7519 (claims), 87
 import binascii
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache, lru_cache
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -26,9 +26,8 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.x509 import load_pem_x509_certificate
 from msgspec import Struct
-
-if TYPE_CHECKING:
-    from jwt.algorithms import Algorithm
+lazy from jwt import PyJWK, PyJWTError
+lazy from jwt.algorithms import Algorithm, get_default_algorithms
 
 type Claims = Mapping[str, Any]
 Key = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey
@@ -161,8 +160,6 @@ def verified_claims(token: SignedToken, keys: Iterable[PublicKey], algorithms: S
 
 @cache
 def _verifiers() -> dict[str, Algorithm]:
-    from jwt.algorithms import get_default_algorithms  # noqa: PLC0415
-
     return get_default_algorithms()
 
 
@@ -198,8 +195,6 @@ def read_key_set(keys: Iterable[Mapping[str, Any]]) -> list[PublicKey]:
 
 
 def _read_key(fields: Mapping[str, Any]) -> PublicKey | None:
-    from jwt import PyJWK, PyJWTError  # noqa: PLC0415
-
     try:
         key = PyJWK(dict(fields)).key
         named = {"id": fields.get("kid") or "", "algorithm": fields.get("alg") or ""}

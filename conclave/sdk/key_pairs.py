@@ -13,6 +13,8 @@ import msgspec
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from msgspec import Struct
+lazy import jwt
+lazy from jwt import Key, api_jws
 
 from conclave.sdk.jwt import Claims, PublicKey
 
@@ -46,16 +48,12 @@ class KeyPair(Struct, frozen=True, array_like=True, dict=True):
 
     def sign(self, claims: Claims, media_type: str | None = None) -> str:
         """Return a signed token; `media_type` is the `typ` of its header."""
-        from jwt import Key, api_jws  # noqa: PLC0415  (an idle node does not need it)
-
         headers = {"kid": self.jwk["kid"], "typ": media_type}
         key = Key.load(self._private_key, self.algorithm)
         return api_jws.encode(msgspec.json.encode(claims, order="sorted"), key, headers=headers)
 
     def signature(self, signed: bytes) -> str:
         """Return the third part of a token for its first two, which have a dot between them."""
-        import jwt  # noqa: PLC0415  (as above)
-
         return url_base64(jwt.get_algorithm_by_name(self.algorithm).sign(signed, self._private_key))
 
     def half_hash(self, text: str) -> str:
@@ -83,8 +81,6 @@ def new_private_key(algorithm: str) -> PrivateKey:
 
 def pair_of(key: PrivateKey, algorithm: str, key_id: str) -> KeyPair:
     """Return the stored form of a private key."""
-    import jwt  # noqa: PLC0415  (as above)
-
     jwk = jwt.get_algorithm_by_name(algorithm).to_jwk(key.public_key(), as_dict=True)
     jwk.pop("key_ops", None)  # RFC 7517 advises against having both this and `use`
     der = key.private_bytes(serialization.Encoding.DER, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
@@ -93,8 +89,6 @@ def pair_of(key: PrivateKey, algorithm: str, key_id: str) -> KeyPair:
 
 def public_key(jwk: Mapping[str, str]) -> PublicKey:
     """Return the key in one of our JWKs."""
-    import jwt  # noqa: PLC0415  (as above)
-
     return PublicKey(jwt.PyJWK(dict(jwk)).key, jwk["kid"], jwk["alg"])
 
 

@@ -13,6 +13,7 @@ from urllib.parse import quote, urlencode
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.twofactor.hotp import HOTP
 from msgspec import Struct
+lazy import segno.writers
 
 from conclave.crypto.primitives import equal
 from conclave.formats.durations import NANOSECONDS
@@ -81,8 +82,6 @@ def qr_png(text: str, pixels: int) -> bytes:
     Raises:
         InvalidRequest: the text is too long for a QR code, or the size is too small for it or above `QR_PIXELS_MAX`.
     """
-    import segno.writers  # noqa: PLC0415  (an idle node does not need it)
-
     try:
         modules = segno.make_qr(text, error="M").matrix
     except segno.DataOverflowError:

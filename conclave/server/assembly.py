@@ -5,7 +5,6 @@ a bound.
 
 A node that cannot start prints one line that names the cause (`StartFailed`), and exits with code 1.
 """
-# ruff: noqa: PLC0415  (an optional part is imported only where it is used)
 
 import asyncio
 import contextlib
@@ -15,7 +14,7 @@ import sys
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import structs
 
@@ -63,12 +62,13 @@ from conclave.system.lifecycle import Lifecycle
 from conclave.system.seals import load_seals
 from conclave.telemetry import logs
 from conclave.telemetry.runtime import CollectorWatch
-
-if TYPE_CHECKING:
-    from conclave.server.service_registration import PodLabels
-    from conclave.system.tls.renewal import ManagedCertificate
-    from conclave.workers.pool.fork_server import ForkServer
-    from conclave.workers.pool.supervisor import Pool
+lazy from conclave.server.directories import CACHE_MARKER
+lazy from conclave.server.self_init.procedure import initialize
+lazy from conclave.server.service_registration import PodLabels
+lazy from conclave.system.tls.renewal import ManagedCertificate
+lazy from conclave.workers.pool import supervisor
+lazy from conclave.workers.pool.fork_server import ForkServer
+lazy from conclave.workers.pool.supervisor import Pool
 
 log = logging.getLogger(__name__)
 
@@ -77,8 +77,6 @@ NO_RECOVERY: Final = "nodes on an external store need no recovery, because any o
 
 def recover_directory(directory: Path, *, is_dry: bool) -> int:
     """Describe a stopped node's data, or make that node the only member; return the process's exit code."""
-    from conclave.server.directories import CACHE_MARKER
-
     if not is_directory(directory / "state") or exists(directory / CACHE_MARKER):
         print(f"Error recovering: {directory} holds no node's data; {NO_RECOVERY}", file=sys.stderr)  # noqa: T201  (there is no log)
         return 1
@@ -157,8 +155,6 @@ class Server:
         self._renewal = ENDED
         self._pool: Pool | None = None
         if fork_server is not None:
-            from conclave.workers.pool import supervisor
-
             assert isinstance(self._storage.state, LmdbState), "only LMDB can be shared"
             self._pool = supervisor.Pool(config, fork_server, self.vault, self.listeners, self._storage.state)
             self._pool.traces = None if config.traces is None else (config.traces, node_id)
@@ -231,7 +227,6 @@ class Server:
             return None
         if (present := self._warnings.managed) and present.path == path:
             return present
-        from conclave.system.tls.renewal import ManagedCertificate
 
         managed = ManagedCertificate(self.vault, path, managed_names(config, self.where))
         await managed.prepare(is_serving=is_serving)
@@ -260,8 +255,6 @@ class Server:
             StartFailed: they have failed.
         """
         if self.config.initialize:
-            from conclave.server.self_init.procedure import initialize
-
             await initialize(self.config, self.lifecycle, self._join_targets(), os.environ, stopped)
 
     async def stop(self) -> None:
@@ -341,7 +334,6 @@ class Server:
 def _pod_labels(config: ServerConfig, lifecycle: Lifecycle) -> PodLabels | None:
     if config.service_registration is None:
         return None
-    from conclave.server.service_registration import PodLabels
 
     def condition() -> str:
         # An unhealthy node leads only if no other is fitter, so the Service for the active node keeps it.

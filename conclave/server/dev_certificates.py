@@ -10,6 +10,7 @@ import socket
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
+lazy import tempfile
 
 from conclave.crypto.server_certificates import Ca, key_pem, new_key
 
@@ -32,8 +33,6 @@ def certificates(directory: str, names: Sequence[str]) -> Iterator[Path]:
         OSError: they cannot be written.
         ValueError: a name is invalid in a certificate.
     """
-    import tempfile  # noqa: PLC0415  (only for -dev-tls; it brings shutil and its compression libraries)
-
     with contextlib.ExitStack() as stack:
         place = Path(directory or stack.enter_context(tempfile.TemporaryDirectory(prefix="conclave-dev-")))
         place.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cryptography import x509
 
@@ -22,9 +22,7 @@ from conclave.core.audit.broker import AuditDevice
 from conclave.core.audit.file_device import DISCARD, STANDARD_STREAMS
 from conclave.core.audit.options import destination
 from conclave.sdk.connectors.resources import BlockingCalls
-
-if TYPE_CHECKING:
-    from conclave.system.tls.renewal import ManagedCertificate
+lazy from conclave.system.tls.renewal import ManagedCertificate
 
 log = logging.getLogger(__name__)
 

@@ -15,7 +15,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import uvloop
 
@@ -40,9 +40,7 @@ from conclave.telemetry.metrics import Metrics
 from conclave.telemetry.runtime import settle_memory, share_interpreter
 from conclave.telemetry.stack_dumps import log_stacks
 from conclave.telemetry.systemd import Notifier
-
-if TYPE_CHECKING:
-    from conclave.workers.pool.fork_server import ForkServer
+lazy from conclave.workers.pool.fork_server import ForkServer
 
 log = logging.getLogger(__name__)
 
@@ -76,7 +74,6 @@ def _fork_server(config: ServerConfig, options: Options, stack: contextlib.ExitS
     """Return None for a single process. That is also the default in development mode, and where workers cannot run."""
     if worker_count(config) == 1 or (options.dev is not None and not config.workers):
         return None
-    from conclave.workers.pool.fork_server import ForkServer  # noqa: PLC0415  (a single process does not need it)
 
     try:
         return stack.enter_context(contextlib.closing(ForkServer()))

@@ -17,10 +17,8 @@ import sys
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from types import FrameType
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    import asyncio
+from typing import Final
+lazy import asyncio
 
 type Action = Callable[[], object]
 

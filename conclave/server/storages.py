@@ -6,7 +6,7 @@ import os
 import uuid
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Protocol, override
+from typing import Final, Protocol, override
 
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.membership.records import MembershipRecord, decode_identity, decode_record
@@ -35,9 +35,8 @@ from conclave.storage.wal.file_log import FileLog
 from conclave.storage.wal.memory import MemoryLog
 from conclave.storage.wal.store import LogStore
 from conclave.telemetry.metrics import Metrics
-
-if TYPE_CHECKING:
-    from conclave.cluster.external.compaction import RecordCheck
+lazy from conclave.cluster.external.compaction import RecordCheck
+lazy from conclave.server.external_storage import StoreAndCache
 
 log = logging.getLogger(__name__)
 
@@ -80,8 +79,6 @@ def open_node_storage(config: ServerConfig, where: Addresses) -> NodeStorage:
         StartFailed: it cannot be opened.
     """
     if isinstance(config.storage, ExternalStorage):
-        from conclave.server.external_storage import StoreAndCache  # noqa: PLC0415  (a node on Raft does not need it)
-
         return StoreAndCache(config.storage, where, advice_on_corruption(config.storage))
     return _Raft(config, where)
 

@@ -10,6 +10,7 @@ from conclave.config.trace_rules import invalid_numbers
 from conclave.core.node.vault import Vault
 from conclave.extras import install_advice
 from conclave.server.options import StartFailed
+lazy from conclave.core.node.tracing import Tracing
 
 log = logging.getLogger(__name__)
 
@@ -36,7 +37,6 @@ def start(settings: Traces, node_id: str, vault: Vault) -> Callable[[], Awaitabl
         StartFailed: the extra is missing, or a TLS file or a variable cannot be used.
     """
     load()
-    from conclave.core.node.tracing import Tracing  # noqa: PLC0415
 
     try:
         tracing = Tracing(settings, node_id)

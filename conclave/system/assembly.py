@@ -65,6 +65,8 @@ from conclave.system.timekeeper import Timekeeper, commit_time, mark_last_time
 from conclave.system.unseal.foreign_seal import SEAL_PREFIX, confirm_seal
 from conclave.system.upgrade import run_trial
 from conclave.system.webhooks.service import Webhooks
+lazy from conclave.system.audit_search.members import serve_search
+lazy from conclave.system.backup.archiving.trial import serve_trial
 
 log = logging.getLogger(__name__)
 
@@ -299,12 +301,8 @@ class VaultNode(Services):
         if body.startswith(DIGEST_PREFIX):
             return await self.vault.comparison.serve(body)
         if body.startswith(TRIAL_PREFIX):
-            from conclave.system.backup.archiving.trial import serve_trial  # noqa: PLC0415  (on demand)
-
             return await serve_trial(self.vault, self.archives.allowed_paths, body)
         if body.startswith(SEARCH_PREFIX):
-            from conclave.system.audit_search.members import serve_search  # noqa: PLC0415  (on demand)
-
             return await serve_search(self.vault, body)
         if body.startswith(SEAL_PREFIX):
             return await confirm_seal(self.lifecycle.seals, body)

@@ -20,13 +20,15 @@ Encrypted records don't compress, so they are stored as they are.
 
 Source: POSIX.1-1988 ustar, by way of `tarfile`'s headers.
 """
-# ruff: noqa: PLC0415  (tarfile and tempfile take 1 MB, and many nodes never handle a snapshot file)
 
 import hashlib
 import json
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
+lazy import tarfile
+lazy import tempfile
+lazy from tarfile import TarInfo
 
 import msgspec
 from msgspec import Struct
@@ -35,9 +37,6 @@ from conclave.storage.errors import Corrupt, SnapshotMismatch, WrongKey
 from conclave.storage.snapshot.stored_gzip import Packer, Readable, Unpacker
 from conclave.storage.snapshot.stream import CHUNK_BYTES_MAX, Manifest, Pairs, Progress, RecordCheck, Stream, advance
 from conclave.storage.state.ranges import RecordSource
-
-if TYPE_CHECKING:
-    from tarfile import TarInfo
 
 META, STATE, SUMS, ENCRYPTED_SUMS = "meta.json", "state.bin", "SHA256SUMS", "SHA256SUMS.sealed"
 META_BYTES_MAX: Final = 1024 * 1024
@@ -190,8 +189,6 @@ def _member(name: str, content: bytes) -> bytes:
 
 
 def _header(name: str, size: int) -> bytes:
-    import tarfile
-
     info = tarfile.TarInfo(name)
     info.size, info.mode = size, 0o600
     return info.tobuf(tarfile.GNU_FORMAT)  # ustar's, but for a size of 8 GiB and more
@@ -206,8 +203,6 @@ def _padding(size: int) -> bytes:
 
 def new_spool(directory: Path) -> IO[bytes]:
     """Return an unnamed temporary file with mode 0600, for an upload that is read twice."""
-    import tempfile
-
     return tempfile.TemporaryFile(dir=directory)
 
 
@@ -355,8 +350,6 @@ class _Archive:
 
     def _header(self) -> TarInfo | None:
         """Return the next member's header; None at the end."""
-        import tarfile
-
         block = self._exactly(BLOCK_BYTES)
         if not block.strip(b"\0"):
             return None

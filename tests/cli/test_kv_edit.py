@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from conclave.cli.commands import kv_edit
 from conclave.cli.run.platforms import native
-from conclave.formats.documents import Literal, compact_json
+from conclave.formats.documents.json_text import Literal, compact_json
 from tests.cli.test_kv_trees import kv
 
 __all__ = ["kv"]

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from conclave.client.errors import ServerError
 from conclave.client.settings import Settings
-from conclave.formats.documents import Literal, compact_json
+from conclave.formats.documents.json_text import Literal, compact_json
 from conclave.migration.kv import copying, moving
 from conclave.migration.kv.model import Folder
 from conclave.migration.kv.trees import walk

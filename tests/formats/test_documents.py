@@ -5,8 +5,8 @@ import yaml
 from hypothesis import given
 from hypothesis.strategies import booleans, dictionaries, integers, lists, none, recursive, text
 
-from conclave.formats.documents import Fields, cell, compact_json, parse_json, pretty_json, quoted_list
-from conclave.formats.yaml_text import yaml_document
+from conclave.formats.documents.json_text import Fields, cell, compact_json, parse_json, pretty_json, quoted_list
+from conclave.formats.documents.yaml_text import yaml_document
 
 documents = recursive(
     none() | booleans() | integers(-(2**63), 2**63) | text(max_size=12),

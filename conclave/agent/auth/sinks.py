@@ -18,6 +18,7 @@ from conclave.agent.threads import NEVER, Worker
 from conclave.agent.upstream import Upstream
 from conclave.client.errors import CommandError
 from conclave.formats.backoff import backoff_seconds
+lazy from conclave.agent.auth.encryption import agree, encrypt
 
 log = logging.getLogger(__name__)
 
@@ -86,8 +87,6 @@ class Sink(Worker):
         return self._encrypted(text.encode()) if self._their_key else text.encode()
 
     def _encrypted(self, plaintext: bytes) -> bytes:
-        from conclave.agent.auth.encryption import agree, encrypt  # noqa: PLC0415  (memory)
-
         own_key, key = agree(self._their_key, derives=self._settings.derive_key)
         nonce, payload = encrypt(key, plaintext, self._aad.encode())
         envelope = {"curve25519_public_key": own_key, "nonce": nonce, "encrypted_payload": payload}

@@ -26,6 +26,7 @@ from conclave.client.events import EVENTS_PATH
 from conclave.config.addresses import split
 from conclave.formats.client_tls import cause_of
 from conclave.telemetry.logs import ClientWarning
+lazy from conclave.api.sockets.tls import TlsSettings, new_context, read_files
 
 log = logging.getLogger(__name__)
 
@@ -70,7 +71,6 @@ class Listener:
         given = self._settings
         if given.tls_disable or not given.tls_cert_file:
             return
-        from conclave.api.sockets.tls import TlsSettings, new_context, read_files  # noqa: PLC0415  (memory)
 
         settings = TlsSettings(
             cert_file=given.tls_cert_file,

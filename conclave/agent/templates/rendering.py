@@ -21,7 +21,7 @@ from conclave.agent.templates.functions.containers import Scratch
 from conclave.agent.templates.queries import Query
 from conclave.agent.threads import described
 from conclave.agent.upstream import Document
-from conclave.formats.documents import scalar
+from conclave.formats.documents.json_text import scalar
 from conclave.formats.gotemplate import Record, Template, TemplateError
 from conclave.formats.gotemplate.budget import AGENT_BUDGET
 from conclave.formats.gotemplate.values import Number, Receiver, bytes_of

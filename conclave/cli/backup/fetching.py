@@ -16,6 +16,10 @@ from conclave.client.errors import CommandError, ServerError, UsageError
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.retention import format_days
 from conclave.formats.timestamps import parse_moment, parse_rfc3339, rfc3339
+lazy from conclave.migration.progress import Progress
+lazy from conclave.providers.aws.s3.store import open_bucket
+lazy from conclave.storage.archive.offline import Unusable, fetch_file, list_times
+lazy from conclave.storage.archive.origin import origin_of_file
 
 TIME: Final = Flag("time", 'The point in time to read: in RFC 3339, or like "10 minutes ago". The newest by default.')
 FILE_PREFIX: Final = Flag("file-prefix", "The archive's file_prefix, if the URL has several archives.")
@@ -43,11 +47,6 @@ class Source(NamedTuple):
 
     def fetch(self, call: Call, file: IO[bytes], date_ns: int | None) -> dict[str, str | int]:
         """Write the state of a date, or the newest one, and describe it."""
-        from conclave.migration.progress import Progress
-        from conclave.providers.aws.s3.store import open_bucket
-        from conclave.storage.archive.offline import Unusable, fetch_file
-        from conclave.storage.archive.origin import origin_of_file
-
         try:
             with contextlib.closing(Progress(call.stderr)) as progress:
                 plan = fetch_file(
@@ -66,9 +65,6 @@ class Source(NamedTuple):
 
     def ranges(self, call: Call) -> list[tuple[str, str]]:
         """Return the first and the last time of each range that can be fetched, oldest first."""
-        from conclave.providers.aws.s3.store import open_bucket
-        from conclave.storage.archive.offline import Unusable, list_times
-
         try:
             times = list_times(
                 self.url,

@@ -2,14 +2,14 @@
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from conclave.cli.command import Call, command
 from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import CommandError, UsageError
-
-if TYPE_CHECKING:
-    from conclave.agent.options import Options
+lazy from conclave.agent.assembly import run
+lazy from conclave.agent.options import Options
+lazy from conclave.cli.settings import server_settings, warn_of_conflicts
 
 CONFIG_FLAG: Final = Flag(
     "config", "File or directory (.hcl, .json) of the configuration. Can be repeated.", Kind.STRINGS
@@ -55,17 +55,12 @@ def proxy(call: Call) -> int:
 
 
 def _run(name: str, call: Call) -> int:
-    from conclave.agent.assembly import run
-
     is_given = call.flags.is_given("exit-after-auth")
     return run_process(name, call, run, {"exit_after_auth": call.flags.boolean("exit-after-auth")} if is_given else {})
 
 
 def run_process(name: str, call: Call, run: Callable[[Options], int], overrides: dict[str, object]) -> int:
     """Run an agent or one of its relatives with the options of a command that has `CONFIG_FLAG` and `LOG_FLAGS`."""
-    from conclave.agent.options import Options
-    from conclave.cli.settings import server_settings, warn_of_conflicts
-
     flags = call.flags
     paths = [Path(path) for path in flags.strings("config") if path]
     if not paths:

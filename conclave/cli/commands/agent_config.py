@@ -13,6 +13,7 @@ from conclave.cli.settings import bulk_settings
 from conclave.client.errors import EXIT_OK, CommandError, ServerError, UsageError
 from conclave.client.settings import Settings
 from conclave.client.stored_token import TokenStore
+lazy from conclave.agent.mounts import Mount
 
 _HEAD: Final = """\
 auto_auth {{
@@ -121,8 +122,6 @@ def _vault_block(settings: Settings) -> str:
 
 def _variables(call: Call, path: str) -> Iterator[tuple[str, str]]:
     """Yield the name and template of a variable for each field of the secrets at a path."""
-    from conclave.agent.mounts import Mount
-
     start = path.removesuffix("/*")
     mount = Mount.of(call.client.fetch("GET", f"sys/internal/ui/mounts/{start}"), start)
 

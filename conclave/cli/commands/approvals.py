@@ -10,7 +10,7 @@ from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import show_document, show_rows
 from conclave.client.approvals import ROUTES
 from conclave.client.errors import EXIT_OK, Missing, Rejected, ServerError
-from conclave.formats.documents import compact_json
+from conclave.formats.documents.json_text import compact_json
 from conclave.formats.text import clean_value, printable
 
 _COLUMNS: Final = ("Accessor", "Status", "Requester", "Person", "Operation", "Path", "Expires", "Request reason")

@@ -11,6 +11,8 @@ from conclave.cli.output import change, show_document
 from conclave.cli.table import table
 from conclave.cli.values import parse_params
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, UsageError
+lazy from conclave.cli.audit.searching import search_files
+lazy from conclave.cli.audit.verification import verify_files
 
 REQUESTS_SHOWN: Final = 1000
 _IN_TABLE: Final = ("time", "who", "operation", "path", "outcome", "remote_address")
@@ -104,8 +106,6 @@ def verify(call: Call) -> int:
     $ conclave audit verify /var/log/conclave/audit.log*
     $ conclave audit verify -node=vault-1 -allow-missing-start /var/log/conclave/audit.log*
     """
-    from conclave.cli.audit.verification import verify_files
-
     return verify_files(call)
 
 
@@ -139,8 +139,6 @@ def search(call: Call) -> int:
     if namespace := (flags.text("namespace") if call.arguments else call.client.settings.namespace).strip("/ "):
         raise UsageError(f'The audit log belongs to the root namespace. Use -namespace=/ -path="{namespace}/...".')
     if call.arguments:
-        from conclave.cli.audit.searching import search_files
-
         answer = search_files(call, fields, who)
     else:
         given = {name: str(value) for name, value in (fields | {"who": who}).items() if value}

@@ -6,7 +6,7 @@ from conclave.cli.command import DR_TOKEN, FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import change, show_document, show_rows
 from conclave.client.errors import EXIT_OK, UsageError
-from conclave.formats.documents import cell
+from conclave.formats.documents.json_text import cell
 from conclave.formats.durations import format_duration_ns
 
 _CONFIGURATION: Final = "sys/storage/raft/autopilot/configuration"

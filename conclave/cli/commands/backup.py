@@ -3,6 +3,8 @@
 from pathlib import Path
 from typing import Any, Final
 
+lazy from msgspec import to_builtins
+
 from conclave.cli.backup import archives, restoring
 from conclave.cli.backup.enabling import NAME, Enabling
 from conclave.cli.backup.fetching import SOURCE_FLAGS, Fetched, fetched
@@ -12,6 +14,11 @@ from conclave.cli.output import show_document, show_warnings
 from conclave.cli.table import columns, table
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, ServerError, UsageError
 from conclave.formats.retention import format_days
+lazy from conclave.cli.share_prompts import prompt_shares
+lazy from conclave.migration.errors import Unreadable
+lazy from conclave.migration.seals import read_seal_blocks
+lazy from conclave.migration.shares import read_shares
+lazy from conclave.server.drill import node
 
 _NO_COUNTS: Final = "WARNING! This server is too old to count the changes that are lost, so its report is incomplete."
 _API_DEVICES: Final = (
@@ -112,14 +119,6 @@ def drill(call: Call) -> int:
         $ conclave backup drill
         $ conclave backup drill -seal-config=/etc/conclave/conclave.hcl s3://example-backups/vault
     """
-    from msgspec import to_builtins
-
-    from conclave.cli.share_prompts import prompt_shares
-    from conclave.migration.errors import Unreadable
-    from conclave.migration.seals import read_seal_blocks
-    from conclave.migration.shares import read_shares
-    from conclave.server.drill import node
-
     shares_file, seal_file = call.flags.text("unseal-keys-file"), call.flags.text("seal-config")
     given = read_shares(Path("/dev/stdin" if shares_file == "-" else shares_file).expanduser()) if shares_file else []
     try:

@@ -7,15 +7,13 @@ import json
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from conclave.cli.command import Call, command
 from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import CommandError, ServerError, UsageError
-
-if TYPE_CHECKING:
-    from conclave.client.api import Client
-    from conclave.kubernetes.key_secret import KeySecret
+lazy from conclave.client.api import Client
+lazy from conclave.kubernetes.key_secret import KeySecret, NotStored
 
 MEMBERS_MAX: Final = 64
 PAUSE_SECONDS: Final = 1.0
@@ -39,8 +37,6 @@ def bootstrap(call: Call) -> int:
 
         $ conclave operator bootstrap -secret=vault/vault-keys http://vault-0.vault-internal:8200
     """
-    from conclave.kubernetes.key_secret import KeySecret, NotStored
-
     shares, threshold = call.flags.integer("key-shares"), call.flags.integer("key-threshold")
     wait_seconds = call.flags.integer("wait") / 1e9
     if not 1 <= threshold <= shares:
@@ -92,8 +88,6 @@ def _initialize(member: Client, shares: int, threshold: int) -> dict[str, Any]:
 
 
 def _store(call: Call, secret: KeySecret, keys: dict[str, Any]) -> None:
-    from conclave.kubernetes.key_secret import NotStored
-
     while True:  # no time limit, because this process has the only copy
         try:
             return secret.store({"init.json": json.dumps(keys, indent=2) + "\n", "root-token": keys["root_token"]})

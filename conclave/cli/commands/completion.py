@@ -11,6 +11,7 @@ from typing import Final
 from conclave.cli.command import Call, command
 from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import EXIT_OK, UsageError
+lazy from conclave.cli.hints.completing import completions
 
 _EXIT_FILES: Final = 3
 """Tells the script to complete the names of files."""
@@ -69,7 +70,6 @@ def completion(call: Call) -> int:
     if not call.flags.boolean("words"):
         call.out(_SCRIPTS[shell])
         return EXIT_OK
-    from conclave.cli.hints.completing import completions
 
     words, quote = _split(call.environment.get("CONCLAVE_LINE", ""))
     start = call.environment.get("CONCLAVE_WORD", "")  # Bash also breaks words at "=", ":" and perhaps "@".

@@ -20,7 +20,7 @@ from conclave.cli.flags import Flag, Kind
 from conclave.client.api import Client
 from conclave.client.connection import Exchange
 from conclave.client.errors import EXIT_OK, CommandError, ServerError, UsageError
-from conclave.formats.documents import pretty_json
+from conclave.formats.documents.json_text import pretty_json
 from conclave.formats.durations import NANOSECONDS, parse_strict_duration_ns
 
 LOG_BYTES_MAX: Final = 64 << 20

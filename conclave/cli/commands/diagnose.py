@@ -1,12 +1,14 @@
 """`operator diagnose`: works on this machine, like `server`. The server's code is imported only when this command runs."""
 
 from typing import Final
+lazy from pathlib import Path
 
 from conclave.cli.command import FORMAT, Call, command
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import show_document
 from conclave.client.errors import UsageError
 from conclave.formats.text import clean_value
+lazy from conclave.server.diagnose import checks
 
 EXIT_USAGE: Final = 3
 
@@ -29,10 +31,6 @@ def diagnose(call: Call) -> int:
         $ conclave operator diagnose -config=/etc/conclave
         $ conclave operator diagnose -config=/etc/conclave -skip=listener
     """
-    from pathlib import Path
-
-    from conclave.server.diagnose import checks
-
     paths = [Path(path) for path in call.flags.strings("config") if path]
     names = [clean_value(name) for text in call.flags.strings("skip") for name in text.split(",")]
     is_debugging = call.flags.boolean("debug")

@@ -2,6 +2,7 @@
 
 import secrets
 from typing import Any, Final
+lazy import base64
 
 from conclave.cli.ceremony import Endpoints, Paths, fetch_data, submit_share
 from conclave.cli.command import FORMAT, Call, command, doing
@@ -11,7 +12,7 @@ from conclave.cli.public_keys import public_key
 from conclave.cli.reading import line
 from conclave.cli.table import columns
 from conclave.client.errors import EXIT_OK, CommandError, UsageError
-from conclave.formats.documents import Fields, cell, scalar
+from conclave.formats.documents.json_text import Fields, cell, scalar
 from conclave.formats.text import clean_value
 
 _BASE: Final = Paths("sys/generate-root-token", "sys/generate-root")
@@ -98,8 +99,6 @@ def decode_token(encoded: str, otp: str) -> str:
     Raises:
         CommandError: it does not match the password, or is not base64.
     """
-    import base64
-
     try:
         raw = base64.b64decode(encoded + "=" * (-len(encoded) % 4), validate=True)
         if len(raw) != len(otp.encode()):

@@ -11,6 +11,8 @@ from conclave.cli.output import show_document, show_names, show_secret, show_wri
 from conclave.cli.values import parse_data, parse_params
 from conclave.client.errors import EXIT_OK, CommandError, Intercepted, Rejected, ServerError, UsageError
 from conclave.client.responses import Secret, secret_of
+lazy from conclave.cli.hints.advice import field_advice, mount_advice
+lazy from conclave.client.approvals import released
 
 _FORCE: Final = Flag("force", "Write without data.", Kind.BOOLEAN, aliases=("f",))
 _SNAPSHOT: Final = Flag(
@@ -47,8 +49,6 @@ def read(call: Call) -> int:
                 raise
             secret = secret_of(error.document)
     if secret is None:
-        from conclave.cli.hints.advice import mount_advice
-
         advice = mount_advice(call.client.settings, path) if call.wants_advice else ""
         raise ServerError(f"No value found at {path}{advice}")
     return show_secret(call, secret)
@@ -105,8 +105,6 @@ def _send_fields(call: Call, method: str, path: str, data: dict[str, Any] | None
     """Send a user's fields. If the server rejects or ignores some, suggest the right names."""
 
     def advice() -> str:
-        from conclave.cli.hints.advice import field_advice
-
         return field_advice(call.client.settings, path, data) if data and call.wants_advice else ""
 
     try:
@@ -166,11 +164,8 @@ def _list(call: Call, verb: str) -> int:
         params["limit"] = str(call.flags.integer("limit"))
     with doing(f"Error {verb}ning {path}" if verb == "scan" else f"Error {verb}ing {path}"):
         secret = call.client.list_names(path, params, verb=verb)
-    if secret is None and call.wants_advice:
-        from conclave.cli.hints.advice import mount_advice
-
-        if lines := mount_advice(call.client.settings, path):
-            call.warn(lines.lstrip())
+    if secret is None and call.wants_advice and (lines := mount_advice(call.client.settings, path)):
+        call.warn(lines.lstrip())
     return show_names(call, secret, path)
 
 
@@ -194,8 +189,6 @@ def unwrap(call: Call) -> int:
     client = call.client if own else call.client.replaced(token=token)
     with doing("Error unwrapping"):
         if call.flags.boolean("wait-for-approval"):
-            from conclave.client.approvals import released
-
             secret: Secret | None = secret_of(released(client, token or own, call.warn).json())
         else:
             secret = client.unwrap(body)

@@ -5,6 +5,8 @@ from typing import Final
 from conclave.cli.command import FORMAT, Call, command
 from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import UsageError
+lazy from conclave.cli.importing.server_import import import_from_server
+lazy from conclave.cli.importing.snapshot_import import run_import
 
 _SNAPSHOT_FLAG_NAMES: Final = ("unseal-keys-file", "seal-config", "namespace-keys-file", "skip-namespace")
 _SERVER_FLAGS: Final = (
@@ -53,13 +55,11 @@ def import_snapshot(call: Call) -> int:
         others = [f"-{name}" for name in _SNAPSHOT_FLAG_NAMES if call.flags.is_given(name)]
         if others or call.arguments:
             raise UsageError(f"-from cannot be combined with {others[0] if others else 'a snapshot'}")
-        from conclave.cli.importing.server_import import import_from_server
 
         return import_from_server(call)
     if given:
         raise UsageError(f"-{given[0]} needs -from")
     if not call.arguments:
         raise UsageError("Name a snapshot, or a running server with -from")
-    from conclave.cli.importing.snapshot_import import run_import
 
     return run_import(call)

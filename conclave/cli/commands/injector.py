@@ -6,6 +6,8 @@ from conclave.cli.command import Call, command
 from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import CommandError
 from conclave.formats.text import clean_value
+lazy from conclave.kubernetes.injector.running import serve
+lazy from conclave.kubernetes.injector.settings import CannotStart, read_settings
 
 
 class _Option(NamedTuple):
@@ -95,9 +97,6 @@ def injector(call: Call) -> int:
 
         $ conclave injector -vault-address=https://vault.vault.svc:8200 -tls-cert-file=tls.crt -tls-key-file=tls.key
     """
-    from conclave.kubernetes.injector.running import serve
-    from conclave.kubernetes.injector.settings import CannotStart, read_settings
-
     given = {option: value for option in _OPTIONS if (value := option.value(call)) is not None}
     own = {option.name: value for option, value in given.items() if value and not option.annotation}
     defaults = {option.annotation: value for option, value in given.items() if option.annotation}

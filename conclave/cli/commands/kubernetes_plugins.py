@@ -7,6 +7,8 @@ from conclave.cli.command import Call, command
 from conclave.cli.commands.agent import CONFIG_FLAG, LOG_FLAGS, run_process
 from conclave.client.errors import CommandError
 from conclave.extras import install_advice
+lazy from conclave.kubernetes.plugins.kms import run as run_kms
+lazy from conclave.kubernetes.plugins.signer import run as run_signer
 
 
 @command("kubernetes signer [options]", CONFIG_FLAG, *LOG_FLAGS)
@@ -42,9 +44,8 @@ def signer(call: Call) -> int:
     An optional `listener "tcp"` block serves /healthz, /readyz and /metrics.
     """
     _prepare_grpc()
-    from conclave.kubernetes.plugins.signer import run
 
-    return run_process("signer", call, run, {})
+    return run_process("signer", call, run_signer, {})
 
 
 @command("kubernetes kms [options]", CONFIG_FLAG, *LOG_FLAGS)
@@ -82,9 +83,7 @@ def kms(call: Call) -> int:
     serves /healthz, /readyz and /metrics.
     """
     _prepare_grpc()
-    from conclave.kubernetes.plugins.kms import run
-
-    return run_process("kms", call, run, {})
+    return run_process("kms", call, run_kms, {})
 
 
 def _prepare_grpc() -> None:

@@ -1,7 +1,7 @@
 """`kubernetes setup`: prepares the vault for the plugins of kube-apiserver, and prints what the control plane needs."""
 
 from pathlib import Path, PurePosixPath
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import conclave
 from conclave.cli.command import FORMAT, Call, command, doing
@@ -9,10 +9,10 @@ from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import show_document
 from conclave.client.errors import EXIT_OK, UsageError
 from conclave.formats.text import clean_value, read_file
-
-if TYPE_CHECKING:
-    from conclave.kubernetes.setup.plan import Plan, Report
-    from conclave.kubernetes.setup.running import Result
+lazy from conclave.formats.pem import certificates
+lazy from conclave.kubernetes.setup.keys import public_keys
+lazy from conclave.kubernetes.setup.plan import Plan, Plugin, Report
+lazy from conclave.kubernetes.setup.running import Result, set_up
 
 _CONFIG_DIRECTORY: Final = "/etc/conclave-kubernetes"
 """Not /etc/conclave: a server on the same machine would read the plugins' files as its own."""
@@ -69,9 +69,6 @@ def setup(call: Call) -> int:
         $ conclave kubernetes setup -output-dir=/etc/conclave-kubernetes
         $ conclave kubernetes setup -signer -issuer=https://kubernetes.default.svc -old-public-key=sa.pub -deploy=systemd
     """
-    from conclave.kubernetes.setup.plan import Report
-    from conclave.kubernetes.setup.running import set_up
-
     if call.format not in {"table", "json", "yaml"}:
         raise UsageError("-format must be table, json or yaml")
     output = Path(call.flags.text("output-dir")).absolute() if call.flags.text("output-dir") else None
@@ -90,10 +87,6 @@ def setup(call: Call) -> int:
 
 
 def _plan(call: Call, output: Path | None) -> Plan:
-    from conclave.formats.pem import certificates
-    from conclave.kubernetes.setup.keys import public_keys
-    from conclave.kubernetes.setup.plan import Plan, Plugin
-
     flags = call.flags
 
     def text(flag: str, default: str = "") -> str:

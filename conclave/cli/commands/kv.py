@@ -31,6 +31,8 @@ from conclave.cli.table import data_width, heading, key_value_table, rows_of
 from conclave.cli.values import parse_data
 from conclave.client.errors import EXIT_OK, Missing, Rejected, ServerError, UsageError
 from conclave.client.responses import Secret, json_object, secret_of
+lazy from conclave.cli.commands.kv_matches import matching, missing_advice
+lazy from conclave.cli.hints.absence import probed
 
 _VERSIONS: Final = Flag("versions", "The versions, separated by commas.", Kind.STRINGS)
 
@@ -138,9 +140,6 @@ def _read(call: Call) -> tuple[KvPath, Secret]:
 
 def advice_at(call: Call, place: KvPath) -> str:
     """Return a further line for a secret that is not found, or ""."""
-    from conclave.cli.commands.kv_matches import missing_advice
-    from conclave.cli.hints.absence import probed
-
     return probed(call, partial(missing_advice, place, call.flags.integer("version")))
 
 
@@ -262,8 +261,6 @@ def delete(call: Call) -> int:
     $ conclave kv delete -mount=secret -versions=3,4 app
     $ conclave kv delete -recursive secret/shop
     """
-    from conclave.cli.commands.kv_matches import matching
-
     if is_tree_deletion(call):
         return delete_tree(call, is_permanent=False)
     place = kv_path(call, is_change=True, with_uses=True)
@@ -306,8 +303,6 @@ def destroy(call: Call) -> int:
 
 
 def _change_versions(call: Call, family: str) -> int:
-    from conclave.cli.commands.kv_matches import matching
-
     numbers = version_numbers(call)
     if not numbers and family == "destroy":
         raise UsageError(f"No versions provided: use -versions to select the versions to {family}")

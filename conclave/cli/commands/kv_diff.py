@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from conclave.cli.command import FORMAT, Call, command
 from conclave.cli.commands.kv_trees import RECURSIVE, connected, list_findings, with_progress
@@ -10,14 +10,13 @@ from conclave.cli.flags import Flag, Kind
 from conclave.cli.kv_paths import MOUNT, kv_folder, nothing_at
 from conclave.cli.output import show_document
 from conclave.client.errors import EXIT_OK, EXIT_SERVER
-from conclave.formats.documents import compact_json, parse_json
+from conclave.formats.documents.json_text import compact_json, parse_json
 from conclave.formats.text import printable
-
-if TYPE_CHECKING:
-    from conclave.migration.kv.differences import Difference
-    from conclave.migration.kv.model import Folder
-    from conclave.migration.outcome import Report
-    from conclave.migration.remote import Remote
+lazy from conclave.migration.kv.differences import Difference, compare, walk_both
+lazy from conclave.migration.kv.model import Folder
+lazy from conclave.migration.kv.trees import exists
+lazy from conclave.migration.outcome import Report
+lazy from conclave.migration.remote import Remote
 
 EXIT_DIFFERENT: Final = 1
 _SIGNS: Final = {"added": "+", "removed": "-", "changed": "~"}
@@ -63,10 +62,6 @@ def diff(call: Call) -> int:
 
 def _compared(call: Call, remote: Remote, left: Folder, right: Folder, report: Report) -> Iterator[Difference]:
     """Compare two secrets if both arguments name one, and otherwise two trees."""
-    from conclave.migration.kv.differences import compare, walk_both
-    from conclave.migration.kv.trees import exists
-    from conclave.migration.outcome import Report
-
     with_itself = not any(each.endswith("/") for each in call.arguments)
     if with_itself and not call.flags.boolean("recursive") and exists(remote, left) and exists(remote, right):
         if next(walk_both(remote, left, right, Report(), with_itself=False), ""):

@@ -25,8 +25,9 @@ from conclave.cli.settings import bulk_settings
 from conclave.client.connection import RESPONSE_BYTES_MAX
 from conclave.client.errors import EXIT_OK, CommandError, Held, Missing, Rejected, ServerError, UsageError
 from conclave.client.responses import Secret
-from conclave.formats.documents import Literal, compact_json, pretty_json
+from conclave.formats.documents.json_text import Literal, compact_json, pretty_json
 from conclave.formats.text import TextError, decode_text, printable, read_file, variable, without_last_commas
+lazy from conclave.cli.run.platforms import native
 
 _ENDING_SIGNALS: Final = ENDING_SIGNALS - KEYBOARD_SIGNALS
 _ESCAPE_OR_NOT_ASCII: Final = re.compile(r"\\u00(?:26|3c|3e)|\\.|[^\0-~]")
@@ -148,8 +149,6 @@ def _ask_to_edit_again(call: Call, error: CommandError) -> None:
 @contextmanager
 def _draft(call: Call, place: KvPath, base: _Version) -> Iterator[Path]:
     """Yield a private file with a secret; in memory, if the system has a place for that and TMPDIR names no other."""
-    from conclave.cli.run.platforms import native
-
     places = (call.environment.get("TMPDIR"), call.environment.get("XDG_RUNTIME_DIR"), *native.MEMORY_DIRECTORIES)
     parent = next((each for each in places if each and os.access(each, os.W_OK)), None)
     file = Path(tempfile.mkdtemp(prefix="conclave-edit-", dir=parent)) / "secret.json"
@@ -222,8 +221,6 @@ def _word(word: str) -> NoReturn:
 
 def _editor(call: Call) -> str:
     """Return the editor's command line."""
-    from conclave.cli.run.platforms import native
-
     _, line = variable(call.environment, "EDITOR", "VISUAL")
     if not line and (call.flags.boolean("non-interactive") or not call.stdin.isatty()):
         raise CommandError(f"Error: {native.EDITOR} needs a person at a terminal; set EDITOR, or use `kv patch`")
@@ -232,8 +229,6 @@ def _editor(call: Call) -> str:
 
 def _run_editor(call: Call, editor: str, file: Path) -> None:
     """Wait for the editor. Ctrl+C reaches it too, and is left to it."""
-    from conclave.cli.run.platforms import native
-
     postponed: list[int] = []
     with handling(KEYBOARD_SIGNALS, lambda _: None), ExitStack() as stack:
         with handling(_ENDING_SIGNALS, postponed.append):  # An exit during the start would leave the editor running.

@@ -10,7 +10,7 @@ from conclave.cli.flags import Flag, Kind, Values
 from conclave.cli.kv_paths import MOUNT, nothing_at, versioned
 from conclave.cli.output import show_document, show_written
 from conclave.client.errors import EXIT_OK, ServerError
-from conclave.formats.documents import compact_json
+from conclave.formats.documents.json_text import compact_json
 from conclave.formats.durations import format_duration_ns
 
 _SETTINGS: Final = (

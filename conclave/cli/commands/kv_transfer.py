@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from io import BytesIO
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
 
 from conclave.cli.command import FORMAT, Call, command, doing, for_terminal
 from conclave.cli.commands.kv_trees import list_findings, tree_settings
@@ -16,10 +16,13 @@ from conclave.cli.reading import STANDARD_INPUT
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, ServerError, UsageError
 from conclave.formats.files import replacing
 from conclave.formats.text import TextError, printable
-
-if TYPE_CHECKING:
-    from conclave.migration.kv.model import Secret
-    from conclave.migration.outcome import Report
+lazy from conclave.migration.kv import export_file
+lazy from conclave.migration.kv.inputs import Spool, read_secrets
+lazy from conclave.migration.kv.model import Secret
+lazy from conclave.migration.kv.reading import read_tree
+lazy from conclave.migration.kv.writing import Existing, Writer
+lazy from conclave.migration.outcome import Report
+lazy from conclave.migration.remote import Remote
 
 _FILE_TYPES: Final = ("export", "env", "kubernetes")
 _CONFLICT_REMEDY: Final = "-overwrite adds a version to it; -replace removes it first, with all its versions."
@@ -36,11 +39,6 @@ def export(call: Call) -> int:
         $ conclave kv export secret/shop shop.json
         $ conclave kv export -mount=secret | conclave kv import -mount=copy
     """
-    from conclave.migration.kv import export_file
-    from conclave.migration.kv.reading import read_tree
-    from conclave.migration.outcome import Report
-    from conclave.migration.remote import Remote
-
     settings, report = tree_settings(call), Report()
     with doing("Error exporting"), closing(Remote(settings, is_read_only=True)) as remote:
         folder = kv_folder(call)
@@ -110,11 +108,6 @@ def import_secrets(call: Call) -> int:
         $ conclave kv import -mount=secret shop/web .env
         $ kubectl get secrets -o yaml | conclave kv import secret/cluster
     """
-    from conclave.migration.kv.inputs import Spool, read_secrets
-    from conclave.migration.kv.writing import Existing, Writer
-    from conclave.migration.outcome import Report
-    from conclave.migration.remote import Remote
-
     flags, report = call.flags, Report()
     is_dry_run, is_current_only, by_namespace = map(flags.boolean, ("dry-run", "current-only", "by-namespace"))
     asked = [each for each in (Existing.OVERWRITE, Existing.REPLACE) if flags.boolean(each.name.lower())]

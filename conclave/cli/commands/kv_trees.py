@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from conclave.cli.command import FORMAT, YES, Call, command, doing
 from conclave.cli.flags import Flag, Kind
@@ -15,12 +15,13 @@ from conclave.cli.settings import bulk_settings
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, Rejected, ServerError, UsageError
 from conclave.client.settings import Settings
 from conclave.formats.text import printable
-
-if TYPE_CHECKING:
-    from conclave.migration.kv.model import Folder
-    from conclave.migration.outcome import Outcome, Report
-    from conclave.migration.remote import Remote
-
+lazy from conclave.formats.timestamps import parse_moment
+lazy from conclave.migration.kv.copying import Transfer
+lazy from conclave.migration.kv.model import Folder
+lazy from conclave.migration.kv.trees import RECENT_SECONDS, delete, exists, find_deleted, undelete, walk
+lazy from conclave.migration.outcome import Outcome, Report
+lazy from conclave.migration.progress import Progress
+lazy from conclave.migration.remote import Remote
 
 NAMED_MAX: Final = 10
 """Paths that a question shows."""
@@ -67,8 +68,6 @@ def move(call: Call) -> int:
 
 
 def _transfer(call: Call, remote: Remote, report: Report, *, is_move: bool) -> int:
-    from conclave.migration.kv.copying import Transfer
-
     is_recursive, is_dry_run, is_confirmed = map(call.flags.boolean, ("recursive", "dry-run", "yes"))
     source, target = _exact_folder(call, 0, is_change=is_move), _exact_folder(call, 1)
     if not is_recursive and (call.argument(1).endswith("/") or not target.key):
@@ -105,9 +104,6 @@ def _transfer(call: Call, remote: Remote, report: Report, *, is_move: bool) -> i
 
 
 def _has_secrets(remote: Remote, folder: Folder, *, is_recursive: bool) -> bool:
-    from conclave.migration.kv.trees import exists, walk
-    from conclave.migration.outcome import Report
-
     return next(walk(remote, folder, Report()), None) is not None if is_recursive else bool(exists(remote, folder))
 
 
@@ -118,8 +114,6 @@ def is_tree_deletion(call: Call) -> bool:
 
 def delete_tree(call: Call, *, is_permanent: bool) -> int:
     """Delete the secrets at and below the argument; without `is_permanent`, only their newest versions if they have any."""
-    from conclave.migration.kv.trees import delete
-
     if call.flags.is_given("versions") or call.flags.is_given("field"):
         raise UsageError("-versions and -field cannot be used with -recursive or -dry-run")
     with connected(call, "Error deleting") as (remote, report):
@@ -144,8 +138,6 @@ def delete_tree(call: Call, *, is_permanent: bool) -> int:
 
 def undelete_tree(call: Call) -> int:
     """Undelete the newest versions at and below the argument that were deleted recently."""
-    from conclave.migration.kv.trees import find_deleted, undelete
-
     if call.flags.is_given("versions"):
         raise UsageError("-versions cannot be used with -recursive, -since or -dry-run")
     since_seconds, is_asked = _since_seconds(call), call.flags.boolean("recursive") and not call.flags.boolean("yes")
@@ -171,9 +163,6 @@ def undelete_tree(call: Call) -> int:
 
 
 def _since_seconds(call: Call) -> float:
-    from conclave.formats.timestamps import parse_moment
-    from conclave.migration.kv.trees import RECENT_SECONDS
-
     if not call.flags.is_given("since"):
         return time.time() - RECENT_SECONDS if call.flags.boolean("recursive") else 0
     for text in (call.flags.text("since"), call.flags.text("since") + " ago"):
@@ -205,9 +194,6 @@ def check_folder(call: Call, place: KvPath, *, is_allowed: bool, is_changed: boo
         has_names = False
         if not has_slash:
             return
-    from conclave.migration.kv.model import Folder
-    from conclave.migration.kv.trees import exists
-    from conclave.migration.remote import Remote
 
     folder = Folder(place.mount, place.key, place.is_versioned)
     name, is_secret = printable(folder.shown("")), None
@@ -228,9 +214,6 @@ def check_folder(call: Call, place: KvPath, *, is_allowed: bool, is_changed: boo
 @contextmanager
 def connected(call: Call, action: str) -> Iterator[tuple[Remote, Report]]:
     """Yield the server for many requests, and an empty report."""
-    from conclave.migration.outcome import Report
-    from conclave.migration.remote import Remote
-
     if call.format in ("raw", "pretty"):
         raise UsageError("-format must be table, json or yaml")
     settings = tree_settings(call)
@@ -246,8 +229,6 @@ def tree_settings(call: Call) -> Settings:
 
 
 def with_progress[T](call: Call, label: str, items: Iterable[T], total: int = 0) -> Iterator[T]:
-    from conclave.migration.progress import Progress
-
     with closing(Progress(call.stderr)) as progress:
         for count, item in enumerate(items, 1):
             progress.show(label, count, total)
@@ -264,8 +245,6 @@ def list_findings(call: Call, report: Report) -> None:
 
 def _paths(call: Call, remote: Remote, folder: Folder, report: Report, *, is_deletion: bool = False) -> list[str]:
     """Return the secrets that the first argument means. With -recursive, a slash at its end leaves only the folder."""
-    from conclave.migration.kv.trees import exists, walk
-
     if not call.flags.boolean("recursive"):
         check_folder(call, KvPath(*folder), is_allowed=is_deletion)
         return [] if exists(remote, folder) is False else [""]
@@ -274,8 +253,6 @@ def _paths(call: Call, remote: Remote, folder: Folder, report: Report, *, is_del
 
 
 def _report_new(call: Call, remote: Remote, source: Folder, done: list[Outcome], report: Report) -> None:
-    from conclave.migration.outcome import Report
-
     kept = {each.path for each in done if not each.result}
     for path in map(source.shown, _paths(call, remote, source, Report())):
         if path not in kept:

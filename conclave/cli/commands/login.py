@@ -17,6 +17,9 @@ from conclave.client.responses import Secret, json_object
 from conclave.client.spelling import did_you_mean
 from conclave.client.stored_token import TokenStore
 from conclave.formats.text import TextError, clean_value, variable, without_last_commas
+lazy from conclave.cli.login.browser import browser_login
+lazy from conclave.cli.login.number_challenge import showing_number
+lazy from conclave.client.cloud_logins import login_body, login_type
 
 _STORED: Final = """\
 Success! You are now authenticated. The token information displayed below is
@@ -100,8 +103,6 @@ def _authenticate(call: Call) -> Secret:
     data = _fields(call, "token" if method == "github" else "password")
     path = (call.flags.text("path") or data.pop("mount", "") or method).strip("/")
     if request is None:
-        from conclave.cli.login.browser import browser_login
-
         result = browser_login(call, path, data)
         _note(call, login_words(method, path, role=str(data.get("role", ""))))
         return result
@@ -139,7 +140,6 @@ def _fields(call: Call, credential: str) -> dict[str, Any]:
 def _while_waiting(call: Call, method: str, path: str, body: dict[str, Any]) -> AbstractContextManager[None]:
     if method != "okta":
         return nullcontext()
-    from conclave.cli.login.number_challenge import showing_number
 
     return showing_number(call, f"auth/{path}/verify/{body['nonce']}")
 
@@ -230,7 +230,6 @@ def _cloud_request(method: str) -> _Body | None:
     """Return the request of a cloud's method; None for any other."""
     if method not in ("aws", "azure", "gcp"):  # before the import, which conclave.pyz lacks
         return None
-    from conclave.client.cloud_logins import login_body, login_type
 
     def request(call: Call, data: dict[str, Any]) -> tuple[str, dict[str, Any]]:
         for key, value in data.items():

@@ -8,6 +8,9 @@ from typing import Final
 from conclave.cli.command import Call, command
 from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, UsageError
+lazy from conclave.migration.progress import Progress
+lazy from conclave.server.moving import procedure
+lazy from conclave.server.moving.common import MigrationFailed
 
 _LOG_LEVELS: Final = ("trace", "debug", "info", "warn", "error")
 _LEVEL_ALIASES: Final = {"warning": "warn", "err": "error", "notice": "info"}
@@ -55,10 +58,6 @@ def migrate(call: Call) -> int:
         $ conclave operator migrate -config=migrate.hcl
     """
     file, level, parallel_max = _options(call)
-
-    from conclave.migration.progress import Progress
-    from conclave.server.moving import procedure
-    from conclave.server.moving.common import MigrationFailed
 
     try:
         with contextlib.closing(Progress(sys.stderr)) as progress:

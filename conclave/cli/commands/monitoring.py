@@ -2,13 +2,12 @@
 
 from conclave.cli.command import Call, command
 from conclave.client.errors import EXIT_OK
+lazy from conclave.telemetry.monitoring import ALERTS, DASHBOARD
 
 
 @command("monitoring alerts", is_http=False)
 def alerts(call: Call) -> int:
     """Print alert rules for Prometheus, as a rule file."""
-    from conclave.telemetry.monitoring import ALERTS
-
     call.out(ALERTS.read_text(encoding="utf-8"), end="")
     return EXIT_OK
 
@@ -16,7 +15,5 @@ def alerts(call: Call) -> int:
 @command("monitoring dashboard", is_http=False)
 def dashboard(call: Call) -> int:
     """Print a dashboard for Grafana, as JSON."""
-    from conclave.telemetry.monitoring import DASHBOARD
-
     call.out(DASHBOARD.read_text(encoding="utf-8"), end="")
     return EXIT_OK

@@ -11,7 +11,7 @@ from conclave.cli.reading import document
 from conclave.cli.table import table
 from conclave.client.errors import EXIT_OK, ServerError, UsageError
 from conclave.client.responses import Secret
-from conclave.formats.documents import cell
+from conclave.formats.documents.json_text import cell
 from conclave.formats.text import clean_value
 
 _METADATA: Final = Flag("custom-metadata", "A custom metadata entry, as name=value. Can be repeated.", Kind.PAIRS)

@@ -2,6 +2,7 @@
 
 import time
 from typing import Any, Final
+lazy from datetime import datetime
 
 from conclave.cli.command import FORMAT, YES, Call, command, doing
 from conclave.cli.commands.status import show_seal_status
@@ -12,9 +13,12 @@ from conclave.cli.public_keys import public_key, public_keys
 from conclave.cli.reading import document
 from conclave.cli.table import columns, table
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, ServerError, UsageError
-from conclave.formats.documents import cell, scalar
+from conclave.formats.documents.json_text import cell, scalar
 from conclave.formats.durations import NANOSECONDS, format_short
 from conclave.formats.text import clean_value
+lazy from conclave.cli.keys.full_rotation import rotate_all
+lazy from conclave.formats.redaction import shown_address
+lazy from conclave.formats.timestamps import parse_rfc3339
 
 SHARES: Final = Flag("key-shares", "Number of shares of the unseal key.", Kind.INTEGER, 5, aliases=("n",))
 THRESHOLD: Final = Flag("key-threshold", "Number of shares required to unseal.", Kind.INTEGER, 3, aliases=("t",))
@@ -166,8 +170,6 @@ def seal(call: Call) -> int:
 @command("operator step-down [options]")
 def step_down(call: Call) -> int:
     """Make the active node hand over leadership to a standby."""
-    from conclave.formats.redaction import shown_address
-
     with doing("Error stepping down"):
         call.client.request("PUT", "sys/step-down")
     call.out(f"Success! Stepped down: {shown_address(call.client.settings.address)}")
@@ -208,8 +210,6 @@ def _show_key_status(call: Call, data: dict[str, Any]) -> int:
 
 
 def _age_row(name: str, stamp: str | None) -> list[str]:
-    from conclave.formats.timestamps import parse_rfc3339
-
     if not stamp:
         return [name, "unknown", "unknown"]
     seconds = max(0, time.time_ns() - parse_rfc3339(stamp)) // NANOSECONDS
@@ -219,8 +219,6 @@ def _age_row(name: str, stamp: str | None) -> list[str]:
 
 def _short_time(stamp: str) -> str:
     """2026-11-24T00:09:49.3Z as 24 Nov 26 00:09 UTC."""
-    from datetime import datetime
-
     try:
         return datetime.fromisoformat(stamp[:19] + "+00:00").strftime("%d %b %y %H:%M UTC")
     except ValueError:
@@ -246,8 +244,6 @@ def rotate(call: Call) -> int:
         $ conclave operator rotate -all
     """
     if call.flags.boolean("all"):
-        from conclave.cli.keys.full_rotation import rotate_all
-
         return rotate_all(call)
     if call.flags.boolean("yes"):
         raise UsageError("-yes or -force needs -all")

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from conclave.cli import reading
 from conclave.cli.command import ANY_NUMBER, FORMAT, Call, command, doing
@@ -11,11 +11,10 @@ from conclave.cli.output import record, show_document, show_written
 from conclave.cli.table import table
 from conclave.cli.values import parse_data
 from conclave.client.errors import EXIT_OK, CommandError, ServerError, UsageError
-from conclave.formats.documents import cell, parse_json, pretty_json
+from conclave.formats.documents.json_text import cell, parse_json, pretty_json
 from conclave.formats.text import without_last_commas
-
-if TYPE_CHECKING:
-    from conclave.cli.pki.findings import Finding, Mount
+lazy from conclave.cli.pki import findings, health, issuers, template
+lazy from conclave.cli.pki.findings import Finding, Mount
 
 _INDICATORS: Final = {"default": 2, "informational": 2, "warning": 3, "critical": 4, "permission": 5}
 """The lowest status that becomes the exit code."""
@@ -55,8 +54,6 @@ def health_check(call: Call) -> int:
 
         $ conclave pki health-check -return-indicator=warning pki
     """
-    from conclave.cli.pki import findings, health
-
     lowest = _INDICATORS.get(call.flags.text("return-indicator"))
     if lowest is None:
         raise UsageError(f"-return-indicator must be one of {', '.join(_INDICATORS)}")
@@ -122,8 +119,6 @@ def reissue(call: Call) -> int:
 
 
 def _create(call: Call, *, mount_position: int, template_path: str | None = None) -> int:
-    from conclave.cli.pki import issuers, template
-
     key, name = call.flags.text("type"), call.flags.text("issuer_name")
     if key not in ("internal", "existing", "kms"):
         raise UsageError("-type must be internal, existing or kms")
@@ -160,8 +155,6 @@ def list_intermediates(call: Call) -> int:
 
         $ conclave pki list-intermediates -use_names pki-root/issuer/default
     """
-    from conclave.cli.pki import issuers
-
     required = [result for result, flag in _CRITERIA.items() if call.flags.boolean(flag.name)]
     use_names = call.flags.boolean("use_names")
     matches = {}
@@ -182,8 +175,6 @@ def verify_sign(call: Call) -> int:
 
         $ conclave pki verify-sign pki-root/issuer/default pki/issuer/web
     """
-    from conclave.cli.pki import issuers
-
     parent, child = call.path_argument(0), call.path_argument(1)
     with _failing_with_code_1():
         results = issuers.relation(issuers.read(call.client, parent), issuers.read(call.client, child))

@@ -8,7 +8,7 @@ from conclave.cli.output import field_of, show_document, show_field, show_rows
 from conclave.cli.table import rows_of, table
 from conclave.client.errors import EXIT_OK, Missing, UsageError
 from conclave.client.responses import secret_of
-from conclave.formats.documents import cell
+from conclave.formats.documents.json_text import cell
 
 _TYPES: Final = ("auth", "database", "secret")
 _RUNTIME_COLUMNS: Final = {

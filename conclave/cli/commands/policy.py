@@ -15,6 +15,7 @@ from conclave.cli.reading import document, text
 from conclave.client.errors import EXIT_LOCAL, EXIT_OK, CommandError, ServerError, UsageError
 from conclave.client.spelling import did_you_mean
 from conclave.formats.text import TextError, printable
+lazy from conclave.cli.policy_layout import format_policy
 
 
 @command(
@@ -120,8 +121,6 @@ def fmt(call: Call) -> int:
 
     $ conclave policy fmt app.hcl
     """
-    from conclave.cli.policy_layout import format_policy
-
     file = Path(call.argument(0)).expanduser()
     rules = _content(call, call.argument(0), document)
     try:

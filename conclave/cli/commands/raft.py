@@ -6,7 +6,7 @@ from conclave.cli.output import record, show_document, show_rows
 from conclave.cli.table import table
 from conclave.cli.values import text_or_file
 from conclave.client.errors import EXIT_OK, ServerError
-from conclave.formats.documents import scalar
+from conclave.formats.documents.json_text import scalar
 
 
 @command(

@@ -1,8 +1,11 @@
 """`operator raft recover`: works on a stopped node's data instead of talking to a server."""
 
+lazy from pathlib import Path
+
 from conclave.cli.command import Call, command
 from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import UsageError
+lazy from conclave.server.assembly import recover_directory
 
 
 @command(
@@ -25,10 +28,6 @@ def recover(call: Call) -> int:
 
         $ conclave operator raft recover -path=/var/lib/conclave -apply
     """
-    from pathlib import Path
-
-    from conclave.server.assembly import recover_directory
-
     path = call.flags.text("path")
     if not path:
         raise UsageError("Name the data directory with -path")

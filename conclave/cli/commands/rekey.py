@@ -12,7 +12,7 @@ from conclave.cli.output import record, show_document, show_rows, show_secret
 from conclave.cli.public_keys import public_keys
 from conclave.client.errors import EXIT_OK, Rejected, ServerError, UsageError
 from conclave.client.responses import secret_of
-from conclave.formats.documents import Fields, cell, scalar
+from conclave.formats.documents.json_text import Fields, cell, scalar
 
 _FLAGS: Final = (
     FORMAT,

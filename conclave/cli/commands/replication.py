@@ -10,7 +10,7 @@ from conclave.cli.replication.cluster import Cluster
 from conclave.cli.table import table
 from conclave.cli.values import text_or_file
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, Rejected, ServerError
-from conclave.formats.documents import cell
+from conclave.formats.documents.json_text import cell
 from conclave.formats.text import clean_value
 
 _RUN_FLAGS: Final = (

@@ -1,7 +1,7 @@
 """`run`: starts a program with secrets in its environment. The work is in `cli/run/`."""
 
 import sys
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from conclave.cli.command import ANY_NUMBER, Call, command
 from conclave.cli.flags import Flag, Kind
@@ -9,9 +9,12 @@ from conclave.cli.run.program import ENDING_SIGNALS, handling
 from conclave.cli.settings import bulk_settings
 from conclave.client.errors import UsageError
 from conclave.formats.durations import NANOSECONDS
-
-if TYPE_CHECKING:
-    from conclave.cli.run.sources import Sources
+lazy from conclave.cli.run.platforms import native
+lazy from conclave.cli.run.selections import selection_of
+lazy from conclave.cli.run.sources import Sources
+lazy from conclave.cli.run.supervisor import Supervisor
+lazy from conclave.cli.run.templates import VariableTemplate
+lazy from conclave.cli.run.variables import inherited, merged, original
 
 WATCH_SECONDS: Final = 5.0
 WATCH_SECONDS_MIN: Final = 0.1
@@ -51,9 +54,6 @@ def run(call: Call) -> int:
         $ conclave run -path=database/creds/shop -template='URL=postgres://{{.username}}:{{.password}}@db/shop' -- ./shop
     """
     with handling(ENDING_SIGNALS, _exit):  # Process 1 receives no signal without a handler.
-        from conclave.cli.run.platforms import native
-        from conclave.cli.run.selections import selection_of
-
         selections = [selection_of(each, call.flags.text("mount")) for each in call.flags.strings("path")]
         if not (selections and call.argument(0)):
             raise UsageError("Name a secret and a program, as in: conclave run -path=secret/app -- ./app")
@@ -72,28 +72,19 @@ def _exit(number: int) -> None:
 
 
 def _sources(call: Call) -> Sources:
-    from conclave.cli.run.sources import Sources
-
-    allowed, templates = ",".join(call.flags.strings("allow")).split(","), []
-    for text in call.flags.strings("template"):
-        from conclave.cli.run.templates import VariableTemplate
-
-        templates.append(VariableTemplate(text, allowed))
+    allowed = ",".join(call.flags.strings("allow")).split(",")
+    templates = [VariableTemplate(text, allowed) for text in call.flags.strings("template")]
     bulk_settings(call.client.settings)
     return Sources(call.client, allowed, call.warn, templates)
 
 
 def _run_program(call: Call, sources: Sources, watch_seconds: float) -> int:
-    from conclave.cli.run.platforms import native
-    from conclave.cli.run.variables import inherited, merged, original
-
     environment = inherited(
         original(call.environment), call.client.settings, passes_token=call.flags.boolean("pass-token")
     )
     masks = call.flags.boolean("mask")
     if not (masks or watch_seconds or sources.lease_ids):
         native.become(call.arguments, merged(sources.variables(sources.readings), environment))
-    from conclave.cli.run.supervisor import Supervisor
 
     return Supervisor(call.arguments, environment, sources, watch_seconds, masks=masks).run()
 

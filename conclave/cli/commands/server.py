@@ -5,6 +5,8 @@ from typing import Final
 from conclave.cli.command import Call, command
 from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import UsageError
+lazy from conclave.server.options import DevOptions, Options
+lazy from conclave.server.startup import main
 
 _NO_RECOVERY_MODE: Final = """\
 -recovery is not supported: there is no recovery mode. Instead:
@@ -53,9 +55,6 @@ def server(call: Call) -> int:
 
         $ conclave server -dev -dev-root-token-id=root
     """
-    from conclave.server.options import DevOptions, Options
-    from conclave.server.startup import main
-
     flags = call.flags
     if flags.boolean("recovery"):
         raise UsageError(_NO_RECOVERY_MODE)

@@ -14,9 +14,10 @@ from conclave.client.http_proxy import is_address, supported
 from conclave.client.named_servers import FILE_FLAGS, FLAGS, SERVER_VARIABLE, NamedServers
 from conclave.client.settings import Settings
 from conclave.client.stored_token import TokenStore
-from conclave.formats.documents import cell
+from conclave.formats.documents.json_text import cell
 from conclave.formats.files import exists
 from conclave.formats.text import TextError, clean_value
+lazy from conclave.client.pinning import fetch_ca, parse_fingerprint
 
 
 @command(
@@ -62,8 +63,6 @@ def add(call: Call) -> int:
 
 
 def _fetched_ca(call: Call, address: str, flags: dict[str, str | bool]) -> str:
-    from conclave.client.pinning import fetch_ca, parse_fingerprint
-
     if flags.keys() & {"ca-cert", "ca-path", "tls-skip-verify"} or not address.startswith("https://"):
         raise UsageError("-ca-fingerprint needs https://, and excludes -ca-cert, -ca-path and -tls-skip-verify")
     settings = Settings(

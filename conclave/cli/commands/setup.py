@@ -3,6 +3,7 @@
 from conclave.cli.command import FORMAT, YES, Call, command
 from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import EXIT_OK
+lazy from conclave.cli.setup.procedure import run
 
 
 @command(
@@ -44,7 +45,5 @@ def setup(call: Call) -> int:
 
         $ conclave setup -join
     """
-    from conclave.cli.setup.procedure import run
-
     run(call)
     return EXIT_OK

@@ -11,6 +11,8 @@ import zlib
 from pathlib import Path
 from typing import IO, Any, Final
 
+lazy from msgspec import to_builtins
+
 from conclave.cli.backup import restoring
 from conclave.cli.backup.fetching import FILE_PREFIX, ORIGIN, TIME, given_source, wanted_time
 from conclave.cli.command import FORMAT, Call, command, doing
@@ -19,8 +21,9 @@ from conclave.cli.output import record, show_document, show_rows, show_warnings
 from conclave.cli.snapshot_files import COPY_BYTES, is_stream, reading, writing
 from conclave.cli.table import rows_of, table
 from conclave.client.errors import EXIT_OK, CommandError, UsageError
-from conclave.formats.documents import parse_json
+from conclave.formats.documents.json_text import parse_json
 from conclave.formats.timestamps import rfc3339
+lazy from conclave.storage.archive.offline import Unusable, count_records, is_bundle, verify_snapshot
 
 _MANIFEST: Final = "meta.json"
 _SUMS: Final = "SHA256SUMS"
@@ -151,8 +154,6 @@ def inspect(call: Call) -> int:
 
         $ conclave operator raft snapshot inspect backup.snap
     """
-    from conclave.storage.archive.offline import is_bundle
-
     flags = call.flags
     is_implied = any([flags.is_given("depth"), flags.is_given("filter")])
     has_details = flags.boolean("details") if flags.is_given("details") else is_implied
@@ -170,8 +171,6 @@ def inspect(call: Call) -> int:
 
 
 def _details(file: Path, depth: int, prefix: str) -> dict[str, Any]:
-    from conclave.storage.archive.offline import Unusable, count_records
-
     try:
         counted = count_records(file, is_by_directory=depth == 1, prefix=prefix)
     except Unusable as error:
@@ -198,10 +197,6 @@ def verify(call: Call) -> int:
 
 
 def _verified(file: Path, *, has_manifest: bool = False) -> dict[str, Any]:
-    from msgspec import to_builtins
-
-    from conclave.storage.archive.offline import Unusable, verify_snapshot
-
     try:
         found = verify_snapshot(file)
     except Unusable as error:

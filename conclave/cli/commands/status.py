@@ -7,7 +7,8 @@ from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import record, show_document, show_field, show_rows, show_warnings
 from conclave.cli.table import table
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, Rejected, ServerError, UsageError
-from conclave.formats.documents import Fields, cell, scalar
+from conclave.formats.documents.json_text import Fields, cell, scalar
+lazy from conclave.cli.commands.cluster_status import show_cluster
 
 
 @command("status [options]", *OUTPUT_FLAGS, Flag("cluster", "Check the whole cluster.", Kind.BOOLEAN, default=False))
@@ -27,8 +28,6 @@ def status(call: Call) -> int:
         $ conclave status -cluster
     """
     if call.flags.boolean("cluster"):
-        from conclave.cli.commands.cluster_status import show_cluster
-
         return show_cluster(call)
     try:
         seal = call.client.fetch("GET", "sys/seal-status")

@@ -6,6 +6,7 @@ from typing import Final
 from conclave.cli.command import DR_TOKEN, YES, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import EXIT_OK, ServerError
+lazy from conclave.server.external_storage.lost_writes import lost_index
 
 _PATH: Final = "sys/take-over"
 _NOTHING: Final = "There is nothing to decide."
@@ -51,8 +52,6 @@ def take_over(call: Call) -> int:
 
 
 def _on_store(call: Call, paths: list[Path]) -> int:
-    from conclave.server.external_storage.lost_writes import lost_index
-
     if not (index := lost_index(paths, call.environment)):
         call.out(_NOTHING)
         return EXIT_OK

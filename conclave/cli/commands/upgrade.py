@@ -6,7 +6,7 @@ from typing import Any, Final
 from conclave.cli.command import DR_TOKEN, FORMAT, YES, Call, command, doing
 from conclave.cli.output import show_document, show_rows, show_warnings
 from conclave.client.errors import EXIT_OK, Rejected, ServerError
-from conclave.formats.documents import cell
+from conclave.formats.documents.json_text import cell
 
 _FINAL: Final = "The old release cannot come back afterwards, except with an earlier backup, which loses later writes."
 _OLDER: Final = (

@@ -22,6 +22,7 @@ from conclave.migration.shares import ShareSeal, read_shares
 from conclave.migration.snapshot import Snapshot
 from conclave.migration.transfer import UNCHANGED, UNKNOWN_OUTCOME, Imported, Transfer
 from conclave.telemetry.runtime import share_interpreter
+lazy from conclave.migration.seals import AutomaticSeal, read_seal_blocks
 
 FAILURE: Final = "Error importing"
 
@@ -104,7 +105,6 @@ class _OldKeys:
             if self._seal_file and not self._shares_file:
                 raise Unreadable("the snapshot has key shares, not an automatic seal; remove -seal-config")
             return ShareSeal(self._shares_of("", config.threshold), config.threshold)
-        from conclave.migration.seals import AutomaticSeal, read_seal_blocks
 
         if not self._seal_file:
             return AutomaticSeal(config.type, ())

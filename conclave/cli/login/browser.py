@@ -15,6 +15,7 @@ from http.server import BaseHTTPRequestHandler
 from socketserver import TCPServer
 from typing import Any, Final
 from urllib.parse import parse_qs, urlsplit
+lazy import webbrowser
 
 from conclave.cli.command import Call, doing
 from conclave.client.api import Client
@@ -92,8 +93,6 @@ def _login_page(client: Client, path: str, role: str, redirect_uri: str, nonce: 
 
 
 def _open_browser(call: Call, page: str, *, is_required: bool) -> None:
-    import webbrowser
-
     try:
         # Windows and macOS would also start a program that the server names.
         is_open = page.lower().startswith(("https://", "http://")) and webbrowser.open(page)

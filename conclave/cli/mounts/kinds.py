@@ -13,7 +13,7 @@ from conclave.cli.mounts.flags import enable_body, tune_body
 from conclave.cli.output import change, show_document
 from conclave.cli.table import table
 from conclave.client.errors import EXIT_OK
-from conclave.formats.documents import cell, scalar
+from conclave.formats.documents.json_text import cell, scalar
 from conclave.formats.durations import format_short
 
 _FIRST_TITLES: Final = ("Path", "Plugin", "Accessor", "Default TTL", "Max TTL")

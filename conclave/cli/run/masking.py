@@ -8,7 +8,7 @@ from urllib.parse import quote, quote_plus
 
 from conclave.cli.run.secret_parts import secret_parts
 from conclave.cli.run.variables import text_of
-from conclave.formats.documents import compact_json
+from conclave.formats.documents.json_text import compact_json
 
 MASK: Final = b"*****"
 MASKED_BYTES_MIN: Final = 4

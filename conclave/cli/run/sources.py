@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from conclave.agent.errors import is_denial, is_final
 from conclave.cli.command import doing
@@ -17,9 +17,7 @@ from conclave.client.errors import NEEDS_APPROVAL, CommandError, Missing, Reject
 from conclave.client.responses import json_object
 from conclave.client.spelling import did_you_mean
 from conclave.formats.text import printable
-
-if TYPE_CHECKING:
-    from conclave.cli.run.templates import VariableTemplate
+lazy from conclave.cli.run.templates import VariableTemplate
 
 FOLDER_NAMES_MAX: Final = 256
 """The secrets and folders below one -path. Each takes a request, with -watch in every interval."""

@@ -17,6 +17,7 @@ from conclave.cli.run.sources import Reading, Sources
 from conclave.cli.run.variables import Variable, merged
 from conclave.client.errors import CommandError
 from conclave.formats.text import printable
+lazy from conclave.cli.run.upkeep import upkeep
 
 TICK_SECONDS: Final = 0.2
 """The pause between looks at the readings. The upkeep starts after the first, which spares a short program its imports."""
@@ -77,8 +78,6 @@ class Supervisor:
         # Signals come first: `poll` may suspend this process, and a Ctrl+Z from before that is then outdated.
         while (code := program.poll() if self._signals.empty() else None) is None:
             if time.monotonic() >= upkeep_at:
-                from conclave.cli.run.upkeep import upkeep
-
                 cleanup.enter_context(upkeep(self._sources, self._watch_seconds))
                 upkeep_at = math.inf
             if self._signals.empty() and time.monotonic() >= restart_at and self._has_changed():

@@ -18,7 +18,7 @@ from conclave.client.errors import CommandError
 from conclave.client.http_proxy import OWN_VARIABLES
 from conclave.client.named_servers import SERVER_VARIABLE
 from conclave.client.settings import Settings
-from conclave.formats.documents import compact_json
+from conclave.formats.documents.json_text import compact_json
 from conclave.formats.text import printable
 
 VARIABLE_BYTES_MAX: Final = (128 << 10) - 1

@@ -10,6 +10,12 @@ from collections.abc import Mapping
 from typing import Annotated, Any, ClassVar, Final, Self, override
 
 from msgspec import Meta, field
+lazy from botocore.auth import SigV4Auth
+lazy from botocore.awsrequest import AWSRequest
+lazy from botocore.config import Config
+lazy from botocore.credentials import ReadOnlyCredentials
+lazy from botocore.loaders import Loader
+lazy from botocore.session import Session
 
 from conclave.client.cloud_logins import CloudLogin, NoIdentity, check_keys
 from conclave.client.errors import UsageError
@@ -88,9 +94,6 @@ class AwsLogin(CloudLogin, frozen=True):
 
     @override
     def body(self, environment: Mapping[str, str]) -> dict[str, Any]:
-        from botocore.auth import SigV4Auth
-        from botocore.awsrequest import AWSRequest
-
         credentials, region = self._identity(environment)
         headers = {"Content-Type": "application/x-www-form-urlencoded; charset=utf-8", "Host": sts_host(region)}
         if self.header_value:
@@ -107,10 +110,6 @@ class AwsLogin(CloudLogin, frozen=True):
 
     def _identity(self, environment: Mapping[str, str]) -> tuple[Any, str]:
         """Return botocore's credentials, and the region."""
-        from botocore.config import Config
-        from botocore.credentials import ReadOnlyCredentials
-        from botocore.session import Session
-
         keys = (self.access_key, self.secret_key, self.session_token) if self.access_key else _keys_of(environment)
         region = _variable(environment, "AWS_REGION", "AWS_DEFAULT_REGION") if self.region == "auto" else self.region
         adapt_urllib3()
@@ -133,8 +132,6 @@ class AwsLogin(CloudLogin, frozen=True):
 
 def sts_host(region: str) -> str:
     """Return the host for which a request is signed."""
-    from botocore.loaders import Loader
-
     if region == GLOBAL_REGION:
         return "sts.amazonaws.com"
     partitions = Loader().load_data("partitions")["partitions"]

@@ -17,6 +17,7 @@ from urllib.parse import urlencode, urlsplit
 
 import msgspec
 from msgspec import Meta, Struct
+lazy from azure.identity import DefaultAzureCredential
 
 from conclave.client.cloud_logins import CloudLogin, NoIdentity, check_keys
 from conclave.client.errors import UsageError
@@ -165,8 +166,6 @@ def _get(address: str) -> tuple[int, bytes]:
 
 
 def _token_of_chain(scope: str, client_id: str) -> str:
-    from azure.identity import DefaultAzureCredential
-
     for name in ("azure", "msal"):
         logging.getLogger(name).setLevel(logging.CRITICAL)  # they would print every failed credential
     adapt_urllib3()

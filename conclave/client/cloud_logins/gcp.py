@@ -18,6 +18,9 @@ from pathlib import Path
 from typing import Any, ClassVar, Final, NamedTuple, Self, cast, override
 from urllib.parse import quote, urlencode
 
+lazy import google.auth.transport.requests
+lazy import google.oauth2.service_account
+
 from conclave.client.cloud_logins import CloudLogin, NoIdentity, check_keys
 from conclave.client.errors import UsageError
 from conclave.crypto.google_keys import CLOUD_SCOPE, Credentials, NotAKey, read_key_file
@@ -147,8 +150,6 @@ def _identity(environment: Mapping[str, str], account: str, audience: str) -> st
 def _signed_by_google(environment: Mapping[str, str], key: Mapping[str, Any] | None, claims: dict[str, Any]) -> str:
     for name in ("google", "urllib3"):
         logging.getLogger(name).setLevel(logging.WARNING)  # Their debug lines have requests and responses.
-    import google.auth.transport.requests
-    import google.oauth2.service_account
 
     adapt_urllib3()
     library: Any = google

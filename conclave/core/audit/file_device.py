@@ -17,6 +17,7 @@ import threading
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, override
+lazy import tempfile
 
 from conclave.core.audit.devices import Device, DeviceFailed, LineTorn
 from conclave.core.audit.options import FILE_MODE
@@ -159,8 +160,6 @@ class FileDevice(Device):
             raise OSError(errno.EFBIG, os.strerror(errno.EFBIG))
         has_space = disk.f_bavail * disk.f_frsize >= needed
         if (has_failed or not has_space) and disk.f_bfree * disk.f_frsize >= needed and not self._is_shared:
-            import tempfile  # noqa: PLC0415  (an idle node does without it)
-
             # Only a write shows the effect of quotas and reserved blocks. The directory may forbid new files, though.
             with contextlib.suppress(OSError), tempfile.TemporaryFile(buffering=0, dir=Path(self._path).parent) as file:
                 has_space = False

@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Protocol, override
+from typing import Any, Final, Protocol, override
 
 from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.cluster.replica import ClusterNode, Membership, NodeState, Peers, Replica, StateCheck
@@ -62,9 +62,7 @@ from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.storage.errors import NotWritable, StorageError, TransactionClosed, is_corruption
 from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import WriteSet
-
-if TYPE_CHECKING:
-    from conclave.core.background.checkpointer import Checkpointer
+lazy from conclave.core.background.checkpointer import Checkpointer
 
 log = logging.getLogger(__name__)
 
@@ -193,8 +191,6 @@ class Vault(CoreNode, Owner):
     def audit_chains(self) -> Checkpointer:
         """The chains of audit devices; imported at their first use."""
         if self._audit_chains is None:
-            from conclave.core.background.checkpointer import Checkpointer  # noqa: PLC0415  (an idle node lacks it)
-
             send = partial(self.forwarder.submit, RpcKind.AUDIT_CHECKPOINTS)
             self._audit_chains = Checkpointer(self, self.audit_broker, send)
         return self._audit_chains

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -23,9 +23,8 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 from cryptography.x509.oid import ExtensionOID, SignatureAlgorithmOID
 
 from conclave.formats import pem
-
-if TYPE_CHECKING:
-    from conclave.formats.x509.repair import Extension, Parts
+lazy from conclave.formats.x509 import repair
+lazy from conclave.formats.x509.repair import Extension, Parts
 
 MlDsaPublicKey = mldsa.MLDSA44PublicKey | mldsa.MLDSA65PublicKey | mldsa.MLDSA87PublicKey
 
@@ -194,7 +193,6 @@ def _load[Signed: (x509.Certificate, x509.CertificateSigningRequest)](
     with suppress(*LIBRARY_ERRORS):
         strict = _parsed(load(der))
         return strict, strict.extensions, None
-    from conclave.formats.x509 import repair  # noqa: PLC0415  # few nodes ever need its library
 
     try:
         parts = repair.request_parts(der) if is_request else repair.certificate_parts(der)

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import PurePosixPath
 from typing import Any, Final
 
-from conclave.formats.yaml_text import yaml_document
+from conclave.formats.documents.yaml_text import yaml_document
 from conclave.kubernetes.setup.plan import Plan, Plugin, Server
 
 FLAGS_FILE: Final = "apiserver-flags"

@@ -13,6 +13,7 @@ from typing import Annotated, Final
 
 from cryptography import x509
 from msgspec import Meta, Struct
+lazy from asn1crypto.crl import CertificateList
 
 from conclave.methods.cert.certificates import UNREADABLE
 from conclave.sdk import (
@@ -192,8 +193,6 @@ def _strict(der: bytes, url: str) -> RevocationList:
 
 def _lenient(der: bytes, url: str) -> RevocationList:
     """Read a list that is not strict DER, or is of version 1."""
-    from asn1crypto.crl import CertificateList  # noqa: PLC0415  # Few nodes ever need it.
-
     if len(der) > LENIENT_BYTES_MAX:
         raise InvalidRequest(f"a CRL that is not strict DER has at most {LENIENT_BYTES_MAX} bytes")
     crl = CertificateList.load(der, strict=True)

@@ -9,7 +9,9 @@ import re
 from collections.abc import Iterator
 from functools import cached_property
 from itertools import chain, islice
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
+
+lazy from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from conclave.core.importing.report import Report
 from conclave.formats import typed_json
@@ -19,9 +21,6 @@ from conclave.migration.kv.env_file import EnvFile
 from conclave.migration.kv.json_stream import JsonStream
 from conclave.migration.kv.manifests import CHECK_VALUE, Manifests
 from conclave.migration.kv.model import Secret
-
-if TYPE_CHECKING:
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 TEXT_CHARACTERS_MAX: Final = 32 << 20
 """Of manifests, which are in memory at once; an export has no limit."""
@@ -156,6 +155,4 @@ class Spool:
 
     @cached_property
     def _cipher(self) -> AESGCM:
-        from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # noqa: PLC0415  (only for a large import)
-
         return AESGCM(AESGCM.generate_key(256))

@@ -7,7 +7,7 @@ import json
 from dataclasses import replace
 from typing import Any, Final
 
-from conclave.formats.documents import Literal, compact_json
+from conclave.formats.documents.json_text import Literal, compact_json
 from conclave.formats.typed_json import Raw
 from conclave.migration.kv.model import Secret, Version
 from conclave.migration.outcome import Outcome

@@ -6,6 +6,11 @@ import os
 import time
 from typing import Any, Final
 
+lazy import botocore.session
+lazy from botocore.auth import SigV4Auth
+lazy from botocore.awsrequest import AWSRequest
+lazy from botocore.credentials import ReadOnlyCredentials
+
 from conclave.extras import install_advice
 from conclave.formats.client_tls import adapt_urllib3
 from conclave.providers.aws.settings import KEY_TEXT, Endpoint, Key
@@ -38,10 +43,6 @@ def load_botocore() -> None:
 
 def signed_headers(key: Key, service: str, endpoint: Endpoint, body: bytes) -> dict[str, str]:
     """Return the headers of a form that is posted to an endpoint; call `load_botocore` first."""
-    from botocore.auth import SigV4Auth  # noqa: PLC0415
-    from botocore.awsrequest import AWSRequest  # noqa: PLC0415
-    from botocore.credentials import ReadOnlyCredentials  # noqa: PLC0415
-
     headers = {"Content-Type": "application/x-www-form-urlencoded; charset=utf-8"}
     request = AWSRequest("POST", f"{endpoint.address}/", headers, body)
     credentials = ReadOnlyCredentials(key.access_key, key.secret_key, key.token or None)
@@ -103,8 +104,6 @@ class NodeCredentials:
             return f"botocore reports {type(error).__name__}"
 
     def _session(self) -> Any:
-        import botocore.session  # noqa: PLC0415  # an optional extra, and slow to import
-
         adapt_urllib3()
         session = botocore.session.Session()
         if self._region and not session.get_config_variable("region"):

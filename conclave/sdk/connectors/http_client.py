@@ -23,11 +23,15 @@ import ssl
 import zlib
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 from urllib.parse import urlencode
+lazy from urllib.request import getproxies_environment
 
 import msgspec
 from msgspec import Struct, structs
+lazy import aiohttp
+lazy from aiohttp import ClientResponse
+lazy from yarl import URL
 
 import conclave
 from conclave.crypto.critical_extensions import tolerate
@@ -39,14 +43,14 @@ from conclave.sdk.body_check import is_too_deep
 from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
-
-if TYPE_CHECKING:
-    # These are imported at the first call: that takes a third of a second and 7 MB.
-    from aiohttp import ClientResponse
-    from yarl import URL
-
-    from conclave.sdk.connectors.http_pool import ConnectionPool, StreamedReply
-
+lazy from conclave.sdk.connectors.http_pool import (
+    ConnectionPool,
+    NotConnected,
+    PoolClosed,
+    StreamedReply,
+    basic_login,
+    parsed,
+)
 
 CALL_SECONDS_MAX: Final = 8.0
 """The limit for opening a connection."""
@@ -254,10 +258,6 @@ class HttpClient:
 
     def _named(self, error: Exception) -> Exception:
         """Return the error for a caller. The library's own messages quote addresses and responses."""
-        import aiohttp  # noqa: PLC0415  # slow to import
-
-        from conclave.sdk.connectors.http_pool import NotConnected, PoolClosed  # noqa: PLC0415  # likewise
-
         if isinstance(error, PoolClosed):
             return Unavailable(f"the settings of {self._shown} have just been changed; try again")
         if isinstance(error, aiohttp.InvalidURL | aiohttp.NonHttpUrlClientError):
@@ -296,8 +296,6 @@ class HttpClient:
         headers: Mapping[str, str],
     ) -> contextlib.AbstractAsyncContextManager[ClientResponse]:
         if self._last_url is None or self._last_url[0] != path:
-            from conclave.sdk.connectors.http_pool import basic_login, parsed  # noqa: PLC0415  # slow to import
-
             settings, url = self._settings, parsed(self._address + path)
             pair = (settings.username, settings.password) if settings.username else (url.user, url.password)
             self._last_url = path, url.with_user(None), basic_login(*pair)
@@ -384,8 +382,6 @@ async def _drop_body(reply: ClientResponse) -> bytes:
 
 def _pool_maker(settings: HttpSettings) -> Callable[[], ConnectionPool]:
     """Do the slow part of making a pool. The first time, it takes a second of a busy machine: not on the event loop."""
-    from conclave.sdk.connectors.http_pool import ConnectionPool  # noqa: PLC0415  # slow to import
-
     is_secure = settings.address.lower().startswith("https:")
     # Reading the authorities takes long. A context without any trusts nobody.
     tls = _tls_context(settings) if is_secure else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -395,10 +391,6 @@ def _pool_maker(settings: HttpSettings) -> Callable[[], ConnectionPool]:
 
 
 def _proxy(address: str) -> URL | None:
-    from urllib.request import getproxies_environment  # noqa: PLC0415  # slow to import
-
-    from conclave.sdk.connectors.http_pool import parsed  # noqa: PLC0415  # likewise
-
     fallback = getproxies_environment().get("all", "")  # Go ignores ALL_PROXY, but releases use it.
     if not (text := proxy_for(address, {"http_proxy": fallback, "https_proxy": fallback, **os.environ})):
         return None

@@ -24,6 +24,7 @@ from urllib.parse import quote
 import aiohttp
 from aiohttp.abc import ResolveResult
 from yarl import URL
+lazy from aiohttp_socks import ProxyConnector
 
 from conclave.formats.network.proxies import with_quoted_login
 
@@ -102,8 +103,6 @@ class ConnectionPool:
         options: dict[str, Any] = {"ssl": tls, "limit": 0, "keepalive_timeout": SPARE_SECONDS, "use_dns_cache": False}
         kind: type[Any] = _Connector
         if proxy is not None and proxy.scheme.startswith("socks"):
-            from aiohttp_socks import ProxyConnector  # noqa: PLC0415  # rarely needed
-
             kind = type("_SocksConnector", (_Connector, ProxyConnector), {})
             options |= {
                 "host": proxy.host,

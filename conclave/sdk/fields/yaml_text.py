@@ -9,6 +9,7 @@ from itertools import islice
 from typing import Any, Final
 
 import msgspec
+lazy import yaml
 
 from conclave.formats.text import plain_lines
 
@@ -53,8 +54,6 @@ def _check_depth(value: Any) -> None:
 
 
 def _from_yaml(text: str) -> Any:
-    import yaml  # noqa: PLC0415  (most installations never need it)
-
     try:
         loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)(text)
         documents = list(islice(_Builder(yaml, loader).documents(), 2))

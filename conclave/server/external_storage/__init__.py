@@ -22,6 +22,8 @@ from conclave.server.options import StartFailed
 from conclave.storage.errors import StorageError
 from conclave.storage.state.store import LmdbState, StateStore
 from conclave.telemetry.metrics import Metrics
+lazy from conclave.cluster.external.stores.etcd import EtcdSettings, EtcdStore
+lazy from conclave.cluster.external.stores.postgresql import PostgreSqlStore
 
 log = logging.getLogger(__name__)
 
@@ -95,8 +97,6 @@ def _timing(settings: ExternalStorage) -> StoreTiming:
 
 
 def _etcd_driver(settings: EtcdStorage, report: Callable[[str], None]) -> Store:
-    from conclave.cluster.external.stores.etcd import EtcdSettings, EtcdStore  # noqa: PLC0415  (an extra)
-
     return EtcdStore(
         EtcdSettings(
             endpoints=settings.endpoints,
@@ -120,7 +120,6 @@ def _driver(settings: ExternalStorage, report: Callable[[str], None]) -> Store:
     if isinstance(settings, EtcdStorage):
         return _etcd_driver(settings, report)
     assert isinstance(settings, PostgreSqlStorage), "there is no other store"
-    from conclave.cluster.external.stores.postgresql import PostgreSqlStore  # noqa: PLC0415  (an extra)
 
     return PostgreSqlStore(
         settings.connection_url,

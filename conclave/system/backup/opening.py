@@ -6,7 +6,6 @@ Nothing of a file is used before it was read to its last byte, and authenticated
 file is opened with the root key of its time, which the state still has. Temporary files have no names. Reading uses at most
 half of one core.
 """
-# ruff: noqa: PLC0415  (many nodes never open a snapshot)
 
 import asyncio
 import contextlib
@@ -15,7 +14,7 @@ import os
 from collections.abc import AsyncIterator, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
 
 from msgspec import structs
 
@@ -43,10 +42,9 @@ from conclave.storage.snapshot.archive import new_spool
 from conclave.storage.state.ranges import Pairs
 from conclave.storage.state.writeset import KEY_BYTES_MIN
 from conclave.system.unseal.root_key_rotation import earlier_root_keys
-
-if TYPE_CHECKING:
-    from conclave.storage.archive.replay import Replay, Replayed
-    from conclave.storage.state.scratch import Scratch
+lazy from conclave.storage.archive.epochs import check_date, restored_tag
+lazy from conclave.storage.archive.replay import Replay, Replayed
+lazy from conclave.storage.state.scratch import Scratch, no_space
 
 log = logging.getLogger(__name__)
 
@@ -172,8 +170,6 @@ def rejecting(*, takes_other_keys: bool = False) -> Iterator[None]:
 @contextlib.contextmanager
 def replaying(vault: Vault, file: IO[bytes], directory: Path) -> Iterator[Replay]:
     """Yield the reader of a file, for the store's thread."""
-    from conclave.storage.archive.replay import Replay
-
     replay = Replay(file, directory)
     try:
         yield replay
@@ -218,16 +214,12 @@ async def verify(vault: Vault, replay: Replay, keys: Keys | None, *, takes_other
     if replay.result().version > vault.membership.cluster_version():
         raise SnapshotMismatch(NEWER)
     if keys and keyring and replay.last_segment and not takes_other_keys:
-        from conclave.storage.archive.epochs import check_date
-
         check_date(replay.last_segment.tag(), replay.result().date_ns, keyring, keys.barrier.keyring.epochs)
     return keyring
 
 
 def records_with_tag(replay: Replay) -> Iterator[Pairs]:
     """Yield the records of a verified file whose keys this node lacks. A bundle's tag is added, for the unsealing."""
-    from conclave.storage.archive.epochs import restored_tag
-
     clear: dict[bytes, bytes] = {}
     for pairs in replay.records():
         clear.update(pair for pair in pairs if pair[0] in CLEAR_KEYS)
@@ -271,8 +263,6 @@ def _own_keyring(wrapped: bytes, keys: Keys, earlier: Sequence[bytes]) -> Keyrin
 
 async def copy_of(vault: Vault, replay: Replay, keyring: Keyring, directory: Path) -> StateCopy:
     """Return the state of a verified file."""
-    from conclave.storage.state.scratch import Scratch, no_space
-
     with no_space(), contextlib.ExitStack() as undo:
         scratch = Scratch(directory)
         undo.callback(vault.store.in_thread_later, scratch.close)

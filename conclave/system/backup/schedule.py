@@ -24,7 +24,8 @@ import logging
 import os
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
+lazy import shutil
 
 from msgspec import Struct
 
@@ -36,9 +37,7 @@ from conclave.sdk.errors import RequestError, Unavailable
 from conclave.storage.errors import Corrupt, StorageError, is_corruption
 from conclave.system.backup.opening import DISK_RESERVE_BYTES
 from conclave.system.backup.snapshots import CORRUPT_HERE, Snapshots
-
-if TYPE_CHECKING:
-    from conclave.core.node.vault import Vault
+lazy from conclave.core.node.vault import Vault
 
 log = logging.getLogger(__name__)
 
@@ -273,8 +272,6 @@ def require_space(directory: Path, wanted_bytes: int = 0) -> None:
     Raises:
         NoSpace: it does not.
     """
-    import shutil  # noqa: PLC0415  (only with a schedule; it brings compression libraries)
-
     disk = shutil.disk_usage(directory)
     reserved_bytes = min(DISK_RESERVE_BYTES, int(disk.total * RESERVED_PART))
     if disk.free < wanted_bytes + reserved_bytes:

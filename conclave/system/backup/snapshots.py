@@ -40,7 +40,8 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
+lazy import tempfile
 
 from msgspec import structs
 
@@ -97,11 +98,13 @@ from conclave.system.lifecycle import Lifecycle
 from conclave.system.seals.choice import Seals
 from conclave.system.tls.records import known_listener_ca, read_listener_ca, store_listener_ca
 from conclave.system.unseal.foreign_seal import open_root_key, unable_members
-
-if TYPE_CHECKING:
-    from conclave.core.node.vault import Vault
-    from conclave.storage.archive.replay import Replay, Replayed
-    from conclave.system.backup.setbacks.report import Setbacks
+lazy from conclave.core.audit.chain.table import keep_checkpoints
+lazy from conclave.core.node.vault import Vault
+lazy from conclave.storage.archive.replay import Replay, Replayed
+lazy from conclave.system.backup.kept_seals import keep_seals
+lazy from conclave.system.backup.setbacks.audit import require_working_device
+lazy from conclave.system.backup.setbacks.report import Setbacks
+lazy from conclave.system.backup.setbacks.survey import find_setbacks
 
 log = logging.getLogger(__name__)
 
@@ -337,9 +340,6 @@ class Snapshots:
 
     async def _bring_in(self, copy: StateCopy, keys: Keys) -> Setbacks:
         """Stage a state of this cluster on every node, then swap."""
-        from conclave.core.audit.chain.table import keep_checkpoints  # noqa: PLC0415  (an idle node lacks it)
-        from conclave.system.backup.kept_seals import keep_seals  # noqa: PLC0415  (on demand)
-
         vault, store = self._vault, self._vault.store
         with replacing_state(vault) as staging:
             await staging.settle()
@@ -423,13 +423,9 @@ class Snapshots:
             raise Unavailable(JOINING)
 
     async def _compare(self, copy: StateCopy | None, token: str = "") -> Setbacks:
-        from conclave.system.backup.setbacks.survey import find_setbacks  # noqa: PLC0415  (on demand)
-
         return await find_setbacks(self._vault, copy, token=token)
 
     async def _require_audit(self, copy: StateCopy, *, is_dry: bool) -> None:
-        from conclave.system.backup.setbacks.audit import require_working_device  # noqa: PLC0415  (on demand)
-
         await require_working_device(self._vault.audit_broker, copy.view(), is_dry=is_dry)
 
     def _require_keys(self, keys: Keys) -> None:
@@ -450,8 +446,6 @@ def _restorable(pairs: Pairs) -> Pairs:
 
 
 def _temporary_directory() -> Path:
-    import tempfile  # noqa: PLC0415  (only for a node in memory)
-
     return Path(tempfile.gettempdir())
 
 

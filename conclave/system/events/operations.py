@@ -6,7 +6,7 @@ Source: Vault's page "Event notifications". Vault has no paths, cursors, server-
 import asyncio
 import importlib
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import Annotated, Final
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
@@ -22,10 +22,10 @@ from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.hints import hints
 from conclave.sdk.messages import Stream
-
-if TYPE_CHECKING:
-    from conclave.system.events.hub import Hub
-    from conclave.system.events.subscriber import Wish
+lazy from conclave.system.events.advice import warnings_for
+lazy from conclave.system.events.hub import Hub
+lazy from conclave.system.events.selection import Selection
+lazy from conclave.system.events.subscriber import Wish
 
 CURSOR_HEADER: Final = "X-Conclave-Cursor"
 NO_STREAM: Final = 'a subscription needs a WebSocket, or the header "Accept: text/event-stream"'
@@ -73,7 +73,7 @@ class EventOperations:
     node: LocalNode
     event_demand: EventDemand
     http_rules: HttpRules
-    _event_hub: Hub | None = None
+    _event_hub: "Hub | None" = None  # noqa: UP037  (without quotes, the dataclass would import it)
     unlisted = ("events/subscribe",)
 
     @operation(
@@ -94,8 +94,6 @@ class EventOperations:
             return Response()
         if wish.is_binary:
             await _load("binary")
-        from conclave.system.events.advice import warnings_for  # noqa: PLC0415  (imported in a thread before)
-        from conclave.system.events.hub import Hub  # noqa: PLC0415  (imported in a thread before)
 
         has_plugins = bool(ctx.view.engines.plugins or ctx.view.methods.plugins)
         self._event_hub = self._event_hub or Hub(self.node, self.event_demand)
@@ -148,9 +146,6 @@ async def _load(name: str) -> None:
 
 
 def _wish_of(ctx: RequestContext, stream: Stream, event_type: str, body: SubscribeFields) -> Wish:
-    from conclave.system.events.selection import Selection  # noqa: PLC0415  (imported in a thread before)
-    from conclave.system.events.subscriber import Wish  # noqa: PLC0415  (imported in a thread before)
-
     paths = stream.paths or ((body.path,) if body.path else ())
     selection = Selection(event_type.split(",") if event_type else (), paths, body.namespaces, body.filter)
     text = stream.last_event_id or body.cursor

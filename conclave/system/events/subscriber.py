@@ -22,6 +22,7 @@ from conclave.system.events import formats
 from conclave.system.events.access import Access, target_of
 from conclave.system.events.index import narrowness
 from conclave.system.events.selection import Selection
+lazy from conclave.system.events.binary import to_protobuf
 
 WAITING_MAX: Final = 1024
 """Events that may wait for one subscriber. All subscribers share the bytes of an event."""
@@ -57,8 +58,6 @@ class Notice:
 
     @cached_property
     def protobuf(self) -> bytes:
-        from conclave.system.events.binary import to_protobuf  # noqa: PLC0415  (imported in a thread before)
-
         return to_protobuf(self.cursor, self.namespace.path, self.event)
 
     def _json(self, event: Event) -> bytes:

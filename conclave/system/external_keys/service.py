@@ -33,6 +33,7 @@ from conclave.system.external_keys.limits import CALLS_MAX, Forbidden, LimitedHo
 from conclave.system.external_keys.records import Config, KeyTable
 from conclave.system.external_keys.seal_keys import SUFFIX_BYTES, has_suffix, key_location, may_be_sealed, suffix_of
 from conclave.system.external_keys.settings import Settings
+lazy from conclave.system.external_keys.transit import Transit
 
 log = logging.getLogger(__name__)
 
@@ -97,8 +98,6 @@ class ExternalKeys:
 
     def _new_holder(self, namespace: Namespace, settings: Settings) -> LimitedHolder:
         if settings.plugin == "transit":
-            from conclave.system.external_keys.transit import Transit  # noqa: PLC0415  (saves an idle node memory)
-
             return LimitedHolder(self.fakes.get(settings.address) or Transit(settings), running_max=CALLS_MAX // 2)
         note = partial(self._store_rejection, namespace, settings)
         is_suspect = any(each.is_pin_rejected for each in _same_logins(self._table(namespace), settings).values())

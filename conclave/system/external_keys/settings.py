@@ -10,6 +10,7 @@ from msgspec import Meta, Struct
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import MULTILINE, NOT_SECRET, confidential, kept_while, one_of
 from conclave.system.external_keys.calls import KeySettings
+lazy from conclave.sdk.connectors.http_client import check_address
 
 REDACTED: Final = "(redacted)"
 SETTINGS_BYTES_MAX: Final = 256 * 1024
@@ -109,7 +110,6 @@ def check_settings(settings: Settings) -> None:
         if settings.slot and not _SLOT.fullmatch(settings.slot):
             raise InvalidRequest("slot must be a number, such as 1 or 0x2f")
         return
-    from conclave.sdk.connectors.http_client import check_address  # noqa: PLC0415  (saves an idle node memory)
 
     _require(settings, "token")
     if settings.address and re.search("[@?#]", check_address(settings.address, "address")):

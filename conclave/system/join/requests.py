@@ -28,6 +28,7 @@ from conclave.formats.client_tls import Tls, https_context
 from conclave.formats.pem import certificates
 from conclave.storage.barrier.seal import SealConfig
 from conclave.storage.errors import Corrupt
+lazy from conclave.client.connection import HttpRequest, Transport
 
 REQUEST_SECONDS_MAX: Final = 15.0
 """Time limit of one response; longer than a leader needs to admit a member."""
@@ -193,8 +194,6 @@ def _unreachable(address: str, cause: BaseException) -> str:
 
 def _send(target: JoinTarget, method: str, path: str, body: bytes | None, seconds_max: float) -> tuple[int, bytes]:
     """Send one request, and return status and body. This blocks, so it runs in a thread."""
-    from conclave.client.connection import HttpRequest, Transport  # noqa: PLC0415  (most starts join nothing)
-
     address = urlsplit(target.leader_api_address)
     if address.scheme not in ("http", "https") or not address.hostname:
         raise ValueError(f"{target.leader_api_address!r} is not an address in the form https://host:port")

@@ -18,6 +18,7 @@ from conclave.core.state.view import StateView
 from conclave.core.tokens.store import imported_keys_until_ns
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
+lazy from conclave.engines.identity.oidc.records import Client
 
 EXPIRY_FIELD: Final = "old_batch_keys_expire_time"
 UNKNOWN: Final = "unknown"
@@ -65,7 +66,5 @@ def _ttls_seconds(view: StateView) -> Iterator[int]:
         elif mount.path == IDENTITY_PATH and not view.is_sealed:
             storage = view.mount_storage(mount.uuid)
             for name in storage.list("oidc/client/"):
-                from conclave.engines.identity.oidc.records import Client  # noqa: PLC0415  (on demand)
-
                 if client := storage.get(f"oidc/client/{name}", Client):
                     yield client.access_token_ttl_seconds

@@ -1,6 +1,6 @@
 """A secondary's local records: its half of the pairing, and its position in the archive."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct
 
@@ -8,9 +8,7 @@ from conclave.core.state.local_records import read_fixed, replication_key
 from conclave.core.state.role import read_role
 from conclave.core.state.view import StateView
 from conclave.storage.barrier.keyring import unwrap, wrap
-
-if TYPE_CHECKING:
-    from conclave.storage.archive.segment import Segment
+lazy from conclave.storage.archive.segment import Segment
 
 UPSTREAM_KEY: Final = replication_key("upstream")
 PROGRESS_KEY: Final = replication_key("progress")

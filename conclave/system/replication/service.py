@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from conclave.cluster.health import Check
 from conclave.core.local_node import Event
@@ -22,10 +22,9 @@ from conclave.system.backup.snapshots import Snapshots
 from conclave.system.replication.primary_time import early_expiry_seconds, expiry_warnings, pause_warnings
 from conclave.system.replication.records import Progress, idle_reason, read_progress, read_upstream
 from conclave.system.replication.settings import differences
-
-if TYPE_CHECKING:
-    from conclave.system.backup.archiving.status import Status
-    from conclave.system.replication.follower import Follower
+lazy from conclave.system.backup.archiving.status import Status
+lazy from conclave.system.replication.follower import Follower
+lazy from conclave.system.replication.promotion import promote
 
 NOT_A_SECONDARY: Final = "this cluster is not a DR secondary"
 END_UNKNOWN: Final = "the active node has not found the end of the archive yet"
@@ -72,8 +71,6 @@ class Replication:
             self._task = self._follower = None
 
     def _new_follower(self) -> Follower:
-        from conclave.system.replication.follower import Follower  # noqa: PLC0415  (on demand)
-
         return Follower(self.vault, self._scope, self.snapshots.spool_directory, self.archives.allowed_paths)
 
     @contextlib.asynccontextmanager
@@ -91,8 +88,6 @@ class Replication:
 
     async def promote(self, *, is_forced: bool, ignores_claim: bool) -> tuple[Progress, list[str]]:
         """Promote this cluster; return its last position, and warnings, which can be empty."""
-        from conclave.system.replication.promotion import promote  # noqa: PLC0415  (on demand)
-
         async with self.paused():
             if not self._scope.is_open:
                 raise self.vault.unavailable(NO_LEADER)

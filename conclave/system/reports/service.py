@@ -1,7 +1,6 @@
 """Starts and stops the background work of reports as the settings and the node's role change. By default there is none."""
 
 from collections import Counter
-from typing import TYPE_CHECKING
 
 from conclave.cluster.features import PROTOCOL
 from conclave.core.local_node import Event, LocalNode
@@ -11,9 +10,9 @@ from conclave.core.state.http_settings import HttpRules
 from conclave.core.state.view import AREA_SETTINGS, area_id
 from conclave.storage.errors import StorageError
 from conclave.system.reports.settings import ReportSettings, read_settings
-
-if TYPE_CHECKING:
-    from conclave.system.reports.recording import Recorder
+lazy from conclave.system.reports.counting import keep_counting
+lazy from conclave.system.reports.recording import Recorder, store
+lazy from conclave.system.reports.upgrades import keep_checking
 
 
 class Reporting:
@@ -46,8 +45,6 @@ class Reporting:
     def check_upgrade(self, scope: Scope) -> None:
         """Log the objects that this version would read differently, while older members remain."""
         if self._node.membership.cluster_version() < PROTOCOL:
-            from conclave.system.reports.upgrades import keep_checking  # noqa: PLC0415  (only during an upgrade)
-
             scope.spawn(keep_checking(self._node))
 
     async def flush(self) -> None:
@@ -60,8 +57,6 @@ class Reporting:
 
     async def store(self, notes: bytes) -> bool:
         """Store the notes of another node, on the leader; return False if they should be sent again."""
-        from conclave.system.reports.recording import store  # noqa: PLC0415  (only when it is turned on)
-
         return await store(self._node, notes)
 
     def _follow_settings(self) -> None:
@@ -86,8 +81,6 @@ class Reporting:
         elif self._recorder is not None:
             self._recorder.configure(self._settings)
         else:
-            from conclave.system.reports.recording import Recorder  # noqa: PLC0415  (as above)
-
             self._recorder = Recorder(self._node, self._forwarder, self._settings)
             self._recording = self._unsealed.child()
             self._recording.spawn(self._recorder.run())
@@ -96,8 +89,6 @@ class Reporting:
     def _restart_counting(self) -> None:
         self._counting.end()
         if self._settings.metrics_interval_seconds and self._active.is_open:
-            from conclave.system.reports.counting import keep_counting  # noqa: PLC0415  (as above)
-
             self._counting = self._active.child()
             self._counting.defer(lambda: self._node.pipeline.metrics.findings.follow(dict))
             self._counting.defer(self.overdue.clear)

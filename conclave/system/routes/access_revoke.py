@@ -11,6 +11,7 @@ from conclave.core.local_node import LocalNode
 from conclave.sdk.engine import Step, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.hints import hints
+lazy from conclave.system.access.leaving import revoke
 
 
 class RevokeAccess(Struct):
@@ -40,8 +41,6 @@ class AccessRevocationOperations:
     @hints(title="Revoke access", destroys="The person's logins are blocked, and their tokens and leases end.")
     async def revoke_access(self, ctx: RequestContext, body: RevokeAccess) -> Step:
         """Block a person, end their tokens, leases and requests for approval, and list credentials they may still have."""
-        from conclave.system.access.leaving import revoke  # noqa: PLC0415  (on demand)
-
         if unknown := sorted(ctx.request.parameters().keys() - set(body.__struct_fields__)):
             raise InvalidRequest(f"unknown field {unknown[0]!r}")  # A misspelt `dry_run` must not revoke.
         return await revoke(

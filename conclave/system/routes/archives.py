@@ -36,6 +36,11 @@ from conclave.system.backup.archive_settings import (
 )
 from conclave.system.backup.archiving.service import Archives
 from conclave.system.routes.primaries import revoke_all_but
+lazy from conclave.providers.aws.s3.settings import S3Settings
+lazy from conclave.system.backup.archiving.locations import checked, open_archive
+lazy from conclave.system.backup.archiving.ownership import revoked_pairings
+lazy from conclave.system.backup.archiving.status import Status
+lazy from conclave.system.backup.archiving.trial import Trial
 
 ARCHIVES_MAX: Final = 8
 SETTINGS_BYTES_MAX: Final = 16 << 10
@@ -189,10 +194,6 @@ class ArchiveOperations:
 
     async def prepare(self, ctx: RequestContext, name: str, body: ArchiveWrite) -> Callable[[RequestContext], Response]:
         """Check a change, and return the step that stores it."""
-        from conclave.system.backup.archiving.locations import checked, open_archive  # noqa: PLC0415  (on demand)
-        from conclave.system.backup.archiving.ownership import revoked_pairings  # noqa: PLC0415  (on demand)
-        from conclave.system.backup.archiving.trial import Trial  # noqa: PLC0415  (on demand)
-
         if not NAME.fullmatch(name):
             raise InvalidRequest(f"an archive's name {NAME_RULE}")
         vault, before = self.vault, read_archives(ctx.view).get(name)
@@ -272,8 +273,6 @@ class ArchiveOperations:
     )
     async def read_archive_status(self, ctx: RequestContext, name: str) -> Response:
         """Show whether an archive is `running`, `paused` or `failing`, and which times it can restore."""
-        from conclave.system.backup.archiving.status import Status  # noqa: PLC0415  (on demand)
-
         settings, role = _existing(ctx, name), read_role(ctx.view)
         if name == role.archive and role.is_secondary and not role.is_demoting:
             return Response(Status(settings, pause=FOLLOWED).document(self.vault.store.monotonic_seconds()))
@@ -347,8 +346,6 @@ def _sync_seconds(text: str) -> float:
 
 
 def _changed_aws(before: ArchiveSettings, body: ArchiveWrite) -> dict[str, str | bool]:
-    from conclave.providers.aws.s3.settings import S3Settings  # noqa: PLC0415  (on demand)
-
     empty = structs.asdict(S3Settings(aws_s3_bucket=""))
     sent = {name: value for name in empty if (value := getattr(body, name)) is not None}
     sent = {name: clean_value(value) if isinstance(value, str) else value for name, value in sent.items()}

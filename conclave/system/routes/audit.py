@@ -6,7 +6,7 @@ Source: Vault's API page "/sys/audit"; JSON recorded from a real server.
 import asyncio
 import base64
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
@@ -24,9 +24,8 @@ from conclave.sdk.fields.marks import common, one_of
 from conclave.sdk.hints import hints
 from conclave.storage.barrier.derived_keys import NO_EPOCH, chain_keys, epoch_ends_ns
 from conclave.system.lifecycle import Lifecycle
-
-if TYPE_CHECKING:
-    from conclave.core.audit.chain.table import CheckpointTable
+lazy from conclave.core.audit.chain.links import CLAIM_BYTES, CLAIMS_MAX, valid_claims
+lazy from conclave.core.audit.chain.table import CheckpointTable
 
 CREATION_REJECTED: Final = (
     "cannot enable audit device via API; use declarative, config-based audit device management instead "
@@ -166,8 +165,6 @@ class AuditOperations:
     @hints(title="Compare keyed hashes of audit records", belongs_to="")
     def verify_claims(self, ctx: RequestContext, body: VerifyClaims) -> Later:
         """Check audit records for `conclave audit verify`. `invalid` lists the failing records' positions, from 0."""
-        from conclave.core.audit.chain.links import CLAIM_BYTES, CLAIMS_MAX  # noqa: PLC0415  (on demand)
-
         if len(body.claims) * 3 > CLAIMS_MAX * CLAIM_BYTES * 4:
             raise InvalidRequest(f"there can be at most {CLAIMS_MAX} claims in a request")
         try:
@@ -180,8 +177,6 @@ class AuditOperations:
 
 
 async def _compare(claims: bytes, keys: dict[str, bytes]) -> Response:
-    from conclave.core.audit.chain.links import CLAIM_BYTES, valid_claims  # noqa: PLC0415  (as below)
-
     invalid = set(range(len(claims) // CLAIM_BYTES))
     epochs: dict[str, list[int]] = {}
     for epoch, key in reversed(keys.items()):
@@ -196,8 +191,6 @@ async def _compare(claims: bytes, keys: dict[str, bytes]) -> Response:
 
 
 def _checkpoints(ctx: RequestContext) -> CheckpointTable:
-    from conclave.core.audit.chain.table import CheckpointTable  # noqa: PLC0415  (only chained devices need it)
-
     return CheckpointTable(ctx.view)
 
 

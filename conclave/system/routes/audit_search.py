@@ -11,6 +11,7 @@ from conclave.core.local_node import LocalNode
 from conclave.sdk.engine import Later, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.hints import hints
+lazy from conclave.system.access.past_requests import past_requests
 
 
 class AuditSearch(Struct):
@@ -45,8 +46,6 @@ class AuditSearchOperations:
     @hints(title="Search the audit log")
     def search_audit(self, ctx: RequestContext, body: AuditSearch) -> Later:
         """Search the audit log files of every member. `checked` says what was searched, and `incomplete` what was not."""
-        from conclave.system.access.past_requests import past_requests  # noqa: PLC0415  (on demand)
-
         try:
             query = query_of(
                 path=body.path,

@@ -20,6 +20,8 @@ from conclave.sdk.errors import InvalidRequest, permission_denied
 from conclave.sdk.names import GRANT_POLICIES
 from conclave.sdk.registry import load_modules
 from conclave.system.access.reader import Reader
+lazy from conclave.system.access.grants import granting, members, writes
+lazy from conclave.system.access.grants.listing import listed
 
 
 class GrantsAt(Struct):
@@ -109,7 +111,6 @@ class GrantOperations:
         if isinstance(body, RemoveMember):
             _require(ctx, f"identity/group/name/{body.group.strip()}", Operation.UPDATE)
         await load_modules("conclave.system.access.grants.granting", "conclave.system.access.grants.members")
-        from conclave.system.access.grants import granting, members, writes  # noqa: PLC0415  (as above)
 
         async with self._locks.setdefault(ctx.view.namespace.id, asyncio.Lock()):
             reader = await (await Reader.open(ctx)).at(self.node.reading().above(ctx.view.namespace.id))
@@ -136,7 +137,6 @@ class GrantOperations:
 
 async def _list(ctx: RequestContext, path: str) -> Response:
     await load_modules("conclave.system.access.grants.listing")
-    from conclave.system.access.grants.listing import listed  # noqa: PLC0415  (imported in a thread before)
 
     return Response(await listed(await Reader.open(ctx), path))
 

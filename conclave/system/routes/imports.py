@@ -7,7 +7,7 @@ import asyncio
 import importlib
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from conclave.core.context.request_context import core_context
 from conclave.sdk.engine import Context, Response, Works, operation
@@ -16,9 +16,7 @@ from conclave.system.backup.snapshots import Snapshots
 from conclave.system.importing.marker import read_marker
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes.snapshots import upload_to_leader
-
-if TYPE_CHECKING:
-    from conclave.system.importing.imports import ImportJob
+lazy from conclave.system.importing.imports import ImportJob
 
 IN_PROGRESS: Final = "another import is in progress"
 NOT_WRAPPED: Final = "the report of an import cannot be wrapped; it contains no secrets"
@@ -30,7 +28,7 @@ class ImportOperations:
 
     lifecycle: Lifecycle
     snapshots: Snapshots
-    _import_job: ImportJob | None = None
+    _import_job: "ImportJob | None" = None  # noqa: UP037  (without quotes, the dataclass would import it)
     unlisted = ("import",)
 
     @operation("import", read=True, writes=True, sudo=True)  # only the leader knows the progress

@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import aclosing, contextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import IO, TYPE_CHECKING, Annotated
+from typing import IO, Annotated
 
 from msgspec import Meta, Struct
 
@@ -25,9 +25,8 @@ from conclave.system.backup.recovery.loaded import NOT_LOADED
 from conclave.system.backup.recovery.service import Recovery
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.routes.snapshots import upload_to_leader
-
-if TYPE_CHECKING:
-    from conclave.storage.archive.catalog import Archive
+lazy from conclave.storage.archive.bundle import fetch_or_advise
+lazy from conclave.storage.archive.catalog import Archive
 
 type _Download = Callable[[], AsyncGenerator[bytes]]
 
@@ -108,8 +107,6 @@ class LoadedSnapshotOperations:
         return Response()
 
     async def _find(self, archive: Archive, wanted: ArchivedState) -> _Download:
-        from conclave.storage.archive.bundle import fetch_or_advise  # noqa: PLC0415  (many nodes have no archive)
-
         if wanted.url is not None and wanted.time is not None:
             raise InvalidRequest("give either url or time")
         if wanted.url is not None:  # It is only compared, so it cannot lead anywhere else.

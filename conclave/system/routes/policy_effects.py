@@ -20,6 +20,7 @@ from conclave.sdk.fields.marks import MULTILINE, normalized
 from conclave.system.access.policy_holders import usage
 from conclave.system.access.reader import Reader
 from conclave.system.routes.policy_checks import PolicyCheck, PolicyCheckOperations
+lazy from conclave.system.access.dry_run import dry_run
 
 
 class PolicyName(Struct):
@@ -69,7 +70,6 @@ class PolicyEffectOperations:
 
     async def _try(self, ctx: RequestContext, name: str, body: DryRun) -> Response:
         await ctx.in_thread(lambda: import_module("conclave.system.access.dry_run"))
-        from conclave.system.access.dry_run import dry_run  # noqa: PLC0415  (imported in a thread before)
 
         try:
             async with asyncio.timeout(ctx.request.seconds_max):

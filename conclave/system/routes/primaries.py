@@ -5,7 +5,7 @@ Source: Vault's API page "/sys/replication/dr". `archive` and the response's `to
 
 import asyncio
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct, structs
 
@@ -38,9 +38,8 @@ from conclave.system.backup.archive_settings import (
 from conclave.system.backup.archiving.service import UNKNOWN_NAME, Archives
 from conclave.system.keys.batch import UNKNOWN, old_keys_expiry
 from conclave.system.unseal.root_key_rotation import retire_earlier_root_keys
-
-if TYPE_CHECKING:
-    from conclave.system.backup.archiving.writer import Writer
+lazy from conclave.system.backup.archiving.writer import Writer
+lazy from conclave.system.replication.pairing import PairingToken, parse_public_key
 
 SECONDARIES_MAX: Final = 16
 """Each adds a copy of the keyring to some segments."""
@@ -138,8 +137,6 @@ class PrimaryOperations:
     )
     async def create_secondary_token(self, ctx: RequestContext, body: SecondaryToken) -> Response:
         """Pair with a secondary, and return the keyring and the archive's settings, encrypted for its public key."""
-        from conclave.system.replication.pairing import PairingToken, parse_public_key  # noqa: PLC0415  (on demand)
-
         vault, role, public_key = self.vault, _primary_role(ctx), parse_public_key(body.secondary_public_key)
         if not NAME.fullmatch(body.id):
             raise InvalidRequest(f"id is required, and {NAME_RULE}")

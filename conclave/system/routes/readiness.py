@@ -35,6 +35,11 @@ from conclave.system.backup.archive_settings import ArchiveSettings, read_archiv
 from conclave.system.backup.archiving.service import Archives
 from conclave.system.routes.plugins import AT_ONCE, KINDS
 from conclave.system.routes.provided import Provided
+lazy from conclave.engines.database.plugins import check_driver, plugins_in
+lazy from conclave.storage.archive.probe import probed
+lazy from conclave.system.backup.archiving.locations import open_archive
+lazy from conclave.system.backup.setbacks.report import Kind
+lazy from conclave.system.backup.setbacks.risks import find_risks
 
 PLUGINS_MAX: Final = 1024
 POLL_SECONDS: Final = 0.05
@@ -98,9 +103,6 @@ class ReadinessOperations:
         return Response(await self._readiness(ctx.view, body))
 
     async def _readiness(self, view: StateView, needed: Requirements) -> dict[str, Any]:
-        from conclave.system.backup.setbacks.report import Kind  # noqa: PLC0415  (on demand)
-        from conclave.system.backup.setbacks.risks import find_risks  # noqa: PLC0415
-
         membership = self.node.membership
         problems = list(self._node_problems(needed))
         problems += [problem for plugin in needed.plugins if (problem := await _plugin_problem(view, plugin))]
@@ -122,9 +124,6 @@ class ReadinessOperations:
 
     async def _archive_problems(self, settings: ArchiveSettings) -> list[str]:
         """A secondary only reads, so a read-only role or mount would first show at its claim."""
-        from conclave.storage.archive.probe import probed  # noqa: PLC0415  (on demand)
-        from conclave.system.backup.archiving.locations import open_archive  # noqa: PLC0415  (on demand)
-
         try:
             archive = await open_archive(settings, self.archives.allowed_paths)
             async with probed(archive, is_append_only=settings.is_append_only):
@@ -177,8 +176,6 @@ async def _plugins_in_use(root: StateView) -> list[str]:
         if mount.engine_key not in BUILT_IN_TYPES:
             found.add(f"{'auth' if mount.is_auth else 'secret'}/{mount.engine_key}")
         if mount.type == "database":
-            from conclave.engines.database.plugins import plugins_in  # noqa: PLC0415  (on demand)
-
             names = cooperatively(plugins_in(view.mount_storage(mount.uuid)), AT_ONCE)
             found |= {f"database/{name}" async for name in names}
     return sorted(found)
@@ -189,8 +186,6 @@ async def _plugin_problem(view: StateView, plugin: str) -> str:
     kind, _, name = plugin.partition("/")
     try:
         if kind == "database":
-            from conclave.engines.database.plugins import check_driver  # noqa: PLC0415  (on demand)
-
             await asyncio.to_thread(check_driver, name)
         else:
             engines = view.methods if kind == "auth" else view.engines

@@ -14,6 +14,7 @@ from conclave.core.request.authorization import NeedsLeader
 from conclave.core.state.role import Mode
 from conclave.sdk.engine import Later, Response, Works, operation
 from conclave.system.replication.service import Replication, position_of
+lazy from conclave.system.backup.setbacks.risks import find_risks
 
 MAYBE_LOST: Final = (
     "Writes after {time} may be lost. Tokens, certificates, passwords and one-time credentials that "
@@ -69,8 +70,6 @@ class ReplicationOperations:
     @operation("replication/dr/secondary/promote", update=Promotion, calls_outside=True, works=Works.ON_SECONDARY)
     async def promote_secondary(self, ctx: RequestContext, body: Promotion) -> Response:
         """Replay the archive to its end, become its only writer, and start to serve as the primary."""
-        from conclave.system.backup.setbacks.risks import find_risks  # noqa: PLC0415  (on demand)
-
         progress, warnings = await self.replication.promote(is_forced=body.force, ignores_claim=body.ignore_claim)
         assert ctx.attempt is not None, "the leader executes writes"
         ctx.attempt.is_concluded = True  # A further step would need the token, which can end with the promotion.

@@ -2,7 +2,6 @@
 
 Source: Vault's API page "/sys/replication/dr". The report of discarded writes is an addition.
 """
-# ruff: noqa: PLC0415  (most clusters never replicate)
 
 import asyncio
 import logging
@@ -20,6 +19,9 @@ from conclave.sdk.fields.marks import confidential
 from conclave.storage.errors import ObjectStoreError, StorageError
 from conclave.system.backup.archive_settings import read_archives
 from conclave.system.replication.service import Replication
+lazy from conclave.system.backup.archiving.locations import NOT_ALLOWED
+lazy from conclave.system.replication.activation import activate, generate_key
+lazy from conclave.system.replication.failback import Discarded, last_discarded
 
 log = logging.getLogger(__name__)
 
@@ -54,8 +56,6 @@ class SecondaryOperations:
     @operation("replication/dr/secondary/generate-public-key", update=KeyRequest, sudo=True, works=Works.ON_SECONDARY)
     def generate_secondary_key(self, ctx: RequestContext, body: KeyRequest) -> Response:
         """Create the public key for `primary/secondary-token`, which encrypts this cluster's activation token with it."""
-        from conclave.system.replication.activation import generate_key
-
         if self.replication.is_changing:  # A token for a new key would revoke the pairing that is being loaded.
             raise Unavailable("an earlier pairing or promotion of this cluster is still in progress")
         return Response({"secondary_public_key": generate_key(self.replication.vault, ctx.view, may_reuse=body.reuse)})
@@ -84,15 +84,9 @@ class SecondaryOperations:
     @operation("replication/dr/secondary/discarded", read=True, sudo=True, works=Works.ON_SECONDARY)
     def read_discarded(self, ctx: RequestContext) -> Response:
         """Repeat the last response of `update-primary` that reported discarded writes."""
-        from conclave.system.replication.failback import last_discarded
-
         return last_discarded(ctx.view).response()
 
     async def _activate(self, ctx: RequestContext, token: str, mode: Mode) -> Response:
-        from conclave.system.backup.archiving.locations import NOT_ALLOWED
-        from conclave.system.replication.activation import activate
-        from conclave.system.replication.failback import Discarded
-
         if ctx.request.wrap_ttl_seconds:
             raise InvalidRequest(NOT_WRAPPED)
         work: asyncio.Task[Discarded] = self.replication.vault.spawn(activate(self.replication, token, mode))

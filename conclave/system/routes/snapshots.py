@@ -34,6 +34,7 @@ from conclave.sdk.fields.bodies import convert_fields
 from conclave.system.backup.archiving.service import Archives
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.lifecycle import Lifecycle
+lazy from conclave.storage.archive.origin import origin_of
 
 NO_UPLOAD: Final = "the request's body must be a snapshot"
 LOST_SINCE: Final = (
@@ -124,8 +125,6 @@ class SnapshotOperations:
 
     async def initialize_from_snapshot(self, ctx: Context) -> Response:
         """Found a cluster with the state of a file."""
-        from conclave.storage.archive.origin import origin_of  # noqa: PLC0415  (on demand)
-
         if ctx.request.upload is None:
             raise InvalidRequest(NO_UPLOAD)
         is_reported = _query(ctx).report

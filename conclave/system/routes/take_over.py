@@ -19,6 +19,7 @@ from conclave.system.backup.archive_settings import read_archives, read_pairings
 from conclave.system.backup.archiving.service import Archives
 from conclave.system.routes.archives import ArchiveOperations, ArchiveWrite
 from conclave.system.routes.primaries import revoke_all_but
+lazy from conclave.system.backup.archiving.evidence import newest_header
 
 READ_SECONDS_MAX: Final = 10.0
 CHANGED: Final = (
@@ -132,8 +133,6 @@ class TakeOverOperations:
         return decision
 
     async def _add_archive(self, decision: Decision, name: str, url: str, lack: Lack | None) -> None:
-        from conclave.system.backup.archiving.evidence import newest_header  # noqa: PLC0415  (on demand)
-
         place, date_ns = f'the archive "{name}" ({url})', lack.date_ns if lack else 0
         try:
             async with asyncio.timeout(READ_SECONDS_MAX):

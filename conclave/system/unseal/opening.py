@@ -22,6 +22,7 @@ from conclave.storage.barrier.keyring import unwrap_keyring
 from conclave.storage.barrier.seal import KEYRING_KEY, ROOT_KEY_KEY, SEAL_CONFIG_KEY, SealConfig, unwrap_root_key
 from conclave.storage.errors import Corrupt, SnapshotMismatch, WrongKey
 from conclave.system.join.joiner import WRONG_KEY
+lazy from conclave.storage.archive.epochs import check_restored_tag
 
 log = logging.getLogger(__name__)
 
@@ -149,8 +150,6 @@ class Opening:
             raise InvalidRequest(WRONG_KEY) from error
         config = overlay.get(SEAL_CONFIG_KEY, uncommitted=False)
         if config and (tag := SealConfig.decode(config).restored_tag):
-            from conclave.storage.archive.epochs import check_restored_tag  # noqa: PLC0415  (on demand)
-
             try:
                 check_restored_tag(tag, wrapped_keyring, keyring)
             except SnapshotMismatch as error:

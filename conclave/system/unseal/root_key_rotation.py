@@ -29,7 +29,7 @@ import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from enum import IntEnum
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -50,9 +50,7 @@ from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import KEY_BYTES, unwrap, wrap
 from conclave.storage.barrier.seal import KEYRING_KEY, SEAL_CONFIG_KEY, SealConfig
 from conclave.storage.errors import StorageError, WrongKey
-
-if TYPE_CHECKING:
-    from conclave.core.node.vault import Vault
+lazy from conclave.core.node.vault import Vault
 
 log = logging.getLogger(__name__)
 

@@ -30,6 +30,9 @@ from conclave.system.webhooks.permissions import acls_of, may_see_nothing, with_
 from conclave.system.webhooks.records import DIRECTORY, TIMEOUT_SECONDS, Gap, Secret, Webhook, WebhookStore, progress_of
 from conclave.system.webhooks.service import Webhooks
 from conclave.system.webhooks.urls import Url
+lazy from conclave.system.events.selection import Selection
+lazy from conclave.system.webhooks.messages import trial_message
+lazy from conclave.system.webhooks.receiver import Receiver, check_authorities
 
 NAME_CHARACTERS_MAX: Final = 128
 CA_CHARACTERS_MAX: Final = 64 * 1024
@@ -131,8 +134,6 @@ class WebhookOperations:
     @operation("events/webhooks/{name}", update=WebhookWrite, sudo=True, works=Works.IN_NAMESPACES)
     async def write_webhook(self, ctx: RequestContext, name: str, body: WebhookWrite) -> Step:
         """Create or change a webhook. Only the response to its creation has its secret."""
-        from conclave.system.webhooks.receiver import check_authorities  # noqa: PLC0415
-
         if not _NAME.fullmatch(name):
             raise InvalidRequest(
                 f"a webhook's name has at most {NAME_CHARACTERS_MAX} letters, digits, `_`, `-` and `.`"
@@ -169,8 +170,6 @@ class WebhookOperations:
 
     def _changed(self, ctx: RequestContext, before: Webhook | None, body: WebhookWrite) -> Webhook:
         """Return a webhook with the fields of a request, or raise `InvalidRequest`."""
-        from conclave.system.events.selection import Selection  # noqa: PLC0415
-
         assert ctx.token_record is not None, "the operation needs a token"
         before = before or Webhook(ctx.random(16).hex(), [Secret(ctx.random(KEY_BYTES))], [])
         url = before.url if body.url is None else clean_value(body.url)
@@ -239,9 +238,6 @@ class WebhookOperations:
     @hints(title="Send a test")
     async def test_webhook(self, ctx: RequestContext, name: str) -> Response:
         """Send one event of the type `webhook/test` now, and show the result. It is not repeated."""
-        from conclave.system.webhooks.messages import trial_message  # noqa: PLC0415
-        from conclave.system.webhooks.receiver import Receiver  # noqa: PLC0415
-
         webhook = _existing(ctx, name)
         ctx.runtime.leader_services.require_unpaused()
         if webhook.id in self.webhooks.tested:

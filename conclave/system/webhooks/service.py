@@ -1,7 +1,5 @@
 """The webhooks of one node. Deliveries are imported and run only while it runs jobs, is not paused, and a webhook exists."""
 
-from typing import TYPE_CHECKING
-
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.local_node import LocalNode
 from conclave.core.node.role_gate import RoleGate
@@ -9,9 +7,7 @@ from conclave.core.scope import Scope
 from conclave.core.state.view import area_id
 from conclave.formats.network.address_rules import AddressRules
 from conclave.system.webhooks.records import AREA_REGISTRATIONS
-
-if TYPE_CHECKING:
-    from conclave.system.webhooks.deliveries import Deliveries
+lazy from conclave.system.webhooks.deliveries import Deliveries
 
 
 class Webhooks:
@@ -44,8 +40,6 @@ class Webhooks:
             self._stop_deliveries()
             return
         if self._deliveries is None:
-            from conclave.system.webhooks.deliveries import Deliveries  # noqa: PLC0415
-
             self._deliveries = Deliveries(self._node, scope.child(), lambda: self.rules)
         self._deliveries.registrations_changed()
 

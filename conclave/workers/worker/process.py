@@ -38,6 +38,7 @@ from conclave.workers.worker.local_state import LocalState
 from conclave.workers.worker.mirror import Mirror
 from conclave.workers.worker.runtime import WorkerRuntime
 from conclave.workers.worker.serving import Serving, WorkerSystem
+lazy from conclave.core.node.tracing import Tracing
 
 log = logging.getLogger(__name__)
 
@@ -135,7 +136,6 @@ class Worker:
     def _start_traces(self) -> Callable[[], Awaitable[None]] | None:
         if self._traces is None:
             return None
-        from conclave.core.node.tracing import Tracing  # noqa: PLC0415  (it needs an extra)
 
         try:
             tracing = self._local.pipeline.observer = Tracing(*self._traces)

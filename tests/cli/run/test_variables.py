@@ -4,7 +4,7 @@ from conclave.cli.run.platforms import native
 from conclave.cli.run.variables import VARIABLE_BYTES_MAX, Variable, check, inherited, merged, warnings_about
 from conclave.client.errors import CommandError
 from conclave.client.settings import Settings
-from conclave.formats.documents import parse_json
+from conclave.formats.documents.json_text import parse_json
 
 TOKEN = "hvs.0123456789abcdefghij"
 DANGEROUS = """PATH LD_PRELOAD LD_AUDIT DYLD_INSERT_LIBRARIES BASH_ENV BASH_FUNC_ls%% IFS PYTHONPATH NODE_OPTIONS PERL5OPT

@@ -21,6 +21,7 @@ from conclave.sdk.databases import Plugin
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.fields.descriptions import Field
 from conclave.sdk.registry import NotLoaded
+lazy from conclave.engines.database.fields import OWN_FIELDS
 
 CERTIFICATE_SECONDS: Final = (30 * 86_400, 7 * 86_400, 86_400, 3600, 60)
 """A pki role gets the first of these lifetimes that fits twice into the rest of its issuer's."""
@@ -147,8 +148,6 @@ async def _plugin(name: str) -> type[Plugin]:
 
 def _fields_for(plugin: type[Plugin], declared: Iterable[Field], saved: Mapping[str, Any]) -> list[Field]:
     """Return the fields of a connection that its plugin reads, or that have a value."""
-    from conclave.engines.database.fields import OWN_FIELDS  # noqa: PLC0415  (only with such a mount)
-
     used = {*OWN_FIELDS, "username", *plugin.tls_fields, *(plugin.connection_fields or ()), *saved}
     return [
         structs.replace(field, choices=tuple(DATABASES), is_required=True) if field.name == "plugin_name" else field

@@ -31,6 +31,7 @@ from conclave.migration.kv.reading import read_state
 from conclave.migration.outcome import Outcome, Report
 from conclave.migration.remote import Refused, Remote, concurrently
 from conclave.sdk.errors import InvalidRequest
+lazy from conclave.migration.kv.copying import Transfer
 
 BATCH_SECRETS: Final = 100
 LISTED_MAX: Final = 100
@@ -206,8 +207,6 @@ def _undelete(job: Job, source: Place, remote: Remote, paths: list[str], report:
 
 
 def _transfer(job: Job, source: Place, target: Place, remote: Remote, paths: list[str]) -> list[Outcome]:
-    from conclave.migration.kv.copying import Transfer  # noqa: PLC0415  (it loads the kv engine)
-
     transfer = partial(
         Transfer,
         remote,

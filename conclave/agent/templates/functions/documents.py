@@ -8,8 +8,9 @@ from decimal import Decimal
 from typing import Any, Final
 
 from conclave.agent.templates.functions.tables import Function, Table
-from conclave.formats.documents import Fields, Literal, compact_json, pretty_json
+from conclave.formats.documents.json_text import Fields, Literal, compact_json, pretty_json
 from conclave.formats.gotemplate.values import Number, Receiver, Record, printed
+lazy from conclave.agent.templates.functions.yaml_text import parsed, written
 
 _HTML_ESCAPES: Final = {r"\u003c": "<", r"\u003e": ">", r"\u0026": "&"}
 
@@ -48,14 +49,10 @@ def _json_or_nothing(text: str) -> Any:
 
 
 def _to_yaml(value: Any) -> str:
-    from conclave.agent.templates.functions.yaml_text import written  # noqa: PLC0415  (memory)
-
     return written(value)
 
 
 def _parse_yaml(text: str) -> Any:
-    from conclave.agent.templates.functions.yaml_text import parsed  # noqa: PLC0415  (memory)
-
     return parsed(text or "{}")
 
 

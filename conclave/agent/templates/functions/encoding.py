@@ -6,6 +6,8 @@ import hmac
 from collections.abc import Callable
 from typing import Final
 
+lazy import bcrypt
+
 from conclave.agent.templates.functions.tables import Function, Table, of_text, of_two_strings
 from conclave.formats.gotemplate.values import bytes_of, text_of
 
@@ -25,8 +27,6 @@ def _hash(name: str) -> Function:
 
 
 def _bcrypt(password: str) -> str:
-    import bcrypt  # noqa: PLC0415  (memory)
-
     return bcrypt.hashpw(bytes_of(password), bcrypt.gensalt(10, b"2a")).decode()
 
 

@@ -9,6 +9,8 @@ from contextlib import suppress
 from itertools import islice
 from typing import Any, Final
 
+lazy import re2
+
 from conclave.agent.templates.functions.tables import Table, of_text, of_two_strings
 from conclave.formats.gotemplate.budget import reserve, spend
 
@@ -23,8 +25,6 @@ _NOT_UNICODE: Final = re.compile("[\ud800-\udfff]")
 
 
 def _compiled(pattern: str) -> Any:
-    import re2  # noqa: PLC0415  (memory)
-
     options = re2.Options()
     options.log_errors = False  # it would write the pattern, which may be a secret
     try:

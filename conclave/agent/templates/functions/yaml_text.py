@@ -6,8 +6,8 @@ from typing import Any
 
 import yaml
 
+from conclave.formats.documents.yaml_text import yaml_document
 from conclave.formats.gotemplate.values import Number, Record, printed
-from conclave.formats.yaml_text import yaml_document
 
 
 def parsed(text: str) -> Any:

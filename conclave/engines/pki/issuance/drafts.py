@@ -30,6 +30,7 @@ from conclave.engines.pki.store.inventory import CERTIFICATES, StoredCertificate
 from conclave.sdk import Context, InvalidRequest, MountContext
 from conclave.sdk.formats import NANOSECONDS, base64_text, pem
 from conclave.sdk.x509 import with_fields, with_members
+lazy from conclave.engines.pki.encoding import keystores
 
 _ALGORITHM_FIELD: Final = 2
 ISSUER_FIELD: Final = 3
@@ -175,7 +176,6 @@ def add_keystore(ctx: Context, data: dict[str, Any], fields: CertificateFields) 
     """For the format of a key store, replace the response's `certificate` by a file that also has its chain and its key."""
     if fields.format not in KEYSTORE_FORMATS:
         return
-    from conclave.engines.pki.encoding import keystores  # noqa: PLC0415  # few nodes ever need its library
 
     certificates, key = [pem.der_of(each) for each in (data["certificate"], *data.get("ca_chain", ()))], b""
     if "private_key" in data:

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import structs
 
@@ -24,10 +24,10 @@ from conclave.storage.errors import ObjectStoreError, StorageError
 from conclave.storage.state.overlay import PREFIX_BYTES
 from conclave.system.backup.archive_settings import PAIRINGS_KEY, read_archives
 from conclave.system.backup.snapshots import Snapshots
-
-if TYPE_CHECKING:
-    from conclave.storage.archive.catalog import Archive
-    from conclave.system.backup.archiving.archiver import Archiver
+lazy from conclave.storage.archive.catalog import Archive
+lazy from conclave.system.backup.archiving.archiver import Archiver
+lazy from conclave.system.backup.archiving.locations import open_archive
+lazy from conclave.system.backup.archiving.lost_rights import check_rights
 
 UNKNOWN_NAME: Final = "there is no snapshot-auto configuration with this name"
 TRIAL_PREFIX: Final = b"archive trial 1:"
@@ -75,8 +75,6 @@ class Archives:
             self._vault.failure(error)
             has_archives = False
         if has_archives and self.archiver is None:
-            from conclave.system.backup.archiving.archiver import Archiver  # noqa: PLC0415  (on demand)
-
             self.archiver = Archiver(self._vault, self._snapshots, self.allowed_paths)
         if self.archiver is not None:
             self.archiver.follow(has_archives=has_archives)
@@ -100,8 +98,6 @@ class Archives:
 
     async def open(self, view: StateView, name: str) -> Archive:
         """Return an archive for reading, or raise `InvalidRequest`."""
-        from conclave.system.backup.archiving.locations import open_archive  # noqa: PLC0415  (on demand)
-
         settings = read_archives(view).get(name)
         if settings is None:
             raise InvalidRequest(UNKNOWN_NAME)
@@ -112,8 +108,6 @@ class Archives:
 
     async def require_lasting_rights(self, ctx: RequestContext, name: str) -> None:
         """Reject a request that would end a stop, unless the writes that only this archive has would permit it, too."""
-        from conclave.system.backup.archiving.lost_rights import check_rights  # noqa: PLC0415  (on demand)
-
         vault, writer = self._vault, self.archiver.writers.get(name) if self.archiver else None
         if writer is None or writer.lack is None or ctx.token_record is OPERATION_TOKEN:
             return

@@ -8,7 +8,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from zlib import crc32
 
 from msgspec import Struct
@@ -18,9 +18,7 @@ from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.records import ORDERS, UNBOUND, Account, Order, Status
 from conclave.sdk import MountContext, Response, Step
 from conclave.sdk.formats import NANOSECONDS
-
-if TYPE_CHECKING:
-    from conclave.engines.pki.acme.challenges.probes import Prober
+lazy from conclave.engines.pki.acme.challenges.probes import Prober
 
 log = logging.getLogger(__name__)
 
@@ -112,8 +110,6 @@ async def run(ctx: MountContext, task: str) -> Step:
 
 
 def _prober(current: settings.Settings, call: _Call) -> Prober:
-    from conclave.engines.pki.acme.challenges.probes import Prober  # noqa: PLC0415  # its libraries take half a second to import
-
     return Prober(current, call)
 
 

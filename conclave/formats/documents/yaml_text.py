@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import yaml
 
-from conclave.formats.documents import scalar
+from conclave.formats.documents.json_text import scalar
 
 type Entries = Callable[[dict[Any, Any]], Iterable[tuple[Any, Any]]]
 type Leaf = Callable[[Any], str]

@@ -90,7 +90,7 @@ class State(Enum):
     LINGERING = "lingering"  # rejected: further input is dropped
 
 
-_IDLE, _RECEIVING, _RESPONDING, _STREAMING, _LINGERING = State  # Python 3.11 is slow to look up a member.
+_IDLE, _RECEIVING, _RESPONDING, _STREAMING, _LINGERING = State  # A global is faster to look up than a member.
 
 
 class _Selected(Struct, frozen=True):

@@ -16,6 +16,7 @@ import ssl
 from collections.abc import Callable
 from typing import Any, Final, cast
 
+from cryptography.hazmat.bindings.openssl.binding import Binding
 from OpenSSL import SSL, crypto
 
 from conclave.formats.client_tls import NO_LOGIN_PROTOCOL
@@ -39,7 +40,9 @@ class RequestingContext(ssl.SSLContext):
     _context: SSL.Context
     _is_wanted: Callable[[], bool]
 
-    def prepare(self, certificates: str, key: str, authorities: str, is_wanted: Callable[[], bool]) -> None:
+    def prepare(
+        self, certificates: str, key: str, authorities: str, groups: str, is_wanted: Callable[[], bool]
+    ) -> None:
         """Apply the current settings to future connections.
 
         Args:
@@ -47,6 +50,7 @@ class RequestingContext(ssl.SSLContext):
             key: its private key, as PEM.
             authorities: CAs that must have issued a client's certificate, as PEM. Without any, those of the system count if
                 a certificate is required; otherwise the handshake accepts every certificate.
+            groups: the allowed key exchanges, as for `set_groups`; empty for the default.
             is_wanted: tells whether the next connection must provide the client's certificates.
 
         Raises:
@@ -64,6 +68,8 @@ class RequestingContext(ssl.SSLContext):
         )
         try:
             context.set_cipher_list(":".join(cipher["name"] for cipher in self.get_ciphers()).encode())
+            if groups:
+                _set_groups(context, groups)
             with as_file(certificates) as chain_file, as_file(key) as key_file:
                 context.use_certificate_chain_file(chain_file)
                 context.use_privatekey_file(key_file)
@@ -78,6 +84,12 @@ class RequestingContext(ssl.SSLContext):
         if not self._is_wanted():
             return super().wrap_bio(incoming, outgoing, *more, **named)
         return cast("ssl.SSLObject", Session(SSL.Connection(self._context), incoming, outgoing))
+
+
+def _set_groups(context: Any, groups: str) -> None:
+    """Call OpenSSL itself, because pyOpenSSL can set only a single curve."""
+    if not Binding.lib.SSL_CTX_set1_curves_list(context._context, groups.encode()):  # noqa: SLF001
+        raise SSL.Error(f"unknown key exchange in {groups}")
 
 
 def _request_certificate(context: SSL.Context, authorities: str, *, is_required: bool) -> None:

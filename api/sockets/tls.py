@@ -42,6 +42,11 @@ _CIPHERS: Final = {
 }
 """OpenSSL's names for the cipher suites of TLS 1.2, by their names in Go and Vault."""
 _TLS13_CIPHERS: Final = frozenset({"TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"})
+_KEY_EXCHANGES: Final = {
+    **{f"CurveP{bits}": f"P-{bits}" for bits in (256, 384, 521)},
+    **{name: name for name in ("X25519", "X25519MLKEM768", "SecP256r1MLKEM768", "SecP384r1MLKEM1024", "MLKEM1024")},
+}
+"""OpenSSL's names for the groups of a key exchange, by their names in Go and OpenBao."""
 
 
 class TlsSettings(Struct, frozen=True):
@@ -56,6 +61,7 @@ class TlsSettings(Struct, frozen=True):
     max_version: str = "tls13"
     cipher_suites: tuple[str, ...] = ()
     prefer_server_cipher_suites: bool = False
+    key_exchange_preferences: tuple[str, ...] = ()
 
 
 class TlsFiles(Struct, frozen=True):
@@ -104,7 +110,7 @@ def new_context(
 
     requesting = RequestingContext(ssl.PROTOCOL_TLS_SERVER)
     _configure(requesting, settings, files)
-    requesting.prepare(files.certificates, files.key, files.client_authorities, wants_certificates)
+    requesting.prepare(files.certificates, files.key, files.client_authorities, _groups(settings), wants_certificates)
     return requesting
 
 
@@ -115,6 +121,11 @@ def _configure(context: ssl.SSLContext, settings: TlsSettings, files: TlsFiles) 
         context.options |= ssl.OP_CIPHER_SERVER_PREFERENCE
     if settings.cipher_suites:
         _choose_ciphers(context, settings.cipher_suites)
+    if groups := _groups(settings):
+        try:
+            context.set_groups(groups)
+        except ssl.SSLError as error:
+            raise ValueError(f"tls_key_exchange_preferences: {ssl.OPENSSL_VERSION} lacks one of them") from error
     _load_pair(context, settings, files)
     if settings.disable_client_certs or not (files.client_authorities or settings.require_and_verify_client_cert):
         return
@@ -136,6 +147,14 @@ def _choose_ciphers(context: ssl.SSLContext, names: Sequence[str]) -> None:
         context.set_ciphers(":".join(chosen))
     else:
         context.minimum_version = ssl.TLSVersion.TLSv1_3
+
+
+def _groups(settings: TlsSettings) -> str:
+    """Return the allowed key exchanges as OpenSSL's list; empty if OpenSSL chooses."""
+    names = dict.fromkeys(settings.key_exchange_preferences)
+    if unknown := [name for name in names if name not in _KEY_EXCHANGES]:
+        raise ValueError(f"tls_key_exchange_preferences: {unknown[0]!r} is none of {', '.join(_KEY_EXCHANGES)}")
+    return ":".join(_KEY_EXCHANGES[name] for name in names)
 
 
 def _load_pair(context: ssl.SSLContext, settings: TlsSettings, files: TlsFiles) -> None:

@@ -108,7 +108,7 @@ class Cookies:
             return ""
         nonce, plaintext = os.urandom(_NONCE_BYTES), msgspec.msgpack.encode((time.time() + seconds_max, record))
         data = nonce + AESGCM(keys.newest).encrypt(nonce, plaintext, name.encode())
-        text = base64.urlsafe_b64encode(data).rstrip(b"=").decode()
+        text = base64.urlsafe_b64encode(data, padded=False).decode()
         return f"{keys.epoch}.{text}" if keys.epoch else text
 
     def delete(self, name: str) -> None:

@@ -7,7 +7,6 @@ Nothing has a name outside these namespaces, and their processes exit with this 
 """
 
 import contextlib
-import ctypes
 import fcntl
 import os
 import shutil
@@ -23,7 +22,6 @@ from bench.harness.clusters import Host
 CLIENT_ADDRESS: Final = "10.0.0.254"
 _SUBNET: Final = "10.0.0.0/24"
 _RELAY: Final = (sys.executable, str(Path(__file__).with_name("relay.py")))
-_CLONE_NEWUSER, _CLONE_NEWNET = 0x1000_0000, 0x4000_0000  # <sched.h>
 _TUNSETIFF, _IFF_TUN, _IFF_NO_PI = 0x4004_54CA, 0x0001, 0x1000  # <linux/if_tun.h>
 _HOST_COMMANDS: Final = """\
 link set lo up
@@ -59,8 +57,7 @@ def isolate() -> None:
         raise NoNetwork(f"not on the PATH: {', '.join(missing)}; install iproute2 and util-linux")
     user, group = os.geteuid(), os.getegid()
     try:
-        if ctypes.CDLL(None, use_errno=True).unshare(_CLONE_NEWUSER | _CLONE_NEWNET if user else _CLONE_NEWNET):
-            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))  # noqa: TRY301  # as os.unshare of Python 3.12
+        os.unshare(os.CLONE_NEWUSER | os.CLONE_NEWNET if user else os.CLONE_NEWNET)
         if user:
             for name, text in (("setgroups", "deny"), ("uid_map", f"0 {user} 1"), ("gid_map", f"0 {group} 1")):
                 Path("/proc/self", name).write_text(text)

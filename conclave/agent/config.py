@@ -269,6 +269,7 @@ class Listener(Struct, frozen=True):
     tls_min_version: Literal["tls10", "tls11", "tls12", "tls13"] = "tls12"
     tls_max_version: Literal["tls12", "tls13"] = "tls13"
     tls_cipher_suites: tuple[str, ...] = ()
+    tls_key_exchange_preferences: tuple[str, ...] = ()
 
 
 class Telemetry(Struct, frozen=True):

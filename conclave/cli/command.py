@@ -111,9 +111,7 @@ def command(
     """Turn a function into a command; its docstring becomes the help."""
 
     def declare(function: Callable[[Call], int]) -> Command:
-        lines = (function.__doc__ or "").strip().split("\n")
-        indentation = "    " if sys.version_info < (3, 13) else ""  # later versions remove it when they compile
-        text = "\n".join(line.removeprefix(indentation) for line in lines)
+        text = (function.__doc__ or "").strip()
         return Command(
             usage,
             text,

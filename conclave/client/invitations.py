@@ -53,7 +53,7 @@ class Invitation(NamedTuple):
         """Read a pasted text, also with quotes, line breaks, or its address before it. Raises `CommandError`."""
         digits = re.sub(r"\x1b\[20[01]~|[^a-z0-9]", "", text.lower()).rpartition(_PREFIX)[2]
         try:
-            body = base64.b32decode(digits.upper() + "=" * (-len(digits) % 8))[_CHECKSUM_BYTES:]
+            body = base64.b32decode(digits, casefold=True, padded=False)[_CHECKSUM_BYTES:]
             if _word(body) != _PREFIX + digits:
                 raise CommandError(_DAMAGED)
             secret, pin, port = _HEAD.unpack_from(body)
@@ -72,4 +72,4 @@ def port_proof(secret: str, public_key_pem: str, port: int) -> bytes:
 
 def _word(body: bytes) -> str:
     checksum = hashlib.sha256(body).digest()[:_CHECKSUM_BYTES]
-    return _PREFIX + base64.b32encode(checksum + body).decode().rstrip("=").lower()
+    return _PREFIX + base64.b32encode(checksum + body, padded=False).decode().lower()

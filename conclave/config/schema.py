@@ -388,6 +388,13 @@ class Listener(AnyListener, frozen=True, kw_only=True):
     tls_prefer_server_cipher_suites: Annotated[
         bool, Meta(description="Choose by the server's order of cipher suites, not by the client's.")
     ] = False
+    tls_key_exchange_preferences: Annotated[
+        tuple[str, ...],
+        Meta(
+            description="The only key exchanges accepted: X25519, CurveP256, CurveP384 and CurveP521; with OpenSSL 3.5, "
+            "also X25519MLKEM768, SecP256r1MLKEM768, SecP384r1MLKEM1024 and MLKEM1024."
+        ),
+    ] = ()
     tls_client_ca_file: Annotated[
         str,
         Meta(

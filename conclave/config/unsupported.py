@@ -131,7 +131,6 @@ UNSUPPORTED: Final[Mapping[str, UnsupportedKey]] = {
     ),
     # listener
     "listener.max_request_json_*": UnsupportedKey("a request's JSON has fixed limits"),
-    "listener.tls_key_exchange_preferences": UnsupportedKey("the choice is OpenSSL's"),
     "listener.tls_acme_*": UnsupportedKey(_ACME, (*NOTHING, *NO)),
     "listener.x_forwarded_for_client_cert_*": UnsupportedKey(_CERT_METHOD, (*NOTHING, *NO)),
     "listener.profiling": UnsupportedKey("there is no sys/pprof"),

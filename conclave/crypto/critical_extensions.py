@@ -13,7 +13,7 @@ from typing import Any, Final
 from cryptography import x509
 from cryptography.x509.oid import ExtensionOID
 
-from conclave.formats.x509.reader import read_certificates
+from conclave.formats.x509.reader import Certificate
 
 _UNDERSTOOD: Final = frozenset(
     {
@@ -44,16 +44,16 @@ def tolerate(context: ssl.SSLContext, oids: Collection[str]) -> None:
     class Checked:
         def do_handshake(self: Any, *more: Any) -> None:
             super().do_handshake(*more)  # type: ignore[misc]  # a method of the other base class
-            _check(self._sslobj.get_verified_chain() or (), oids)  # It is public only from Python 3.13 on.
+            _check(self.get_verified_chain(), oids)
 
     context.sslobject_class = type("CheckedObject", (Checked, ssl.SSLObject), {})
     context.sslsocket_class = type("CheckedSocket", (Checked, ssl.SSLSocket), {})
     context.verify_flags |= _IGNORE_CRITICAL
 
 
-def _check(chain: Any, tolerated: Collection[str]) -> None:
+def _check(chain: list[bytes], tolerated: Collection[str]) -> None:
     try:
-        certificates = [read_certificates(each.public_bytes().encode(), "the server's chain")[0] for each in chain]
+        certificates = [Certificate(der) for der in chain]
         unknown = sorted({oid for each in certificates for oid in unknown_critical(each.extensions)} - set(tolerated))
     except ValueError:
         raise _untrusted("its extensions cannot be read") from None

@@ -16,7 +16,7 @@ READER_PAUSES_SECONDS: Final = (0.01, 0.05, 0.2, 0.5, 1.0) if sys.platform == "w
 
 
 def exists(path: Path) -> bool:
-    """Tell whether a path exists. From Python 3.14 on, `Path.exists` also returns False after an error of the disk."""
+    """Tell whether a path exists. `Path.exists` also returns False after an error of the disk."""
     try:
         path.stat()
     except FileNotFoundError, NotADirectoryError:

@@ -102,4 +102,4 @@ class AutomaticSeal(Seal):
 
 def _raw(wrapped_key: bytes) -> bytes:
     """Older versions store Azure's wrapped key in base64."""
-    return urlsafe_b64decode(wrapped_key + b"==") if _BASE64_URL.fullmatch(wrapped_key) else wrapped_key
+    return urlsafe_b64decode(wrapped_key) if _BASE64_URL.fullmatch(wrapped_key) else wrapped_key

@@ -26,7 +26,7 @@ takes up to 40 ms, during which all other requests wait."""
 DEPTH_MAX: Final = 128
 """Limit of nested lists and objects, because decoders are recursive; real bodies stay far below it."""
 FOREIGN_DEPTH_MAX: Final = 1000
-"""The same for JSON that is no request's body: about what Python 3.11 can decode. Vault's own limit is lower."""
+"""The same for JSON that is no request's body. Vault's own limit is lower."""
 DIGITS_MAX: Final = 3_000_000
 """Limit of digits outside strings, because the time to decode a number grows with the square of its length."""
 COUNTED_BYTES_MIN: Final = 64 * 1024
@@ -97,7 +97,7 @@ class ValueCount:
 def is_too_deep(text: bytes, depth_max: int = FOREIGN_DEPTH_MAX) -> bool:
     """Check JSON text that is no request's body.
 
-    From Python 3.14 on, decoders accept 20,000 levels and more. Even `str` of such a value can take a second.
+    Decoders accept 20,000 levels and more. Even `str` of such a value can take a second.
     """
     if not _may_be_too_deep(text, depth_max):
         return False

@@ -94,4 +94,4 @@ def public_key(jwk: Mapping[str, str]) -> PublicKey:
 
 def url_base64(content: bytes) -> str:
     """Return bytes in the Base64 form of tokens: safe for URLs, without padding."""
-    return base64.urlsafe_b64encode(content).rstrip(b"=").decode()
+    return base64.urlsafe_b64encode(content, padded=False).decode()

@@ -35,8 +35,7 @@ STORED_ALGORITHMS: Final = ("SHA1", "SHA256", "SHA512")
 
 def secret_of(text: str) -> bytes:
     """Return the secret in Base32 as Vault stores it, with or without padding; raises ValueError."""
-    bare = text.strip().rstrip("=").upper()
-    return base64.b32decode(bare + "=" * (-len(bare) % 8))
+    return base64.b32decode(text.strip().rstrip("=").upper(), padded=False)
 
 
 class CodeKey(Struct, frozen=True, array_like=True):
@@ -69,7 +68,7 @@ class CodeKey(Struct, frozen=True, array_like=True):
             "digits": self.digits,
             "issuer": issuer,
             "period": self.period_seconds,
-            "secret": base64.b32encode(self.secret).decode().rstrip("="),
+            "secret": base64.b32encode(self.secret, padded=False).decode(),
         }
         return (
             f"otpauth://totp/{quote(issuer, safe='@')}:{quote(account, safe='@')}?{urlencode(query, quote_via=quote)}"

@@ -79,6 +79,7 @@ def _tls(listener: Listener) -> TlsSettings:
         max_version=listener.tls_max_version,
         cipher_suites=listener.tls_cipher_suites,
         prefer_server_cipher_suites=listener.tls_prefer_server_cipher_suites,
+        key_exchange_preferences=listener.tls_key_exchange_preferences,
     )
 
 

@@ -80,8 +80,4 @@ def _awaited(coroutine: Any) -> Iterator[_Place]:
 
 
 def _place(code: CodeType, line: int) -> _Place:
-    return (
-        "/".join(PurePath(code.co_filename).parts[-2:]),
-        line,
-        code.co_qualname if sys.version_info >= (3, 11) else code.co_name,
-    )
+    return "/".join(PurePath(code.co_filename).parts[-2:]), line, code.co_qualname

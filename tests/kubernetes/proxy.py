@@ -15,7 +15,7 @@ def proxy(at: Address, choose: Callable[[], Address | None], tls: ssl.SSLContext
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError, asyncio.CancelledError), contextlib.ExitStack() as stack:
-            stack.callback(_abort, writer)
+            stack.callback(writer.transport.abort)
             if target := choose():
                 responses, requests = await asyncio.open_connection(*target)
                 stack.callback(requests.transport.abort)
@@ -32,11 +32,6 @@ def proxy(at: Address, choose: Callable[[], Address | None], tls: ssl.SSLContext
             loop.call_soon_threadsafe(loop.stop)
             thread.join()
             server.close()
-
-
-def _abort(writer: asyncio.StreamWriter) -> None:
-    with contextlib.suppress(AttributeError):  # Python 3.11 raises it for a TLS transport that was closed twice.
-        writer.transport.abort()
 
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -46,6 +46,7 @@ OTHER_VALUES: dict[str, Any] = {
     "socket_path": "/run/other.sock",
     "socket_user": "0",
     "tls_cipher_suites": ("TLS_RSA_WITH_AES_128_GCM_SHA256",),
+    "tls_key_exchange_preferences": ("X25519",),
     "tls_max_version": "tls12",
     "tls_min_version": "tls13",
     "x_forwarded_for_authorized_addrs": ("10.0.0.0/8",),

@@ -5,6 +5,7 @@ These routes search all entities, tokens or logs. So a page calls one only when 
 
 import asyncio
 from collections.abc import Container, Mapping, Sequence
+from itertools import batched
 from typing import Any, Final, NamedTuple
 
 from starlette.responses import Response
@@ -88,8 +89,8 @@ async def csv_file(answer: Answer, name: str) -> tuple[str, str]:
         raise InvalidRequest(answer.error or "there is no such list to download")
     columns = sorted(rows[0], key=lambda each: each not in _FIRST_COLUMNS) if rows else []
     pieces = [csv_lines([columns])]
-    for start in range(0, len(rows), ROWS_MAX):
-        pieces.append(csv_lines([_cell(row.get(each)) for each in columns] for row in rows[start : start + ROWS_MAX]))
+    for some in batched(rows, ROWS_MAX, strict=False):
+        pieces.append(csv_lines([_cell(row.get(each)) for each in columns] for row in some))
         await asyncio.sleep(0)  # Other requests run between the pieces.
     filename = f"incomplete-{name}.csv" if answer.gaps else f"{name}.csv"
     return filename, "".join(pieces)

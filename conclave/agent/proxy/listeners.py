@@ -71,7 +71,6 @@ class Listener:
         given = self._settings
         if given.tls_disable or not given.tls_cert_file:
             return
-
         settings = TlsSettings(
             cert_file=given.tls_cert_file,
             key_file=given.tls_key_file,
@@ -81,6 +80,7 @@ class Listener:
             min_version="tls13" if given.tls_min_version == "tls13" else "tls12",
             max_version=given.tls_max_version,
             cipher_suites=given.tls_cipher_suites,
+            key_exchange_preferences=given.tls_key_exchange_preferences,
         )
         try:
             self._tls = new_context(settings, read_files(settings))

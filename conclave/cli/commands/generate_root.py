@@ -100,7 +100,7 @@ def decode_token(encoded: str, otp: str) -> str:
         CommandError: it does not match the password, or is not base64.
     """
     try:
-        raw = base64.b64decode(encoded + "=" * (-len(encoded) % 4), validate=True)
+        raw = base64.b64decode(encoded.rstrip("="), validate=True, padded=False)
         if len(raw) != len(otp.encode()):
             raise CommandError(
                 f"Error decoding root token: it has {len(raw)} bytes, the one-time password {len(otp.encode())}"

@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from hashlib import blake2s
 from pathlib import Path
-from types import MappingProxyType
 from typing import Final
 from urllib.parse import quote
 
@@ -415,7 +414,7 @@ class AuditBroker:
         outcome: Response | RequestError,
         *,
         is_admitted: bool = True,
-        lines: Lines = MappingProxyType({}),
+        lines: Lines = frozendict(),
     ) -> None:
         """Record a response before it is sent; `lines` contains precomputed records.
 

@@ -239,10 +239,8 @@ class Background:
             except Exception, SystemExit:  # the edge of the loop: expiry must continue whatever happens to one record
                 log.exception("background work failed")
                 pause_seconds = RETRY_SECONDS
-            # Not wait_for: before Python 3.12, it loses a cancellation that arrives in the same iteration as the event.
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(pause_seconds):
-                    await self._wake.wait()
+                await asyncio.wait_for(self._wake.wait(), pause_seconds)
 
     async def step(self, scope: Scope) -> bool:
         """Do one step of the due work, and return after its commit; return False if nothing is due.

@@ -25,8 +25,7 @@ from conclave.core.state.view import AREA_IDENTITY, StateView
 from conclave.sdk.errors import InvalidRequest
 
 _TEMPLATE: Final = re.compile(r"\{\{([^{}]*(?:(?:\{(?!\{)|\}(?!\}))[^{}]*)*)\}\}")
-"""Reads each character at most twice, for any input, such as unbalanced braces or a thousand spaces. It has no possessive
-quantifier, because these can fail to match up to Python 3.11.4 (gh-106052)."""
+"""Reads each character at most twice, for any input, such as unbalanced braces or a thousand spaces."""
 VALUES_CHARACTERS_MAX: Final = 1 << 20
 """Limit of all values in the policies of a token, because a short policy can name a long value many times."""
 

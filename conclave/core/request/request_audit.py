@@ -7,7 +7,6 @@ If the request is denied, both records have the reason. Only this module decides
 import contextlib
 import logging
 from collections.abc import Callable
-from types import MappingProxyType
 from typing import Protocol, override
 
 from msgspec import Struct
@@ -96,7 +95,7 @@ class RequestAudit(Audit):
         now_ns, styles = self._broker.now_ns(), self._broker.styles.values()
         return {style: response_record(self.subject, now_ns, style, response) for style in styles}
 
-    def recorded(self, outcome: Outcome, lines: Lines = MappingProxyType({})) -> Outcome:
+    def recorded(self, outcome: Outcome, lines: Lines = frozendict()) -> Outcome:
         """Record an outcome, and return it; or return an error if no device has accepted the record.
 
         `lines` are the records of a large response, formatted in a thread.
@@ -131,7 +130,7 @@ class SecondaryAudit(RequestAudit):
             )
 
     @override
-    def recorded(self, outcome: Outcome, lines: Lines = MappingProxyType({})) -> Outcome:
+    def recorded(self, outcome: Outcome, lines: Lines = frozendict()) -> Outcome:
         if self.subject is not None and self._broker.has_devices:
             with contextlib.suppress(RequestError):
                 self._broker.request(self.subject)

@@ -12,10 +12,8 @@ Source: Vault's page "MongoDB database plugin HTTP API"; MongoDB's "User Managem
 import asyncio
 import contextlib
 import logging
-import sys
-from collections.abc import Awaitable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any, ClassVar, Final, override
 
 import msgspec
@@ -96,8 +94,7 @@ class MongoDb(Plugin):
         "creation_statements": '{"db": "admin", "roles": [{"role": "read", "db": "app"}]}',
     }
     library = ("pymongo", "mongodb")
-    # The driver formats a stack, and Python 3.15 then imports `_colorize`.
-    libraries = ("pymongo.asynchronous.auth", *["_colorize"] * (sys.version_info >= (3, 15)))
+    libraries = ("pymongo.asynchronous.auth", "_colorize")  # The driver formats a stack, which imports the second.
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._address = settings, address_of(settings)
@@ -292,7 +289,6 @@ class _Client:
         pymongo = driver("pymongo", "mongodb")
         logging.getLogger("pymongo").setLevel(logging.WARNING)  # it would log every command and heartbeat
         limit_iterations(driver("pymongo.asynchronous.auth", "mongodb"))
-        _replace_wait_for()
         own = pymongo.errors.PyMongoError, driver("bson.errors", "mongodb").BSONError
         self.errors = (*own, OSError, ValueError, TypeError, LookupError)
         files = {name: self._files.enter_context(pem.as_file(text)) for name, text in self._address.pem_options.items()}
@@ -316,22 +312,6 @@ class _Client:
                             await self._client.close()
                         except self.errors:  # It failed to end its sessions, and does not try that again.
                             await self._client.close()
-
-
-def _replace_wait_for() -> None:
-    """Make the driver wait in the caller's task, as `asyncio.wait_for` does from Python 3.12 on.
-
-    In 3.11 it starts a task. If that task has just ended, a cancellation is lost, and the request's commands are still sent.
-    If it outlives a cancelled caller, it keeps the driver's lock for ever.
-    """
-    driver("pymongo.lock", "mongodb").wait_for = _wait_for
-    for module in ("pymongo.network_layer", "pymongo.pool_shared"):
-        driver(module, "mongodb").asyncio = SimpleNamespace(**vars(asyncio) | {"wait_for": _wait_for})
-
-
-async def _wait_for(work: Awaitable[object], timeout: float | None) -> object:  # noqa: ASYNC109  # asyncio's signature
-    async with asyncio.timeout(timeout):
-        return await work
 
 
 def _default_concern(client: Any) -> dict[str, Any]:

@@ -94,7 +94,7 @@ class Redis(Plugin):
             ssl_cert_reqs="none" if details.get("insecure_tls") else "required",
             ssl_check_hostname=not details.get("insecure_tls"),
             ssl_include_verify_flags=[ssl.VERIFY_X509_PARTIAL_CHAIN],
-            # On from Python 3.13; many private authorities lack an extension.
+            # Many private authorities lack an extension.
             ssl_exclude_verify_flags=[ssl.VERIFY_X509_STRICT],
             **arguments,
         )

@@ -10,6 +10,7 @@ real server.
 
 from collections.abc import Coroutine
 from functools import partial
+from itertools import batched
 from typing import Annotated, Any, Final, override
 
 import msgspec
@@ -502,8 +503,7 @@ async def _remove_in_steps(ctx: Context, path: str) -> Step:
 
 async def _destroy_in_steps(ctx: Context, path: str, numbers: list[int]) -> Step:
     """Destroy more versions than fit into one step."""
-    pieces = [numbers[start : start + REMOVED_MAX] for start in range(0, len(numbers), REMOVED_MAX)]
-    steps = [partial(_destroy, path, piece) for piece in pieces]
+    steps = [partial(_destroy, path, piece) for piece in batched(numbers, REMOVED_MAX, strict=False)]
     for step in steps[:-1]:
         await ctx.atomically(step)
     return steps[-1]

@@ -235,6 +235,6 @@ def _decoded(text: str) -> bytes:
     if not letters:
         raise InvalidRequest("the key value is required")
     try:
-        return base64.b32decode(letters + "=" * (-len(letters) % 8), casefold=True)
+        return base64.b32decode(letters, casefold=True, padded=False)
     except ValueError:
         raise InvalidRequest("invalid key value: it is not complete base32 (A to Z, 2 to 7)") from None

@@ -7,7 +7,6 @@ Work whose amount the client determines runs in a thread, in steps, so that othe
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from types import MappingProxyType
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -152,7 +151,7 @@ def run[Item: Struct](
     *,
     item_microseconds: int,
     failure_code: int = 0,
-    on_error: Mapping[str, Any] = MappingProxyType({}),
+    on_error: Mapping[str, Any] = frozendict(),
 ) -> Response | Later:
     """Respond to a batch with the result of `perform` for each item, or its error.
 

@@ -6,7 +6,6 @@ calls follow one by one, so a batch takes one place at the holder. Formats: meas
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from types import MappingProxyType
 from typing import Annotated, Any, Final
 
 from cryptography.hazmat.primitives import hashes
@@ -145,7 +144,7 @@ def run[Item: Struct](
     prepare: Callable[[Item], Call],
     *,
     failure_code: int = 0,
-    on_error: Mapping[str, Any] = MappingProxyType({}),
+    on_error: Mapping[str, Any] = frozendict(),
 ) -> Later:
     """Respond like `batches.run`, or for `single` if there is no batch. A holder that fails ends the whole request."""
     if len(ctx.request.body) > BODY_BYTES_MAX or len(items or ()) > ITEMS_MAX:

@@ -18,7 +18,7 @@ from conclave.formats.gotemplate.values import MISSING, Receiver, Record, is_not
 CALLS_MAX: Final = 100
 _VARIABLES_PER_STEP: Final = 16
 """Variables are searched one by one."""
-_NONE_GIVEN: Final = object()
+_NONE_GIVEN: Final = sentinel("_NONE_GIVEN")
 
 
 class _Broken(Exception):

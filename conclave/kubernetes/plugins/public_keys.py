@@ -40,7 +40,7 @@ class Key(Struct, frozen=True):
     exclude_from_oidc_discovery: bool = False
 
     def __post_init__(self) -> None:
-        digest = base64.urlsafe_b64encode(hashlib.sha256(self.der).digest()).rstrip(b"=").decode()
+        digest = base64.urlsafe_b64encode(hashlib.sha256(self.der).digest(), padded=False).decode()
         if digest != self.key_id:
             raise ValueError("the key does not match its id")
 

@@ -7,6 +7,7 @@ The cache has the account in its keys too (CVE-2025-11621).
 import asyncio
 import re
 from collections.abc import Sequence
+from itertools import batched
 from typing import Final, NamedTuple
 
 from conclave.methods.aws.principals import Caller, Principal, matches, may_match, principal_of
@@ -65,8 +66,8 @@ async def unique_ids(ctx: MountContext, arns: Sequence[str]) -> list[str]:
             return InvalidRequest(f'unable to resolve ARN "{arn}" to internal ID: {error}')
 
     found = []
-    for start in range(0, len(arns), LOOKUPS_MAX):
-        for each in await asyncio.gather(*map(resolved, arns[start : start + LOOKUPS_MAX])):
+    for some in batched(arns, LOOKUPS_MAX, strict=False):
+        for each in await asyncio.gather(*map(resolved, some)):
             if isinstance(each, InvalidRequest):
                 raise each
             found.append(each)

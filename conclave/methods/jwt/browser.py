@@ -228,4 +228,4 @@ def check_hashes(claims: Mapping[str, Any], algorithm: str, **values: str) -> No
 
 
 def _text(content: bytes) -> str:
-    return urlsafe_b64encode(content).decode().rstrip("=")
+    return urlsafe_b64encode(content, padded=False).decode()

@@ -5,6 +5,7 @@ Source: Google's reference "Admin SDK: Directory API", `groups.list` and `users.
 
 import asyncio
 from http import HTTPStatus
+from itertools import batched
 from typing import Any, Final
 from urllib.parse import quote, urlencode
 
@@ -55,8 +56,8 @@ class Workspace:
         members = [user]
         for _ in range(self._config.groups_recurse_max_depth + 1):
             known = set(found)
-            for start in range(0, len(members), CALLS_AT_ONCE):
-                calls = [self._add_groups(ctx, member, found) for member in members[start : start + CALLS_AT_ONCE]]
+            for some in batched(members, CALLS_AT_ONCE, strict=False):
+                calls = [self._add_groups(ctx, member, found) for member in some]
                 for failure in filter(None, await asyncio.gather(*calls, return_exceptions=True)):
                     raise failure
             members = sorted(found - known)

@@ -12,6 +12,7 @@ Source: Vault's page "LDAP auth method"; RFC 4513; [MS-ADTS] for `tokenGroups`.
 import re
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, nullcontext
+from itertools import batched
 from typing import Final, NamedTuple
 
 from msgspec import structs
@@ -217,8 +218,8 @@ async def _token_groups(connection: Connection, dn: str) -> set[str]:
     domain = ",".join(f"{kind}={value}" for kind, value in _NAME_PART.findall(dn) if kind.lower() == "dc")
     terms = ["(objectSid=\\" + sid.hex("\\") + ")" for sid in sids if sid]
     groups: set[str] = set()
-    for start in range(0, len(terms), SIDS_PER_SEARCH):
-        search = Search(domain, f"(|{''.join(terms[start : start + SIDS_PER_SEARCH])})", "cn")
+    for some in batched(terms, SIDS_PER_SEARCH, strict=False):
+        search = Search(domain, f"(|{''.join(some)})", "cn")
         groups.update(common_name(entry.dn) for entry in await connection.search(search))
     return groups
 

@@ -6,6 +6,7 @@ Meanwhile the custom metadata has its number (`UNDELETED_MARK`), so that it stil
 
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import batched
 from typing import Final, NamedTuple
 
 from conclave.formats import typed_json
@@ -76,8 +77,7 @@ def read_deleted(remote: Remote, folder: Folder, secret: Secret) -> Secret:
     # This ends an interrupted attempt, and fails in time if the token could not delete them again.
     remote.write(folder.api_path("delete", path), {"versions": numbers})
     data: dict[int, Raw] = {}
-    for start in range(0, len(numbers), UNDELETED_MAX):
-        some = numbers[start : start + UNDELETED_MAX]
+    for some in batched(numbers, UNDELETED_MAX, strict=False):
         _mark(remote, folder, path, some)
         try:
             remote.write(folder.api_path("undelete", path), {"versions": some})

@@ -5,6 +5,7 @@
 """
 
 import inspect
+from annotationlib import Format
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from functools import cache
@@ -61,8 +62,7 @@ def check_method(where: str, engine: type, name: str, given: Collection[str]) ->
     if not hasattr(engine, name):
         raise TypeError(f"{where}: the class has no method {name!r}")
     if inspect.isfunction(method := inspect.getattr_static(engine, name, None)):
-        with suppress(NameError):  # Python 3.14 evaluates the annotations, which may name a later class.
-            _check_call(where, inspect.signature(method, follow_wrapped=False), given)
+        _check_call(where, inspect.signature(method, follow_wrapped=False, annotation_format=Format.STRING), given)
 
 
 def check_complete(where: str, operation: Operation, fields: type[Struct]) -> None:

@@ -2,6 +2,7 @@
 
 import re
 from functools import partial
+from itertools import batched
 from typing import Final
 
 from msgspec import structs
@@ -90,8 +91,8 @@ def _remarks(reader: Reader, actions: list[Action]) -> dict[str, list[str]]:
 
 
 async def _perform(ctx: RequestContext, actions: list[Action]) -> None:
-    for start in range(0, len(actions), CHANGED_AT_ONCE):
-        await ctx.atomically(partial(revocation.perform, actions[start : start + CHANGED_AT_ONCE]))
+    for some in batched(actions, CHANGED_AT_ONCE, strict=False):
+        await ctx.atomically(partial(revocation.perform, some))
 
 
 async def _note_other_logins(reader: Reader, person: Person) -> None:

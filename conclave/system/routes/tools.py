@@ -147,8 +147,7 @@ class ToolOperations:
         if len(body.encoded_token) > ENCODED_CHARACTERS_MAX:
             raise InvalidRequest(f"an encoded token has at most {ENCODED_CHARACTERS_MAX} characters")
         try:
-            unpadded = body.encoded_token.rstrip("=")
-            encoded = base64.b64decode(unpadded + "=" * (-len(unpadded) % 4), validate=True)
+            encoded = base64.b64decode(body.encoded_token.rstrip("="), validate=True, padded=False)
         except binascii.Error, ValueError:
             raise InvalidRequest("error decoding base64'd token: illegal base64 data") from None
         password = body.otp.encode()

@@ -81,4 +81,4 @@ def _decode(word: str) -> bytes:
         return word.encode()
     if len(word) == 2 * KEY_BYTES:
         return bytes.fromhex(word)
-    return base64.b64decode(word.replace("-", "+").replace("_", "/").rstrip("=") + "=", validate=True)
+    return base64.b64decode(word.replace("-", "+").replace("_", "/").rstrip("="), validate=True, padded=False)

@@ -320,4 +320,4 @@ def create_root_token(view: StateView, text: str) -> None:
 def encode_token(token: str, otp: str) -> str:
     """Encrypt a token with a one-time password: exclusive or, base64 without padding."""
     mixed = bytes(a ^ b for a, b in zip(token.encode(), otp.encode(), strict=True))
-    return base64.b64encode(mixed).rstrip(b"=").decode()
+    return base64.b64encode(mixed, padded=False).decode()

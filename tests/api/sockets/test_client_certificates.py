@@ -77,6 +77,25 @@ def test_the_listeners_versions_and_cipher_suites_apply(tmp_path: Path) -> None:
         Pair(listener(min_version="tls13"), old)
 
 
+@pytest.mark.parametrize("disable_client_certs", [False, True])
+@pytest.mark.parametrize("version", ["tls12", "tls13"])
+def test_only_the_named_key_exchanges_are_accepted(tmp_path, version, disable_client_certs):
+    names = ("CurveP384", "CurveP256", "CurveP384")
+    context = listener(key_exchange_preferences=names, max_version=version, disable_client_certs=disable_client_certs)
+    welcome, other = caller(tmp_path), caller(tmp_path)
+    welcome.set_groups("X25519:P-256")
+    other.set_groups("X25519")
+
+    assert Pair(context, welcome).client.group() in {"secp256r1", "prime256v1"}
+    with pytest.raises(ssl.SSLError, match=r"(?i)no.(shared.cipher|suitable.key.share)"):
+        Pair(context, other)
+
+
+def test_an_unknown_key_exchange_is_named():
+    with pytest.raises(ValueError, match="tls_key_exchange_preferences: 'P-256' is none of CurveP256, "):
+        listener(key_exchange_preferences=("P-256",))
+
+
 @pytest.mark.parametrize("piece_bytes", [3, 1000, 100_000])
 def test_records_may_arrive_in_any_pieces(tmp_path: Path, piece_bytes: int) -> None:
     pair, sent, received = Pair(listener(), caller(tmp_path)), Random(1).randbytes(40_000), b""

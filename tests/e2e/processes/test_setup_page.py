@@ -118,7 +118,7 @@ def test_the_page_sets_up_a_cluster_as_it_stands(machines: list[Machine]) -> Non
 
     for machine in machines:
         context = ssl.create_default_context(cafile=machine.root / "etc/conclave/ca.pem")
-        context.verify_flags |= ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN  # the defaults of Python 3.13
+        context.verify_flags |= ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN  # Python's defaults
         host = f"127.0.0.{machine.number}"
         for name in (host, "vault.example.com"):
             with socket.create_connection((host, machine.ports[0])) as connection:

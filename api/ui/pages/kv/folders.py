@@ -7,6 +7,7 @@ be listed shows the paths below it that the policies name.
 import re
 from collections.abc import Collection, Iterable
 from contextlib import suppress
+from itertools import batched
 from typing import Final, NamedTuple
 
 from starlette.responses import JSONResponse, Response
@@ -97,8 +98,7 @@ async def _entries(store: Store, folder: str, listing: Listing, rules: Iterable[
     """Return a page of the names that the token can use, and the name that the next page follows."""
     ways = {rule[: end + 1] for rule in rules for end, character in enumerate(rule) if character == "/"}
     entries: list[Entry] = []
-    for start in range(0, len(listing.names), PAGE_NAMES + 1):
-        names = listing.names[start : start + PAGE_NAMES + 1]
+    for names in batched(listing.names, PAGE_NAMES + 1, strict=False):
         probes = (folder + name + ending for name in names for ending in {"", ANY_NAME * is_folder(name)})
         permissions = await store.ctx.api.permissions(path for probe in probes for path in store.paths_of(probe))
         entries += filter(None, (_entry(store, permissions, folder, name, ways) for name in names))

@@ -14,7 +14,7 @@ from conclave.sdk.body_check import DEPTH_MAX, is_too_deep
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import canonical_json
 
-UNKNOWN: Final = object()
+UNKNOWN: Final = sentinel("UNKNOWN")
 """In place of a value that the token may not read."""
 
 DAMAGED: Final = "this form is damaged; reload the page"

@@ -155,7 +155,7 @@ def _json[T](text: bytes, as_type: type[T], field: str) -> T:
 
 def encode(data: bytes) -> str:
     """Return bytes as base64url without padding."""
-    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
+    return base64.urlsafe_b64encode(data, padded=False).decode()
 
 
 def decode(text: str, field: str) -> bytes:

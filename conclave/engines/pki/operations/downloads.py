@@ -152,8 +152,7 @@ def crl_pem(der: bytes, form: str = "pem") -> Iterator[bytes]:
     """Yield a CRL in PEM form, in pieces; the form `_TRIMMED` has no newline at its end."""
     yield b"-----BEGIN X509 CRL-----\n"
     for start in range(0, len(der), _PEM_PIECE_BYTES):
-        text = b64encode(der[start : start + _PEM_PIECE_BYTES])
-        yield b"\n".join([text[at : at + 64] for at in range(0, len(text), 64)]) + b"\n"
+        yield b64encode(der[start : start + _PEM_PIECE_BYTES], wrapcol=64) + b"\n"
     yield b"-----END X509 CRL-----" + (b"" if form == _TRIMMED else b"\n")
 
 

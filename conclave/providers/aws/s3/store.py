@@ -13,6 +13,7 @@ import os
 import re
 import time
 from collections.abc import AsyncGenerator, AsyncIterable, Iterator, Mapping, Sequence
+from itertools import batched
 from typing import Final, override
 
 from conclave.providers.aws.s3.client import NOT_S3, Call, S3Client, is_unsupported, joined
@@ -277,8 +278,8 @@ class S3Store(ObjectStore):
             _check_deleted(call, reply)
 
     async def _delete_each(self, names: Sequence[str]) -> None:
-        for start in range(0, len(names), DELETES_IN_FLIGHT):
-            calls = [self._call("delete", "DELETE", name) for name in names[start : start + DELETES_IN_FLIGHT]]
+        for some in batched(names, DELETES_IN_FLIGHT, strict=False):
+            calls = [self._call("delete", "DELETE", name) for name in some]
             replies = await asyncio.gather(*map(self._client.send, calls), return_exceptions=True)
             for call, reply in zip(calls, replies, strict=True):
                 if isinstance(reply, BaseException):

@@ -3,7 +3,7 @@
 #   docker build -t conclave --build-arg CONCLAVE_REVISION="$(git log -1 --format='%H %ct')" .
 #   docker buildx build --platform linux/amd64,linux/arm64 -t REGISTRY/conclave:0.7.0.dev0 --push .
 #   docker run --rm -p 127.0.0.1:8200:8200 conclave server -dev -dev-listen-address=0.0.0.0:8200
-# Any Debian image with Python 3.11 or newer and pip will do. bench/interpreters.py compares the versions.
+# Any Debian image with Python 3.15 or newer will do.
 ARG BASE=python:3.15-slim
 FROM $BASE AS build
 WORKDIR /src
@@ -15,8 +15,7 @@ ARG EXTRAS=clouds,databases,etcd,kubernetes,ldap,s3,seals,traces
 # A machine with a package index or authority of its own hands them in as secrets, which stay out of every layer.
 RUN --mount=type=secret,id=pip,target=/etc/pip.conf,required=false \
     --mount=type=secret,id=ca,target=/etc/ssl/pip-ca.pem,required=false \
-    python3 -m venv --without-pip /opt/conclave \
-    && sh deploy/install /opt/conclave "$EXTRAS" \
+    sh deploy/install /opt/conclave "$EXTRAS" \
     && sh deploy/image/add-commands.sh
 
 FROM $BASE

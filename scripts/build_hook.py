@@ -12,6 +12,7 @@ import re
 import runpy
 import shutil
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 from typing import Any, Final
@@ -36,7 +37,9 @@ class BuildHook(BuildHookInterface[Any]):
         root = Path(self.root)
         link_packages(root, self.metadata.config["tool"]["hatch"]["build"]["targets"]["sdist"]["exclude"])
         self.scratch = tempfile.mkdtemp(prefix="conclave-build-")
-        if version != "editable":  # an editable installation runs git each time
+        # An editable installation runs git each time. An older Python cannot run our source, but the build must
+        # succeed: only then does pip say in one line which Python it needs.
+        if version != "editable" and sys.version_info >= (3, 15):
             build_data["force_include"][name_commit(root, Path(self.scratch))] = REVISION_FILE
 
     def finalize(self, _version: str, _build_data: dict[str, Any], _artifact_path: str) -> None:

@@ -1,15 +1,17 @@
-"""Print the Python packages in a directory as a CycloneDX 1.6 list of components: `scripts/components.py DIRECTORY`."""
+"""Print the components of the Debian package as a CycloneDX 1.6 list: `scripts/components.py PACKAGES INTERPRETER`."""
 
 import json
 import sys
 from importlib.metadata import Distribution, distributions
+from pathlib import Path
 
 from packaging.utils import canonicalize_name
 
 
-def main(directory: str) -> None:
+def main(packages: str, interpreter: str) -> None:
     """Print the list. It has no time or serial number, so two builds give the same file."""
-    found = {canonicalize_name(each.name): component(each) for each in distributions(path=[directory])}
+    found = {canonicalize_name(each.name): component(each) for each in distributions(path=[packages])}
+    found |= {file.stem: conda_component(file) for file in Path(interpreter).glob("conda-meta/*.json")}
     conclave = found.pop(canonicalize_name("conclave-vault")) | {"type": "application"}
     del conclave["purl"]  # It would name a package on PyPI.
     document = {"bomFormat": "CycloneDX", "specVersion": "1.6", "version": 1, "metadata": {"component": conclave}}
@@ -23,6 +25,14 @@ def component(package: Distribution) -> dict[str, object]:
     return {"type": "library", "name": name, "version": package.version, "purl": purl, "licenses": licences(package)}
 
 
+def conda_component(file: Path) -> dict[str, object]:
+    """Describe the interpreter or one of its libraries, such as OpenSSL."""
+    record = json.loads(file.read_bytes())
+    purl = "pkg:conda/{name}@{version}?build={build}&channel=conda-forge&subdir={subdir}".format_map(record)
+    named = {"type": "library", "name": record["name"], "version": record["version"], "purl": purl}
+    return named | {"licenses": [{"expression": record["license"]}]}
+
+
 def licences(package: Distribution) -> list[dict[str, object]]:
     """Return the licences from the most exact of the three fields that can name them."""
     field = package.metadata.get_all
@@ -33,4 +43,4 @@ def licences(package: Distribution) -> list[dict[str, object]]:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    main(*sys.argv[1:])

@@ -4,7 +4,6 @@ name: make
 on:
   workflow_call:
     inputs:
-      python: {type: string, default: "3.15"}
       command: {type: string, required: true}
 permissions:
   contents: read
@@ -25,6 +24,6 @@ jobs:
       - run: chown -R root:root . # git rejects a checkout of another user
       - uses: mamba-org/setup-micromamba@v2
         with: {micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none}
-      - run: micromamba create -q -y -p /opt/python -c conda-forge python=${{ inputs.python }}
+      - run: micromamba create -q -y -p /opt/python -c conda-forge "python=$(cat .python-version)"
       - run: make tools transcripts PYTHON=/opt/python/bin/python
       - run: ${{ inputs.command }}

@@ -6,7 +6,6 @@ import subprocess
 from pathlib import Path
 
 import pytest
-import typing_extensions
 
 from tests.support.wine import windows_path, windows_python
 
@@ -25,8 +24,7 @@ def windows(tmp_path_factory):
 @pytest.fixture
 def start(windows, runs):
     python, variables = windows
-    folders = (Path(__file__).parents[3], Path(typing_extensions.__file__).parent)
-    runs.environment |= variables | {"PYTHONPATH": ";".join(map(windows_path, folders))}
+    runs.environment |= variables | {"PYTHONPATH": windows_path(Path(__file__).parents[3])}
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
     return lambda *words: runs.spawn([*python, "-m", "conclave", *words], **pipes)
 

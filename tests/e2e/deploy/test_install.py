@@ -69,13 +69,24 @@ def test_an_environment_of_another_interpreter_is_replaced(checkout: Path) -> No
     assert not (checkout / ".venv/.tools").exists()
 
 
+def test_an_older_python_gets_one_line_that_says_what_is_needed(checkout, monkeypatch):
+    shutil.rmtree(checkout / ".venv")
+    for name in ("python3", "python3.15"):
+        write_interpreter(checkout / name, "exit 1")
+    monkeypatch.setenv("PATH", str(checkout), prepend=os.pathsep)
+
+    cause, _line_of_make = make(checkout, "demo").stderr.splitlines()
+
+    assert cause.startswith("Conclave needs Python 3.15 or later")
+
+
 def test_an_environment_whose_interpreter_no_longer_runs_is_out_of_date(checkout: Path) -> None:
     write_interpreter(checkout / ".venv/bin/python", "exit 127")
 
     assert make(checkout, "--question", "tools").returncode == 1
 
 
-@pytest.mark.parametrize(("python", "cause"), [("pyhton3", "pyhton3 was not found"), ("false", "3.11 or newer")])
+@pytest.mark.parametrize(("python", "cause"), [("pyhton3", "pyhton3 was not found"), ("false", "3.15 or later")])
 def test_an_unusable_interpreter_is_rejected_and_the_environment_stays(checkout: Path, python: str, cause: str) -> None:
     done = make(checkout, "tools", f"PYTHON={python}")
 
@@ -84,10 +95,8 @@ def test_an_unusable_interpreter_is_rejected_and_the_environment_stays(checkout:
     assert (checkout / ".venv/.tools").exists()
 
 
-def test_a_newer_python_is_chosen_if_python3_is_too_old_as_on_macos(checkout, monkeypatch):
+def test_a_newer_python_is_chosen_if_python3_is_too_old(checkout, monkeypatch):
     shutil.rmtree(checkout / ".venv")
-    script = checkout / "scripts/install"
-    script.write_text(script.read_text().replace("/usr/bin/python3", "python3"))
     write_interpreter(checkout / "python3", "exit 1")
     write_interpreter(checkout / "python3.15", WITHOUT_PIP)
     monkeypatch.setenv("PATH", str(checkout), prepend=os.pathsep)

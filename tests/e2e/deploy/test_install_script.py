@@ -1,6 +1,7 @@
 """`deploy/install` beside a running node. It installs from pip's configured index."""
 
 import json
+import re
 import subprocess
 import sys
 import urllib.error
@@ -13,15 +14,12 @@ import pytest
 
 from conclave import __version__
 from tests.e2e.deploy.test_debian import ROOT, run
+from tests.e2e.predecessor import release
+from tests.e2e.predecessor.release import OLD_PYTHON
 from tests.support.harness import free_ports, wait_until
 
 pytestmark = [pytest.mark.suite("package"), pytest.mark.timeout(1800)]
 
-SETUPS = {
-    "98a0df56": "python3 -m venv $0 && $0/bin/pip install -q .",
-    "955d98d3": "deploy/install $0",
-}
-"""The first step of the tutorial of each release."""
 FIRST_USES = ("ui/login", "v1/sys/metrics", "v1/sys/search?query=a", "v1/sys/internal/specs/openapi")
 """A node imports their modules only when they are requested."""
 
@@ -67,17 +65,24 @@ def libraries(environment: Path) -> dict[Path, int]:
     return {file: file.stat().st_mtime_ns for file in environment.glob("lib/**/*.py")}
 
 
-@pytest.mark.parametrize("commit", SETUPS)
-def test_a_node_of_a_release_keeps_its_files_until_it_is_restarted(commit: str, tmp_path: Path) -> None:
+def install_last_release(root, source):
+    """Install it on the old Python, with an extra that is compiled, one that is not, and a plugin with a compiled library."""
+    source.mkdir()
+    release.install(release.check_out(source), root, "postgresql,ldap")
+    run(root / "bin/pip", "install", "--no-deps", "ujson", source / "examples/plugin")
+
+
+def test_a_node_of_the_last_release_keeps_its_files_and_its_python_until_it_is_restarted(tmp_path: Path) -> None:
     root = tmp_path / "opt"
-    run("git", "clone", "-q", ROOT, tmp_path / "source")
-    run("sh", "-ec", f"git checkout -q {commit}; {SETUPS[commit]}", root, cwd=tmp_path / "source")
+    install_last_release(root, tmp_path / "source")
     (next(root.glob("lib/*/site-packages")) / "a_plugin.py").touch()
-    before = libraries(root)
+    released = (root / "current").resolve()
+    before = libraries(released)
 
     with node(root) as port:
-        install(root)
-        assert libraries(root) == before
+        said = subprocess.run(["deploy/install", root], cwd=ROOT, capture_output=True, text=True, check=True).stderr
+        assert re.findall(r"(?m)^(\w+) was compiled for the previous Python", said) == ["ujson"]
+        assert libraries(released) == before
         assert all(get(port, path) for path in FIRST_USES)
         assert __version__ not in version_at(port)
     with node(root) as port:
@@ -87,9 +92,28 @@ def test_a_node_of_a_release_keeps_its_files_until_it_is_restarted(commit: str, 
         assert __version__ in version_at(port)
         assert first < environments(root)
 
-    assert (root / "lib").resolve() == (root / "current/lib").resolve(), "the release's files are removed"
+    assert not released.exists()
     assert (root / "share/conclave/conclave.service").exists()
-    run(root / "bin/python", "-c", "import a_plugin, conclave", cwd=tmp_path)
+    run(root / "bin/python", "-c", "import a_plugin, asyncpg, conclave_example, ldap3", cwd=tmp_path)
+
+
+def test_an_older_python_gets_one_line_that_says_what_is_needed(tmp_path):
+    command = ["env", f"PYTHON={OLD_PYTHON}", "deploy/install", tmp_path / "opt"]
+
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+
+    assert (done.returncode, done.stderr.count("\n"), list(tmp_path.iterdir())) == (1, 1, [])
+    assert done.stderr.startswith("Conclave needs Python 3.15 or later")
+
+
+def test_the_pip_of_an_older_python_says_what_is_needed(tmp_path):
+    run(OLD_PYTHON, "-m", "venv", tmp_path)
+
+    done = subprocess.run([tmp_path / "bin/pip", "install", "-q", ROOT], capture_output=True, text=True, check=False)
+
+    assert re.fullmatch(
+        r"ERROR: Package 'conclave-vault' requires a different Python: .* not in '>=3.15'", done.stderr.strip()
+    )
 
 
 def test_unused_environments_are_removed_and_a_failure_changes_nothing(tmp_path: Path) -> None:
@@ -104,8 +128,7 @@ def test_unused_environments_are_removed_and_a_failure_changes_nothing(tmp_path:
     assert __version__ in run(tmp_path / "bin/conclave", "version")
 
 
-def test_the_image_gets_its_commands_in_an_environment_without_pip(tmp_path: Path) -> None:
-    run(sys.executable, "-m", "venv", "--without-pip", tmp_path)
+def test_the_image_gets_its_commands_and_loses_pip(tmp_path: Path) -> None:
     script = (ROOT / "deploy/image/add-commands.sh").read_text().replace("/opt/conclave", str(tmp_path))
 
     run("env", f"PATH={Path(sys.executable).parent}:/usr/bin:/bin", "deploy/install", tmp_path)

@@ -2,10 +2,9 @@
 
 import os
 import subprocess
-from pathlib import Path
+import sys
 from unittest.mock import patch
 
-import hvac as library
 from playwright.sync_api import Error
 
 from tests.e2e.ui import browser
@@ -48,9 +47,7 @@ def vault(home, addresses):
 
 
 def hvac(home, addresses):
-    """Python 3.13 checks certificates strictly. hvac and its dependencies run on any version."""
-    variables = {"PYTHONPATH": str(Path(library.__file__).parents[1]), "PYTHONPYCACHEPREFIX": str(home / "bytecode")}
-    return [_run(home, "python3.13", "-c", _HVAC, each, **variables) for each in addresses]
+    return [_run(home, sys.executable, "-c", _HVAC, each) for each in addresses]
 
 
 def java(home, addresses):

@@ -101,7 +101,7 @@ def test_a_cache_that_others_can_change_is_not_used(client_file, tmp_path, share
 def test_an_older_python_gets_one_line(client_file):
     done = started(client_file, "version", before="sys.version_info = (3, 9, 0)")
 
-    assert (done.returncode, done.stderr) == (1, "conclave needs Python 3.11 or later; this is Python 3.9.\n")
+    assert (done.returncode, done.stderr) == (1, "conclave needs Python 3.15 or later; this is Python 3.9.\n")
 
 
 @pytest.mark.parametrize("line", ["-h", "kv -h", "run -h", "kv edit -h", "completion bash", "monitoring alerts"])

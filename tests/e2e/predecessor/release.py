@@ -15,6 +15,7 @@ from tests.support.source import ROOT
 
 HERE = Path(__file__).parent
 CLIENTS = ("old", "new")
+OLD_PYTHON = Path("/usr/bin/python3")
 RELEASES = re.findall(r"(?m)^\| \d[\d.]+ \| (\w+) \|", (ROOT / "docs/internals/releases.md").read_text("utf-8"))
 COMMIT = os.environ.get("PREDECESSOR") or RELEASES[-1]
 SCRIPTS = ROOT / "build" / "predecessor" / COMMIT
@@ -29,6 +30,15 @@ def check_out(directory: Path) -> Path:
     SCRIPTS.mkdir(parents=True, exist_ok=True)
     (directory / "build").symlink_to(ROOT / "build")  # for the programs that tests unpack
     return directory
+
+
+def install(release, root, extras=""):
+    """Install the release as its manual says, with the distribution's own Python: 3.11 on Debian 12."""
+    if subprocess.run([OLD_PYTHON, "-c", "import ensurepip"], capture_output=True, check=False).returncode:
+        pytest.skip("this test needs Debian's python3-venv")
+    environment = os.environ | {"PATH": f"{OLD_PYTHON.parent}:{os.environ['PATH']}"}
+    subprocess.run(["deploy/install", root, extras], cwd=release, env=environment, check=True)
+    return root / "bin/python"
 
 
 def python_for(release: Path, client: str, directory: Path) -> Path:

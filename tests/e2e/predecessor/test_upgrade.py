@@ -2,22 +2,42 @@
 
 import json
 import ssl
+import sys
 from http.client import HTTPSConnection
+from typing import NamedTuple
+from unittest.mock import patch
 
 import pytest
 
 from conclave.cluster.features import PROTOCOL
+from tests.e2e.predecessor.release import install
 from tests.e2e.setup_command.conftest import new_box  # noqa: F401  # a fixture
-from tests.e2e.upgrade.trials import NEW, load, lost
+from tests.e2e.upgrade.trials import load, lost
 from tests.support.harness import ask, wait_until
 
 pytestmark = [pytest.mark.suite("predecessor"), pytest.mark.timeout(900)]
 
 
+class Program(NamedTuple):
+    python: str
+    variables: dict[str, str]
+
+
+NEW = Program(sys.executable, {})
+
+
+@pytest.fixture(params=["on this Python", "installed on the old Python"])
+def old(request, release, tmp_path_factory):
+    if request.param == "on this Python":
+        return Program(sys.executable, {"PYTHONPATH": str(release)})
+    return Program(str(install(release, tmp_path_factory.mktemp("opt"))), {})
+
+
 def use(box, program):
     """Choose the program of a machine's commands, and of the next start of its server."""
-    box.options["env"] = {name: value for name, value in box.options["env"].items() if name != "PYTHONPATH"} | program
-    box.machine.environment = program
+    kept = {name: value for name, value in box.options["env"].items() if name != "PYTHONPATH"}
+    box.options["env"], box.machine.environment = kept | program.variables, program.variables
+    box.program = (program.python, "-P", "-m", "conclave")
 
 
 class Member:
@@ -50,14 +70,15 @@ class Site:
         for node in reversed(self.nodes):
             node.box.machine.stop()
             use(node.box, program)
-            node.box.machine.start()
+            with patch("conclave.setup.machine.PROGRAM", node.box.program):
+                node.box.machine.start()
             node.version()
             for share in self.shares:
                 node.request("PUT", "sys/unseal", {"key": share})
             self.wait_for("sys/storage/raft/autopilot/state", healthy=True, failure_tolerance=len(self.nodes) // 2)
 
 
-def paired(boxes):
+def paired(boxes, program):
     """Set up a primary of three nodes with an archive, and a secondary of one, as the manual says."""
     first, *others, last = boxes
     first.found()
@@ -71,7 +92,7 @@ def paired(boxes):
         file.write_text(file.read_text().replace(str(each.root / "backups"), archive))
     token = first.run("print", "token").strip()
     east, west = Site([first, *others], token), Site([last], token)
-    east.roll(first.machine.environment)
+    east.roll(program)
     last.setup(f"-shares-file={last.keys}")
     first.run("backup", "enable", archive)
     (first.home / "both.pem").write_text("".join((each.machine.tls / "ca.pem").read_text() for each in (first, last)))
@@ -81,11 +102,11 @@ def paired(boxes):
     return east, west
 
 
-def test_an_archive_and_a_secondary_lose_no_write_in_an_upgrade_a_rollback_and_a_finished_upgrade(release, new_box):  # noqa: F811  # a fixture
-    old, boxes = {"PYTHONPATH": str(release)}, [new_box() for _ in range(4)]
+def test_an_archive_and_a_secondary_lose_no_write_in_an_upgrade_a_rollback_and_a_finished_upgrade(old, new_box):  # noqa: F811  # a fixture
+    boxes = [new_box() for _ in range(4)]
     for box in boxes:
         use(box, old)
-    east, west = paired(boxes)
+    east, west = paired(boxes, old)
     run, nodes = boxes[0].run, [*east.nodes, *west.nodes]
     run("secrets", "enable", "pki")
     run("write", "pki/root/generate/internal", "common_name=root", "key_type=ec", "ttl=24h")
@@ -117,7 +138,7 @@ def test_an_archive_and_a_secondary_lose_no_write_in_an_upgrade_a_rollback_and_a
 
 
 def test_nested_grants_survive_a_rollback(release, new_box):  # noqa: F811  # a fixture
-    old, box = {"PYTHONPATH": str(release)}, new_box()
+    old, box = Program(sys.executable, {"PYTHONPATH": str(release)}), new_box()
     use(box, old)
     box.found()
     site = Site([box], box.run("print", "token").strip())

@@ -24,7 +24,7 @@ class Box:
     def __init__(self, home, address):
         home.mkdir()
         (home / "password").write_text(PASSWORD + "\n", "utf-8")
-        self.home, self.address = home, address
+        self.home, self.address, self.program = home, address, CONCLAVE
         self.root, self.keys = home / "the node", home / "keys.json"
         self.machine = Directory(self.root, {})
         self.options = {"cwd": home, "env": {"HOME": str(home), "PATH": os.environ["PATH"]}}
@@ -33,14 +33,14 @@ class Box:
     def run(self, *words, code=0, stdin=""):
         """Return the output, or the errors of a command that must fail."""
         done = subprocess.run(
-            [*CONCLAVE, *words], input=stdin, capture_output=True, encoding="utf-8", check=False, **self.options
+            [*self.program, *words], input=stdin, capture_output=True, encoding="utf-8", check=False, **self.options
         )
         assert done.returncode == code, done.stdout + done.stderr
         return done.stderr if code else done.stdout
 
     def said(self, *words):
         """Return the messages of a `setup` that succeeds."""
-        command = [*CONCLAVE, *self.setup_words, *words]
+        command = [*self.program, *self.setup_words, *words]
         return subprocess.run(command, input="", capture_output=True, text=True, check=True, **self.options).stderr
 
     def own_certificates(self, *others):
@@ -79,11 +79,11 @@ class Box:
         """Restart the server without `setup`, as systemd does."""
         self.machine.stop()
         self.machine.start()
-        ask = partial(subprocess.run, [*CONCLAVE, "status"], capture_output=True, check=False, **self.options)
+        ask = partial(subprocess.run, [*self.program, "status"], capture_output=True, check=False, **self.options)
         wait_until(lambda: b"Sealed" in ask().stdout, "the server", 60, 0.2)
 
     def kill_after(self, step, *words):
-        command = [*CONCLAVE, *self.setup_words, *words]
+        command = [*self.program, *self.setup_words, *words]
         streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
         with subprocess.Popen(command, text=True, **streams, **self.options) as process:
             is_reached = any(line.startswith(step) for line in process.stdout)

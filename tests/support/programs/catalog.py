@@ -62,8 +62,7 @@ CONDA = {
     "actionlint": ["actionlint"],
     "docker-compose=5": ["docker-compose"],
     "openjdk=25": ["java", "keytool"],
-    "python=3.13": ["python3.13"],
-    "--platform=win-64 python=3.12": ["python.exe"],
+    "--platform=win-64 python=3.15": ["python.exe"],
 }
 """Packages of conda-forge, and their programs. Their versions matter, so installed programs are not used."""
 UNSTABLE = {"etcd-client/sid etcd-server/sid": ["etcdutl"]}

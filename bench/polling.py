@@ -1,4 +1,4 @@
-"""Counts the requests of an idle primary and its secondary to their bucket, beside an earlier release. Fails beyond a limit.
+"""Counts the requests of an idle primary and its secondary to their bucket, beside the last release. Fails beyond a limit.
 
 Both pairs run at the same time, each with its own bucket in SeaweedFS. Then single writes follow, each after a silence. Their
 delays last from the acknowledgement until the archive can restore the write, and until the secondary has applied it.
@@ -8,7 +8,6 @@ The archive is new. Beyond 12,000 segments, listings add about 0.16 requests a s
 
 import argparse
 import contextlib
-import importlib.util
 import signal
 import tempfile
 import time
@@ -26,9 +25,9 @@ from tests.support.buckets import Bucket, S3Server, s3_server
 from tests.support.harness import wait_until
 
 ROOT: Final = Path(__file__).parents[1]
-BASELINE: Final = "955d98d3"
-"""Release 0.3.0."""
-SHARE_MAX: Final = 1 / 3
+BASELINE: Final = "f8c0b347"
+"""Release 0.6.0."""
+RATIO_MAX: Final = 1.1
 DELAY_SECONDS_MAX: Final = 5
 
 
@@ -48,8 +47,6 @@ def main() -> None:
     arguments = parser.parse_args()
     if min(arguments.seconds, arguments.silence, arguments.rounds, arguments.nodes) < 1:
         parser.error("each number must be at least 1")
-    if not importlib.util.find_spec("obstore"):
-        parser.error("the earlier release needs its S3 library: .venv/bin/pip install obstore")
     if missed := results.run("polling", arguments, _measure, CONCLAVE.workers).figures["missed"]:
         raise SystemExit(f"beyond its limit: {'; '.join(missed)}")
 
@@ -72,7 +69,7 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
             rounds.append((*_delays(new), *_delays(old)))
     longest = [max(each) for each in zip(*rounds, strict=True)]
     checks = [
-        (f"requests ÷ those of {BASELINE}", rates[0] / rates[1], SHARE_MAX),
+        (f"requests ÷ those of {BASELINE}", rates[0] / rates[1], RATIO_MAX),
         ("longest delay of the archive, s", longest[0], DELAY_SECONDS_MAX),
         ("longest delay of the secondary, s", longest[1], DELAY_SECONDS_MAX),
     ]

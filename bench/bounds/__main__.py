@@ -21,8 +21,8 @@ from bench.harness.clusters import ONE_WORKER
 from bench.reporting import results
 from bench.reporting.tables import Table
 
-BASELINE: Final = "955d98d3"
-"""Release 0.3.0."""
+BASELINE: Final = "f8c0b347"
+"""Release 0.6.0."""
 
 
 class Ratio(NamedTuple):

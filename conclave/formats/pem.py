@@ -129,7 +129,6 @@ def memory_file(name: str) -> int:
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name)
     # Portable builds of Python, such as conda-forge's, lack the function although the C library has it.
-
     descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(name.encode(), _MFD_CLOEXEC)
     if descriptor < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
@@ -156,6 +155,8 @@ def _first(content: bytes, source: str, kind: str, command: str) -> str:
 
 def _blocks(content: bytes, source: str) -> Iterator[tuple[str, str]]:
     """Yield the label and body of each object."""
+    if _DER_SEQUENCE.match(content):
+        return  # The caller's error names this form.
     text = decode_text(content, source)
     for begin, end in pairwise(_MARKER.finditer(text)):
         if (begin[1], end[1], begin[2]) == ("BEGIN", "END", end[2]):

@@ -103,7 +103,7 @@ def test_an_object_may_be_saved_in_any_encoding_that_names_itself(shell: Shell, 
         (("policy", "fmt", "{}"), 2),
     ],
 )
-def test_a_file_in_a_code_page_is_named_with_the_place(
+def test_a_file_in_a_code_page_is_named(
     shell: Shell, tmp_path: Path, words: tuple[str, ...], code: int
 ) -> None:
     file = tmp_path / "old.txt"
@@ -112,11 +112,11 @@ def test_a_file_in_a_code_page_is_named_with_the_place(
     run = shell(*(word.format(file) for word in words))
 
     assert (run.code, run.out) == (code, "")
-    assert f"{file}: not UTF-8 at byte 8, line 1" in run.err
+    assert f"{file}: it is not valid UTF-8" in run.err
 
 
-def test_stdin_in_a_code_page_is_named_with_the_place() -> None:
-    with pytest.raises(TextError, match="standard input: not UTF-8 at byte 3, line 2"):
+def test_stdin_in_a_code_page_is_named() -> None:
+    with pytest.raises(TextError, match="standard input: it is not valid UTF-8"):
         reading.secret("-", TextIOWrapper(BytesIO(b"ab\n\xe9"), "latin-1"))
 
 

@@ -290,7 +290,7 @@ def test_a_file_that_is_not_there_is_named(tmp_path: Path) -> None:
 def test_a_file_that_is_no_text_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "a.hcl").write_bytes(b"ui = \xff")
 
-    with pytest.raises(ConfigError, match=r"a\.hcl: not UTF-8 at byte 5, line 1; save it as UTF-8"):
+    with pytest.raises(ConfigError, match=r"a\.hcl: it is not valid UTF-8; save it as UTF-8"):
         load([tmp_path / "a.hcl"], {})
 
 

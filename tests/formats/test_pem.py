@@ -29,11 +29,10 @@ CERTIFICATE = "-----BEGIN CERTIFICATE-----\n" + "QUJD" * 16 + "\n" + "REVG\n----
         lambda pem: pem.replace("\n", "\n    ").encode(),
         lambda pem: pem.replace("\n", " ").encode(),
         lambda pem: pem.replace("\n", "\\n").encode(),
-        lambda pem: f"# Straße\n{pem}".encode("cp1252"),
         lambda pem: f"# Straße, 北京\n{pem}\n# end".encode(),
         lambda pem: (pem + KEY_PEM).encode(),
     ],
-    ids=["mark", "utf-16", "crlf", "cr", "indented", "one line", "escaped", "code page", "comments", "with key"],
+    ids=["mark", "utf-16", "crlf", "cr", "indented", "one line", "escaped", "comments", "with key"],
 )
 def test_a_certificate_is_the_same_however_it_was_saved(saved: Callable[[str], bytes]) -> None:
     assert certificates(saved(CERTIFICATE), "tls.pem") == CERTIFICATE

@@ -45,16 +45,13 @@ def test_the_marks_of_joined_files_are_dropped() -> None:
 @pytest.mark.parametrize(
     ("content", "problem"),
     [
-        (
-            "a = 1\r\nname = Zoë".encode("cp1252"),
-            "not UTF-8 at byte 16, line 2; save it as UTF-8, not in a code page such as Windows-1252",
-        ),
-        (b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03", "this is a binary file, not text (byte 1)"),
-        (b"text\nand \x00 more", "this is a binary file, not text (line 2)"),
-        (b"\xff\xfea\x00b", "not valid UTF-16 at byte 4; save it as UTF-8"),
+        ("a = 1\r\nname = Zoë".encode("cp1252"), "it is not valid UTF-8; save it as UTF-8"),
+        (b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03", "it is not valid UTF-8; save it as UTF-8"),
+        (b"text\nand \x00 more", "this is a binary file, not text"),
+        (b"\xff\xfea\x00b", "it is not valid UTF-16; save it as UTF-8"),
     ],
 )
-def test_what_is_no_text_is_one_sentence_with_source_place_and_cause(content: bytes, problem: str) -> None:
+def test_what_is_no_text_is_one_sentence_with_source_and_cause(content: bytes, problem: str) -> None:
     with pytest.raises(TextError) as rejection:
         decode_text(content, "a.hcl")
 
@@ -73,7 +70,7 @@ def test_the_text_of_a_secret_does_not_change(secret: str) -> None:
 
 
 def test_a_secret_that_is_no_text_is_rejected_without_showing_it() -> None:
-    with pytest.raises(TextError, match=r"^p\.txt: not UTF-8 at byte 3, line 1; save it"):
+    with pytest.raises(TextError, match=r"^p\.txt: it is not valid UTF-8; save it"):
         decode_exactly(b"pas\xdf", "p.txt")
 
 

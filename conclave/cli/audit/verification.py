@@ -63,12 +63,13 @@ def _checkpoints(call: Call) -> tuple[list[Checkpoint], dict[str, int]]:
 def _epochs(call: Call, claims: bytes) -> dict[int, str]:
     response = call.client.fetch("PUT", "sys/audit-chain/verify", {"claims": base64.b64encode(claims).decode()})
     invalid = _member(response, "invalid", set[int])
-    named = {at: epoch for epoch, valid in _member(response, "epochs", dict[str, list[int]]).items() for at in valid}
+    epochs = _member(response, "epochs", dict[str, list[int]], default={})  # omitted if no record has one
+    named = {at: epoch for epoch, valid in epochs.items() for at in valid}
     return {at: named.get(at, "") for at in range(len(claims) // CLAIM_BYTES) if at not in invalid}
 
 
-def _member[T](response: dict[str, Any], name: str, kind: type[T]) -> T:
-    return _converted(_converted(response.get("data"), dict[str, Any]).get(name), kind)
+def _member[T](response: dict[str, Any], name: str, kind: type[T], default: object = None) -> T:
+    return _converted(_converted(response.get("data"), dict[str, Any]).get(name, default), kind)
 
 
 def _converted[T](value: Any, kind: type[T]) -> T:

@@ -99,7 +99,7 @@ def verify(call: Call) -> int:
     """Verify the log of an audit device that has the option chain=true.
 
     Names the first record that was changed, removed, inserted, duplicated, reordered or cut off. Give the files of all nodes
-    and all rotations, in any order, plain or gzip; "-" reads stdin. The server gets only hashes of the records.
+    and all rotations, in any order, plain, gzip or zstd; "-" reads stdin. The server gets only hashes of the records.
 
     The exit code is 0 for an intact log, 3 for findings, 1 if a file cannot be read, and 2 if the server fails.
 
@@ -127,7 +127,7 @@ def search(call: Call) -> int:
     """Find requests in the audit log, newest first.
 
     Without files, every node searches its own file devices; that needs sudo. Files need no server, and may be from Vault
-    or OpenBao. Give those of all nodes and all rotations, plain or gzip; "-" reads stdin.
+    or OpenBao. Give those of all nodes and all rotations, plain, gzip or zstd; "-" reads stdin.
 
     $ conclave audit search -path=secret/shop/db -operation=read -since=7d
     $ conclave audit search -who=alice -denied /var/log/conclave/audit.log*

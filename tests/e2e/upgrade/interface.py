@@ -12,6 +12,7 @@ import re
 import sys
 from annotationlib import Format, get_annotations
 from collections.abc import Iterator
+from enum import EnumType
 from importlib import import_module
 from typing import Any, get_args, get_origin
 
@@ -88,7 +89,7 @@ def python_names(module_name: str) -> Iterator[str]:
         match node:
             case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name) | ast.ClassDef(name=name):
                 names.add(name)
-            case ast.AnnAssign(target=ast.Name(id=name)):
+            case ast.AnnAssign(target=ast.Name(id=name)) | ast.TypeAlias(name=ast.Name(id=name)):
                 names.add(name)
     for name in sorted(name for name in names if not name.startswith("_")):
         yield f"{module_name}:{name}"
@@ -106,6 +107,8 @@ def signature(name: str) -> dict[str, Any] | None:
         found: Any = getattr(kind, member, None)
     else:
         found = pkgutil.resolve_name(name)
+    if get_origin(found) or isinstance(found, EnumType):  # Programs do not call annotations and enums.
+        return None
     try:
         declared = inspect.signature(found, annotation_format=Format.FORWARDREF).parameters
     except TypeError, ValueError:
@@ -130,6 +133,7 @@ def _members(kind: Any) -> set[str]:
 
 def _keys(place: str, kind: Any) -> Iterator[str]:
     """Yield the keys of a type and of the types within it, and say which ones may be left out."""
+    kind = getattr(kind, "__value__", kind)  # of a `type` alias
     if get_origin(kind) is None and inspect.isclass(kind) and issubclass(kind, Struct):
         for field in structs.fields(kind):
             key = f"{place} {field.encode_name}"

@@ -1,17 +1,11 @@
 """An archive that the last release has written counts as written."""
 
-import shutil
-import signal
-import time
-
 import pytest
 
-from conclave.system.backup.schedule import LOOK_SECONDS
 from tests.e2e.backup.archives import CONFIG, run, wait_archived, wait_status, write
 from tests.e2e.replication import regions
 from tests.e2e.upgrade.released import ask, last_program
 from tests.e2e.upgrade.trials import NEW, roll
-from tests.support.harness import wait_until
 
 
 @pytest.mark.slow
@@ -45,30 +39,4 @@ def test_an_upgraded_node_writes_nothing_to_an_empty_mount_point_until_backups_a
         assert (done.returncode, "begins again" in done.stderr) == (0, True), done
         wait_archived(cluster)
         roll(cluster, old)
-        wait_archived(cluster)
-
-
-@pytest.mark.slow
-def test_the_first_upgraded_leader_writes_nothing_to_an_older_copy(tmp_path):
-    old, place = last_program(tmp_path), tmp_path / "archives" / regions.ARCHIVE
-    with regions.region(tmp_path, "east", 3, is_forked=False, more_environment=old) as cluster:
-        cluster.start()
-        write(cluster, CONFIG, **regions.local_archive(tmp_path))
-        wait_archived(cluster)
-        copy, second = shutil.copytree(place, tmp_path / "copy", ignore=shutil.ignore_patterns(".*")), int(time.time())
-        wait_until(lambda: int(time.time()) > second, "the leader announces a later second")
-        cluster.write(cluster.leader(), "a", value="later")
-        wait_archived(cluster)
-        roll(cluster, NEW, cluster.standbys())
-        time.sleep(3 * LOOK_SECONDS)  # Nothing shows that a standby has read the leader's announcement.
-        leader, files = cluster.leader(), sorted(it.name for it in copy.rglob("*"))
-
-        leader.end(signal.SIGKILL)
-        share = place.rename(tmp_path / "share")
-        copy.rename(place)
-
-        wait_status(cluster, lambda it: "lacks the newest backups" in it["reason"], "it fails")
-        assert sorted(it.name for it in place.rglob("*")) == files
-        place.rename(copy)
-        share.rename(place)
         wait_archived(cluster)

@@ -265,7 +265,7 @@ def test_a_pasted_dotenv_file_is_saved_too_or_its_line_is_named(site, admin, kv)
 
     assert (rejected.status, rejected.fields["dotenv"]) == (400, "A=1\n\nwhat")
     assert "Line 3 is not of the form KEY=value" in text_of(rejected.response)
-    assert "line 2; save it as UTF-8" in text_of(latin.response)
+    assert "save it as UTF-8" in text_of(latin.response)
     assert Stored(site, kv).data == {"A": "1"}
 
 

@@ -5,6 +5,7 @@ import codecs
 import gzip
 import json
 import random
+from compression import zstd
 
 import pytest
 
@@ -110,7 +111,10 @@ def test_rotated_files_are_accepted_in_any_order_and_a_missing_one_is_found(log)
     for seed in range(EDITS):
         rng = random.Random(seed)
         cuts = [0, *sorted(rng.sample(range(1, len(lines)), 3)), len(lines)]
-        files = [rng.choice([bytes, gzip.compress])(b"".join(lines[cuts[at] : cuts[at + 1]])) for at in range(4)]
+        files = [
+            rng.choice([bytes, gzip.compress, zstd.compress])(b"".join(lines[cuts[at] : cuts[at + 1]]))
+            for at in range(4)
+        ]
         oldest, second, third, newest = files
         rng.shuffle(files)
 
@@ -193,7 +197,12 @@ def test_a_log_that_was_saved_again_gets_that_cause(log, save, cause):
 
 
 @pytest.mark.parametrize(
-    ("content", "cause"), [(gzip.compress(b"x" * 99, mtime=0)[:-9], "incomplete"), (b"BZh91", "bzip2")]
+    ("content", "cause"),
+    [
+        (gzip.compress(b"x" * 99, mtime=0)[:-9], "incomplete"),
+        (zstd.compress(b"x" * 99)[:-2], "incomplete"),
+        (b"BZh91", "bzip2"),
+    ],
 )
 def test_an_unreadable_file_gets_its_cause(log, content, cause):
     with pytest.raises(TextError, match=cause):

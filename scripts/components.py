@@ -10,7 +10,9 @@ from packaging.utils import canonicalize_name
 
 def main(packages: str, interpreter: str) -> None:
     """Print the list. It has no time or serial number, so two builds give the same file."""
-    found = {canonicalize_name(each.name): component(each) for each in distributions(path=[packages])}
+    found: dict[str, dict[str, object]] = {
+        canonicalize_name(each.name): component(each) for each in distributions(path=[packages])
+    }
     found |= {file.stem: conda_component(file) for file in Path(interpreter).glob("conda-meta/*.json")}
     conclave = found.pop(canonicalize_name("conclave-vault")) | {"type": "application"}
     del conclave["purl"]  # It would name a package on PyPI.

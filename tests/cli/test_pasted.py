@@ -103,9 +103,7 @@ def test_an_object_may_be_saved_in_any_encoding_that_names_itself(shell: Shell, 
         (("policy", "fmt", "{}"), 2),
     ],
 )
-def test_a_file_in_a_code_page_is_named(
-    shell: Shell, tmp_path: Path, words: tuple[str, ...], code: int
-) -> None:
+def test_a_file_in_a_code_page_is_named(shell: Shell, tmp_path: Path, words: tuple[str, ...], code: int) -> None:
     file = tmp_path / "old.txt"
     file.write_bytes('path "gr\xfc\xdfe" {}'.encode("latin-1"))
 

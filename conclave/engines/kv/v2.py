@@ -8,7 +8,7 @@ in `upgrade.py`. Source: Vault's API page "KV secrets engine, version 2"; messag
 real server.
 """
 
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Sequence
 from functools import partial
 from itertools import batched
 from typing import Annotated, Any, Final, override
@@ -518,7 +518,7 @@ def _remove(path: str, expected: str | None, ctx: MountContext) -> Response:
     return Response()
 
 
-def _destroy(path: str, numbers: list[int], ctx: Context) -> Response:
+def _destroy(path: str, numbers: Sequence[int], ctx: Context) -> Response:
     _emit_versions(ctx, "kv-v2/destroy", path, "destroyed_versions", change_versions(ctx, path, numbers, destroyed))
     return Response()
 

@@ -4,6 +4,7 @@ The API returns a deleted version's data only after an undelete. So a move undel
 Meanwhile the custom metadata has its number (`UNDELETED_MARK`), so that it still counts as deleted after an interruption.
 """
 
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import batched
@@ -92,7 +93,7 @@ def read_deleted(remote: Remote, folder: Folder, secret: Secret) -> Secret:
     return histories.with_deleted(secret, data)
 
 
-def _mark(remote: Remote, folder: Folder, path: str, numbers: list[int]) -> None:
+def _mark(remote: Remote, folder: Folder, path: str, numbers: Sequence[int]) -> None:
     state = read_state(remote, folder, path)
     if state is None:
         raise Changed

@@ -116,7 +116,7 @@ def test_the_checksums_cover_each_file(dist: Path) -> None:
 
 def test_the_listed_components_are_locked_and_include_no_tool(dist: Path) -> None:
     document = json.loads((dist / f"conclave-{__version__}.cdx.json").read_text())
-    found = {kind: {} for kind in ("pkg:pypi", "pkg:conda")}
+    found: dict[str, dict[str, str]] = {kind: {} for kind in ("pkg:pypi", "pkg:conda")}
     for each in document["components"]:
         found[each["purl"].partition("/")[0]][each["name"]] = each["version"]
     packages, interpreter = found.values()

@@ -5,7 +5,7 @@ what is left. Each step checks the client's right to the single request with the
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -105,7 +105,7 @@ def _lineage(view: StateView, token: TokenRecord | None) -> Iterator[TokenRecord
         token = storage.recall(token.parent, TokenRecord) if token.parent else None
 
 
-def perform(actions: list[Action], ctx: RequestContext) -> None:
+def perform(actions: Sequence[Action], ctx: RequestContext) -> None:
     """Make the permitted changes in one step. All are judged first, because one of them may end the client's rights."""
     for action in actions:
         action.status = "done" if action.is_permitted(ctx) else "refused"

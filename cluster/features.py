@@ -16,7 +16,11 @@ PROTOCOL_MIN: Final = 9
 
 Older data opens. A node raises its version to this one at once, so that the program which wrote it cannot open it again.
 """
-TOO_OLD: Final = "ignoring a node with a release before 0.6.0; stop all nodes, and start them with this version"
+OLDEST_RELEASE: Final = "0.6.0"
+"""The first release with `PROTOCOL_MIN`."""
+TOO_OLD: Final = (
+    f"ignoring a node with a release before {OLDEST_RELEASE}; stop all nodes, and start them with this version"
+)
 ONCE_UPGRADED: Final = "once every node of the cluster is upgraded, and `conclave operator upgrade finish` has run"
 """The end of a message about a feature that waits."""
 

@@ -154,6 +154,8 @@ def _groups(settings: TlsSettings) -> str:
     names = dict.fromkeys(settings.key_exchange_preferences)
     if unknown := [name for name in names if name not in _KEY_EXCHANGES]:
         raise ValueError(f"tls_key_exchange_preferences: {unknown[0]!r} is none of {', '.join(_KEY_EXCHANGES)}")
+    if names and (plain := [suite for suite in settings.cipher_suites if suite.startswith("TLS_RSA_")]):
+        raise ValueError(f"tls_cipher_suites: {plain[0]} would bypass tls_key_exchange_preferences; remove it")
     return ":".join(_KEY_EXCHANGES[name] for name in names)
 
 

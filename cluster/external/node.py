@@ -24,7 +24,7 @@ from conclave.cluster.external.replica import StoreReplica
 from conclave.cluster.external.roster import Roster
 from conclave.cluster.external.stores.store import Store
 from conclave.cluster.external.timing import StoreTiming
-from conclave.cluster.features import PROTOCOL, PROTOCOL_MIN
+from conclave.cluster.features import PROTOCOL, PROTOCOL_MIN, TOO_OLD
 from conclave.cluster.health import Check, Health, LeaderWatch, Severity
 from conclave.cluster.membership.authority import Authority
 from conclave.cluster.membership.records import RECORD_VERSION, Identity
@@ -136,7 +136,7 @@ class ExternalNode(ClusterNode):
             timing=self._timing,
             runtime=runtime,
         )
-        self._replica.defers_claim = lambda: self._has_fitter_peer() or self._roster.awaits_clocks()
+        self._replica.defers_claim = self._defers_claim
         self._replica.on_objection = stored.on_fault = self._report_store
         self._report_store()
 
@@ -209,6 +209,8 @@ class ExternalNode(ClusterNode):
         self._redirects.observe(now, self.term, is_connected=is_connected)
         before, address = self.health.message(Check.LEADER_CONNECTION), self.redirect_address
         finding = REDIRECTS if address and self._redirects.has_had_time_to_connect(now) else ""
+        if self._roster.is_outdated(leader):
+            finding = TOO_OLD
         self._leader_watch.observe(now, is_connected=is_connected, finding=finding)
         if (message := self.health.message(Check.LEADER_CONNECTION)) not in ("", before):
             dialled = self._roster.addresses().get(leader, "")
@@ -224,6 +226,10 @@ class ExternalNode(ClusterNode):
         if is_due and not self.store_fault and self._has_fitter_peer():  # A failed write ends a term by itself.
             self._hand_over.tried(own, now)
             self._replica.resign(0)
+
+    def _defers_claim(self) -> bool:
+        """Outdated nodes go first, because this node's first term would stop them all."""
+        return self._has_fitter_peer() or self._roster.awaits_clocks() or self._roster.hears_outdated()
 
     def _has_fitter_peer(self) -> bool:
         if self.clocks.rejects_majority:  # They listen, so they were unsealed, but this node cannot hear them.

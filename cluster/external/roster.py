@@ -74,6 +74,10 @@ class Roster:
         known = self._known.get(raft_id)
         return known is not None and known.is_authentic and known.announce.protocol < PROTOCOL_MIN
 
+    def hears_outdated(self) -> bool:
+        """Tell whether a node with such a program is unsealed, and still runs."""
+        return any(self.is_outdated(each.raft_id) and each.keeps_up and not each.is_sealed for each in self.peers(0))
+
     def heard(self, raft_id: int) -> None:
         """Note a frame of a node."""
         if known := self._known.get(raft_id):

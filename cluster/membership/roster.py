@@ -7,7 +7,7 @@ nothing and sends nothing; all times are arguments.
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from conclave.cluster.features import PROTOCOL
+from conclave.cluster.features import PROTOCOL, PROTOCOL_MIN
 from conclave.cluster.membership.autopilot import Observation, is_healthy
 from conclave.cluster.membership.records import Member, MembershipRecord
 from conclave.cluster.replica import AutopilotRules, Peer, SnapshotStatus
@@ -262,6 +262,10 @@ class Roster:
         known = self._known.get(raft_id)
         said = None if known is None else known.announce
         return said is not None and said.protocol < self.record.cluster_version
+
+    def has_member_below_floor(self) -> bool:
+        """Tell whether a member has announced a program that this one never talks to."""
+        return any(each.announce and each.announce.protocol < PROTOCOL_MIN for each in self._known.values())
 
     def unrecorded_version(self, now: float) -> int:
         """Return the version that all members run, if the record has an earlier one; otherwise 0."""

@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
 from conclave.cluster.errors import ClusterError
+from conclave.cluster.features import TOO_OLD
 from conclave.cluster.health import LeaderWatch, Severity, fault_of
 from conclave.cluster.membership.renewal import Renewal
 from conclave.cluster.membership.roster import Roster
@@ -134,7 +135,9 @@ class Housekeeping:
 
     async def _check_leadership(self) -> None:
         now = self._clock()
-        self._leader_watch.observe(now, is_connected=self._links.reaches_leader())
+        is_connected = self._links.reaches_leader()
+        finding = TOO_OLD if not is_connected and self._roster.has_member_below_floor() else ""
+        self._leader_watch.observe(now, is_connected=is_connected, finding=finding)
         matches, own = self._driver.matches(), rank_of(self._announcement())
         self._roster.announced(self._roster.raft_id, self._announcement())
         self._roster.watch(now, leads=self._driver.node_state is NodeState.LEADER)

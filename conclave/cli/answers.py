@@ -13,7 +13,6 @@ from conclave.formats.text import printable
 
 LIST_FORMAT: Final = FORMAT._replace(help="table, json, yaml or csv.")
 """Its command also needs `own_formats=("csv",)`."""
-_OLDER_SERVER: Final = "This server is older, and has checked only the given route and operation."
 
 Rows = Sequence[Mapping[str, Any]]
 
@@ -48,7 +47,7 @@ def show_answer(call: Call, answer: Mapping[str, Any], columns: Sequence[str] = 
 
 def show_table(call: Call, answer: Mapping[str, Any], text: str, nothing: str) -> None:
     """Print a table, or the sentence for an empty one, with what was checked. Beside a table, that goes to stderr."""
-    checked = printable(" ".join(answer.get("checked", [_OLDER_SERVER])))
+    checked = printable(" ".join(answer["checked"]))
     call.out(text or f"{nothing} {checked}".rstrip())
     if text and checked:
         call.warn(checked)

@@ -30,7 +30,7 @@ lazy from conclave.cli.hints.advice import advice_for
 lazy from conclave.cli.output import show_held
 lazy from conclave.cli.usage import command_help, group_help, unknown_command
 
-_INSTALL = "run `pipx install .` in Conclave's source, or install the wheel of a release."
+_INSTALL = "run `pipx install --python python3.15 .` in Conclave's source, or install the wheel of a release."
 _HELP = frozenset({"-h", "-help", "--help"})
 _VERSION = frozenset({"-v", "-version", "--version"})
 

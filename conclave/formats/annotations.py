@@ -4,7 +4,7 @@
 would silently lose its mark.
 """
 
-from typing import Annotated, Any, Literal, TypeAliasType, get_args, get_origin
+from typing import Annotated, Any, Literal, TypeAliasType, Union, get_args, get_origin
 
 
 def unaliased(annotation: Any, _enclosing: frozenset[TypeAliasType] = frozenset()) -> Any:
@@ -23,9 +23,20 @@ def unaliased(annotation: Any, _enclosing: frozenset[TypeAliasType] = frozenset(
     return annotation if inner == arguments else origin[inner]
 
 
+def metadata_of(annotation: Any) -> tuple[Any, ...]:
+    """Return the metadata of an `Annotated`, also within an alias or a union such as `Owner | None`."""
+    written = unaliased(annotation)
+    if get_origin(written) is Annotated:
+        return (*metadata_of(written.__origin__), *written.__metadata__)
+    if get_origin(written) is Union:
+        return tuple(each for member in get_args(written) for each in metadata_of(member))
+    return ()
+
+
 def _value_of(alias: TypeAliasType, arguments: tuple[Any, ...]) -> Any:
     """Return the value of an alias, with the arguments of a generic one filled in."""
-    given, value = dict(zip(alias.__type_params__, arguments, strict=False)), alias.__value__
+    defaults = {each: each.__default__ for each in alias.__type_params__ if each.has_default()}
+    given, value = defaults | dict(zip(alias.__type_params__, arguments, strict=False)), alias.__value__
     if given and (parameters := getattr(value, "__parameters__", ())):
         return value[tuple(given[each] for each in parameters)]
     return next((argument for parameter, argument in given.items() if parameter is value), value)

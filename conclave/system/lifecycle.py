@@ -97,7 +97,7 @@ INVITED: Final = (
     "to use it for another cluster or a restore, remove these blocks and restart it"
 )
 NO_PUBLIC_KEY: Final = (
-    "the root key cannot be replaced separately yet: "
+    "the cluster has not stored the public key of its seal yet: "
     "seal the active node and unseal it with the current key shares, or create new ones"
 )
 

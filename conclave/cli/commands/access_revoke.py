@@ -59,8 +59,7 @@ def revoke(call: Call) -> int:
 
 
 def _ask(call: Call, **fields: object) -> dict[str, Any]:
-    if replaced := call.flags.strings("replaced"):
-        fields["replaced"] = replaced
+    fields["replaced"] = call.flags.strings("replaced")
     with doing("Error revoking access"):
         return ask(call, "POST", "sys/access/revoke", {"name": call.argument(0), **fields})
 

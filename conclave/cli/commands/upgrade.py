@@ -1,18 +1,13 @@
 """The trial period of an upgrade: `operator upgrade status, hold, finish`."""
 
-from http import HTTPStatus
 from typing import Any, Final
 
 from conclave.cli.command import DR_TOKEN, FORMAT, YES, Call, command, doing
 from conclave.cli.output import show_document, show_rows, show_warnings
-from conclave.client.errors import EXIT_OK, Rejected, ServerError
+from conclave.client.errors import EXIT_OK, ServerError
 from conclave.formats.documents.json_text import cell
 
 _FINAL: Final = "The old release cannot come back afterwards, except with an earlier backup, which loses later writes."
-_OLDER: Final = (
-    "This node or the active one runs a release without this command. Use an upgraded node, and run "
-    "`conclave operator step-down` until an upgraded node is active."
-)
 
 
 @command("operator upgrade status [options]", DR_TOKEN, FORMAT)
@@ -55,11 +50,6 @@ def finish(call: Call) -> int:
 
 
 def _send(call: Call, method: str, path: str) -> dict[str, Any]:
-    try:
-        response = call.client.request(method, path).json()
-    except Rejected as error:
-        if error.status == HTTPStatus.NOT_FOUND and "unsupported path" in error.cause:
-            raise ServerError(f"{error}\n{_OLDER}") from error
-        raise
+    response = call.client.request(method, path).json()
     show_warnings(call, response.get("warnings"))
     return response.get("data") or {}

@@ -205,7 +205,7 @@ def promote(run: Run, cluster: Cluster, *, is_forced: bool, ignores_claim: bool)
         reached = cluster.promote(is_forced=is_forced, ignores_claim=ignores_claim)
         if reached and status.secondary_id:
             run.say(f"Promoted with all writes until {reached['last_remote_time']}.")
-        if reached and reached.get("writes_may_be_lost", status.secondary_id):
+        if reached and reached["writes_may_be_lost"]:
             run.say("Accounts that the former primary created later have no lease; remove them from their systems.")
     if run.advice and not reached:
         run.say(

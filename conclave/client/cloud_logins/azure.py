@@ -170,8 +170,9 @@ def _token_of_chain(scope: str, client_id: str) -> str:
         logging.getLogger(name).setLevel(logging.CRITICAL)  # they would print every failed credential
     adapt_urllib3()
     chosen = {"managed_identity_client_id": client_id} if client_id else {}
+    chain = DefaultAzureCredential  # The error of its import names the extra, so it must pass.
     try:
-        with DefaultAzureCredential(
+        with chain(
             disable_instance_discovery=True,
             connection_timeout=CALL_SECONDS_MAX,
             read_timeout=CALL_SECONDS_MAX,

@@ -2,7 +2,6 @@
 
 Subscribers say until when they want events, and renew that rarely. A webhook has a hold, which lasts until it is released.
 Writes do not read these records, so a renewal does not conflict with the writes that workers prepare.
-
 """
 
 from typing import Final

@@ -28,7 +28,7 @@ from msgspec import Struct, structs
 from conclave.core.identity.templates import check_template
 from conclave.core.policy.control_groups import NO_FACTORS, SUBSCRIBE, ControlGroup, parse_control_group
 from conclave.core.policy.permissions import permissions_of
-from conclave.core.policy.rules import ZERO_TIME_NS, Policy, Rule, Scalar
+from conclave.core.policy.rules import ZERO_DENIAL_NS, ZERO_TIME_NS, Policy, Rule, Scalar
 from conclave.formats import hcl
 from conclave.formats.durations import NANOSECONDS, parse_seconds
 from conclave.formats.text import shortened
@@ -248,6 +248,7 @@ def parse_rule(block: hcl.Item) -> Rule:
         _reject(path, block, "max_wrapping_ttl cannot be less than min_wrapping_ttl")
     if "deny" in capabilities:
         capabilities = frozenset({"deny"})
+        expires_ns = ZERO_DENIAL_NS if expires_ns == ZERO_TIME_NS else expires_ns
     control_group = _control_group(path, items, is_denied="deny" in capabilities)
     if control_group is not None and control_group.guards_events:
         capabilities, event_types = capabilities - {SUBSCRIBE}, frozenset()

@@ -15,7 +15,7 @@ ZERO_TIME_NS: Final = 1
 """The expiry of a rule whose `expiration` is 0 or before 1970. Its author may mean "never" or "long ago", and releases have
 read it both ways. So such a rule restricts, but does not grant (`acl.py`)."""
 ZERO_DENIAL_NS: Final = EXPIRES_NS_MAX
-"""Releases 0.4.0 to 0.6.0 stored this instead in a denial."""
+"""The same for a denial. It is an ordinary rule, so that no narrower rule with `ZERO_TIME_NS` can lift it."""
 ZERO_EXPIRATION: Final = "a rule whose expiration is 0 or before 1970 grants nothing, but keeps restricting"
 WARNINGS_MAX: Final = 20
 type Scalar = str | int | float | bool

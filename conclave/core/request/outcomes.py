@@ -36,7 +36,9 @@ class _Wire(Struct, array_like=True, omit_defaults=True):
     auth: Auth | None = None
     lease: Lease | None = None
     warnings: list[str] = []
-    flags: list[bool] = []  # is_bare, is_doubled, and two by which release 0.6.0 sends the status 404 or 202
+    flags: list[
+        bool
+    ] = []  # is_bare, is_doubled, and two for the status 404 or 202, which release 0.6.0 sends and reads
     condition: str = ""  # unused
     status: int = 0
     wrap_info: WrapInfo | None = None

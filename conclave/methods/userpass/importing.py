@@ -17,7 +17,7 @@ class UserpassImporter(Importer):
                 parameters = token_parameters(
                     record, policies="Policies", ttl="TTL", max_ttl="MaxTTL", bound_cidrs="BoundCIDRs"
                 )
-                user = User(_password_hash(record), parameters, shows_policies="policies" in parameters.older_names)
+                user = User(_password_hash(record), parameters)
                 ctx.storage.put(USERS.path(name), user)
 
 

@@ -29,7 +29,7 @@ from typing import Any, Final
 from msgspec import NODEFAULT, Meta, Struct, structs
 
 from conclave.cluster.features import ONCE_UPGRADED
-from conclave.formats.annotations import unaliased
+from conclave.formats.annotations import metadata_of
 from conclave.formats.durations import parse_seconds
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Context, Feature
@@ -295,7 +295,7 @@ def marked_fields(declared: type[Struct], *kinds: str) -> tuple[tuple[structs.Fi
     return tuple(
         (field, mark)
         for field in structs.fields(declared)
-        for each in getattr(unaliased(field.type), "__metadata__", ())
+        for each in metadata_of(field.type)
         if isinstance(each, Meta)
         for kind, mark in (each.extra or {}).items()
         if kind in kinds

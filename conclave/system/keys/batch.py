@@ -28,7 +28,7 @@ RETRY_SECONDS: Final = 1.0
 
 
 def old_keys_expiry(node: CoreNode, view: StateView) -> str | None:
-    """Return when earlier and imported keys stop validating batch tokens; None if they have, `UNKNOWN` in an upgrade."""
+    """Return when earlier and imported keys stop validating batch tokens; None if they have, `UNKNOWN` before an estimate."""
     _, keyring = node.serving_keys().stored_in(view.transaction)
     until_ns = max(earlier_until_ns(view, keyring.active), imported_keys_until_ns(view))
     if until_ns == UNBOUNDED_NS:

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from msgspec import json, structs, to_builtins
 
+from conclave.cluster.features import OLDEST_RELEASE
 from conclave.cluster.health import Check
 from conclave.core.levels import Level
 from conclave.core.seal.reencryption import percent_reencrypted
@@ -121,5 +122,5 @@ def _of_upgrade(upgrade: dict[str, Any]) -> Iterator[Problem]:
         yield Problem(Check.OLD_VERSION.label, f"Node {name} is refused", cause, nodes=(name,))
     if upgrade["state"] in ("trial", "held"):
         end = "you finish the upgrade" if upgrade["held"] else upgrade["finish_time"] or "the primary has finished"
-        cause = f"Until {end}, the old release can come back, and some features and fixes wait."
+        cause = f"Until {end}, release {OLDEST_RELEASE} can come back, and some features and fixes wait."
         yield Problem(Check.UPGRADE.label, "An upgrade is pending", cause)

@@ -91,6 +91,11 @@ def test_only_the_named_key_exchanges_are_accepted(tmp_path, version, disable_cl
         Pair(context, other)
 
 
+def test_a_cipher_suite_that_uses_none_of_the_key_exchanges_is_rejected():
+    with pytest.raises(ValueError, match="TLS_RSA_WITH_AES_256_GCM_SHA384 would bypass"):
+        listener(key_exchange_preferences=("X25519",), cipher_suites=("TLS_RSA_WITH_AES_256_GCM_SHA384",))
+
+
 def test_an_unknown_key_exchange_is_named():
     with pytest.raises(ValueError, match="tls_key_exchange_preferences: 'P-256' is none of CurveP256, "):
         listener(key_exchange_preferences=("P-256",))

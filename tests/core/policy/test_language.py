@@ -15,7 +15,7 @@ from conclave.core.policy.language import (
     read_document,
     unpack_rules,
 )
-from conclave.core.policy.rules import ZERO_TIME_NS, Rule
+from conclave.core.policy.rules import ZERO_DENIAL_NS, ZERO_TIME_NS, Rule
 from conclave.sdk.errors import InvalidRequest
 from tests.core.policy.notation import policy_of
 
@@ -32,7 +32,7 @@ def block(body):
         ('capabilities = ["patch"], policy = "read"', {"capabilities": {"patch", "read", "list"}}),
         ('capabilities = ["read", "deny"]', {"capabilities": {"deny"}}),
         ('capabilities = ["recover"]', {"capabilities": {"recover"}}),
-        ('policy = "deny", expiration = 0', {"capabilities": {"deny"}, "expires_ns": ZERO_TIME_NS}),
+        ('policy = "deny", expiration = 0', {"capabilities": {"deny"}, "expires_ns": ZERO_DENIAL_NS}),
         ("expiration = 0", {"expires_ns": ZERO_TIME_NS}),
         ('expiration = "1970-01-01T01:00:02+01:00"', {"expires_ns": 2 * 10**9}),
         ('required_parameters = ["a", 1, true, false]', {"required_parameters": ("a", "1", "true", "false")}),

@@ -53,6 +53,12 @@ def test_a_stored_restriction_keeps_shadowing_a_wider_rule(release, end, body):
     assert acl.check("secret/data/test", Operation.READ, parameters=dict)
 
 
+def test_the_rule_does_not_lift_a_wider_denial_that_has_the_same_expiration():
+    text = with_narrow('capabilities = ["read"]') + 'path "secret/data/*" { capabilities = ["deny"], expiration = 0 }'
+
+    assert Acl.compile([parse_policy("p", text)], now_ns=NOW_NS).capabilities("secret/data/prod") == ["deny"]
+
+
 def test_the_rule_grants_only_what_is_granted_without_it():
     acl = Acl.compile([parse_policy("p", with_narrow('capabilities = ["read", "delete"]'))], now_ns=NOW_NS)
 

@@ -53,6 +53,7 @@ def test_the_majority_serves_and_no_member_halts(old, tmp_path):
         wait_until(lambda: TOO_OLD in first.log.read_text(), "it says why it takes no part")
         write_for_a_while(cluster, last, written)
         assert first.request("GET", "secret/data/n0", token=cluster.token)[0] != 200
+        assert TOO_OLD in str(first.request("GET", "sys/health"))
 
         upgrade(cluster, second)
         wait_until(lambda: cluster.write(second, "a", b="c")[0] == 200, "the upgraded nodes serve")
@@ -79,7 +80,7 @@ def test_the_older_release_rejects_a_directory_that_this_version_has_opened(old,
         assert (done.returncode, "a newer version wrote it" in done.stderr) == (1, True)
 
 
-def test_the_older_nodes_of_a_store_serve_until_an_upgraded_one_leads(old, tmp_path, block):  # noqa: F811  # a fixture
+def test_the_older_nodes_of_a_store_serve_until_the_last_one_stops(old, tmp_path, block):  # noqa: F811  # a fixture
     with started(tmp_path, storage=block, more_environment=old) as cluster:
         (first, second), last, written = cluster.standbys(), cluster.leader(), []
 
@@ -88,8 +89,11 @@ def test_the_older_nodes_of_a_store_serve_until_an_upgraded_one_leads(old, tmp_p
         write_for_a_while(cluster, last, written)
         assert stops_of(second) == stops_of(last) == []
 
+        last.end(signal.SIGKILL)
+        write_for_a_while(cluster, second, written)
+        assert stops_of(second) == []
+
         second.end(signal.SIGTERM)
-        last.end(signal.SIGTERM)
         write_for_a_while(cluster, first, written)
         last.start()
         wait_until(lambda: "upgrade this node" in last.log.read_text(), "the older node refuses the store")

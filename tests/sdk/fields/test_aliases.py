@@ -26,6 +26,9 @@ class Settings(Struct):
     phrase: Hidden[str] = ""
     count: Count = 1
     ttl: Lifetime = None
+    deputy: Owner | None = None
+    pin: Hidden[str] | None = None
+    mirror: Host | None = None
 
 
 class Aliased(Engine):
@@ -44,23 +47,26 @@ def vault():
         yield started
 
 
-def test_a_field_waits_for_its_feature(vault):
+@pytest.mark.parametrize("name", ["owner", "deputy"])
+def test_a_field_waits_for_its_feature(vault, name):
     vault.fake.replica.recorded_version = Planned.NEW.version - 1
 
-    assert "'owner' can be used once" in rejection(vault.write("m/config", {"owner": "ann"}))
+    assert f"'{name}' can be used once" in rejection(vault.write("m/config", {name: "ann"}))
 
 
-def test_a_policy_denies_each_spelling_of_a_value(vault):
+@pytest.mark.parametrize("name", ["host", "mirror"])
+def test_a_policy_denies_each_spelling_of_a_value(vault, name):
     rule = 'path "m/config" { capabilities = ["create", "update"], denied_parameters = { host = ["db"] } }'
-    vault.write("sys/policies/acl/p", {"policy": rule})
+    vault.write("sys/policies/acl/p", {"policy": rule.replace("host", name)})
     token = vault.new_token(policies=["p"]).client_token
 
-    assert "permission denied" in rejection(vault.write("m/config", {"host": "DB"}, token=token))
-    assert data_of(vault.write("m/config", {"host": "other"}, token=token))
+    assert "permission denied" in rejection(vault.write("m/config", {name: "DB"}, token=token))
+    assert data_of(vault.write("m/config", {name: "other"}, token=token))
+    assert data_of(vault.write("m/config", {name: None}, token=token))
 
 
 def test_a_secret_stays_confidential():
-    assert [each.name for each in fields_of(Settings) if each.is_confidential] == ["phrase"]
+    assert [each.name for each in fields_of(Settings) if each.is_confidential] == ["phrase", "pin"]
 
 
 def test_values_are_converted_and_checked(vault):

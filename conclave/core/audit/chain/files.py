@@ -86,7 +86,7 @@ class LogFile:
 
     def _lines(self) -> Iterator[bytes]:
         source = self._decompressed()
-        encoding = json.detect_encoding(source.head)
+        encoding = _encoding_of(source.head)
         if encoding != "utf-8":
             self.conversions[_MARK if encoding == "utf-8-sig" else f"the encoding {encoding[:6].upper()}"] = 1
         errors = "surrogateescape" if encoding == "utf-8" else "replace"  # Invalid bytes reach the hash unchanged.
@@ -106,7 +106,7 @@ class LogFile:
 
     def _blocks(self) -> Iterator[bytes]:
         source = self._decompressed()
-        encoding = json.detect_encoding(source.head)
+        encoding = _encoding_of(source.head)
         pieces: Iterator[bytes] = iter(lambda: source.take(_BLOCK_BYTES), b"")
         if encoding != "utf-8":
             pieces = (text.encode() for text in codecs.iterdecode(pieces, encoding, "replace"))
@@ -132,6 +132,11 @@ class LogFile:
         if source.head.startswith(_ZSTD):
             return _Peeked(zstd.ZstdFile(io.BufferedReader(source, _PIECE_BYTES)))
         return source
+
+
+def _encoding_of(head: bytes) -> str:
+    """A log starts with NUL bytes if it was truncated while a writer held it open. They would pass for UTF-32."""
+    return json.detect_encoding(head) if any(head[:4]) else "utf-8"
 
 
 def _size_of(stream: IO[bytes]) -> int | None:

@@ -3,12 +3,14 @@
 import asyncio
 import codecs
 import gzip
+import io
 import json
 import random
 from compression import zstd
 
 import pytest
 
+from conclave.core.audit.chain.files import LogFile
 from conclave.core.audit.chain.links import link_of
 from conclave.formats.text import TextError
 from conclave.storage.barrier.keyring import Keyring
@@ -207,6 +209,12 @@ def test_a_log_that_was_saved_again_gets_that_cause(log, save, cause):
 def test_an_unreadable_file_gets_its_cause(log, content, cause):
     with pytest.raises(TextError, match=cause):
         log[1].verify(content)
+
+
+def test_a_hole_at_the_start_is_no_encoding():
+    file = LogFile("0", io.BytesIO(bytes(4096) + b'\n{"a":1}\n'))
+
+    assert (list(file.lines())[-1], file.conversions) == (b'{"a":1}\n', {})
 
 
 def test_reading_stops_after_too_many_findings(log):

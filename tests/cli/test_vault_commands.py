@@ -80,7 +80,7 @@ def test_stored_shares_are_taken_with_a_warning(shell: Shell) -> None:
 
 def test_the_flags_for_log_rotation_override_the_configuration(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     started: list[Options] = []
-    monkeypatch.setattr("conclave.server.startup.main", started.append)
+    monkeypatch.setattr("conclave.cli.commands.server.main", started.append)
     config = ServerConfig(InmemStorage(), (), log_rotate_bytes=5, log_rotate_max_files=9)
 
     shell("server", "-log-rotate-duration=1m", "-log-rotate-max-files=0")

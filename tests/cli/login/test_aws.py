@@ -64,6 +64,7 @@ def test_nothing_is_sent_without_valid_options_and_credentials(shell, stub, pair
     assert reason in run.err
 
 
+@pytest.mark.own_process  # A lazy import is resolved only once.
 def test_a_missing_extra_is_named(shell, monkeypatch):
     monkeypatch.setitem(sys.modules, "botocore.auth", None)
 

@@ -86,7 +86,7 @@ def test_a_node_of_the_last_release_keeps_its_files_and_its_python_until_it_is_r
         assert all(get(port, path) for path in FIRST_USES)
         assert __version__ not in version_at(port)
     with node(root) as port:
-        first = environments(root)
+        first = environments(root) - {released}
         assert str(root.resolve() / (root / "current").readlink()) in run(root / "bin/pip", "--version")
         install(root)
         assert __version__ in version_at(port)

@@ -209,7 +209,7 @@ class ExternalNode(ClusterNode):
         self._redirects.observe(now, self.term, is_connected=is_connected)
         before, address = self.health.message(Check.LEADER_CONNECTION), self.redirect_address
         finding = REDIRECTS if address and self._redirects.has_had_time_to_connect(now) else ""
-        if self._roster.is_outdated(leader):
+        if not is_connected and self._roster.is_outdated(leader):
             finding = TOO_OLD
         self._leader_watch.observe(now, is_connected=is_connected, finding=finding)
         if (message := self.health.message(Check.LEADER_CONNECTION)) not in ("", before):

@@ -27,7 +27,7 @@ PERSON = {
 
 @pytest.fixture
 def served(shell):
-    answer = {"holders": [HOLDER], "incomplete": ["Some are hidden."]}
+    answer = {"holders": [HOLDER], "incomplete": ["Some are hidden."], "checked": []}
     shell.server.respond("GET /v1/sys/access/who?operation=list&path=a", body={"data": answer})
     shell.server.respond("GET /v1/sys/access/show?name=ada", body={"data": PERSON})
     return shell
@@ -44,6 +44,7 @@ def test_json_starts_with_what_is_missing(served):
     assert list(json.loads(served("access", "who", "a", "-operation=list", "-format=json").out)) == [
         "incomplete",
         "holders",
+        "checked",
     ]
 
 

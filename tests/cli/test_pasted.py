@@ -159,9 +159,9 @@ def test_a_fault_of_the_program_shows_its_place_and_no_traceback(shell: Shell, m
 
 
 @pytest.mark.parametrize("encoding", ["UTF-16", "UTF-32"])
-def test_a_value_in_a_wide_encoding_is_named(shell: Shell, encoding: str) -> None:
+def test_a_value_in_a_wide_encoding_is_rejected(shell: Shell, encoding: str) -> None:
     (shell.home / "pin").write_text("1234", encoding)
 
     run = shell("write", "a", f"pin=@{shell.home}/pin")
 
-    assert (run.code, f"it is {encoding}; save it as UTF-8" in run.err) == (1, True)
+    assert (run.code, "it is not valid UTF-8; save it as UTF-8" in run.err) == (1, True)

@@ -19,7 +19,7 @@ def names(context: ssl.SSLContext) -> list[str]:
 
 def test_the_authorities_of_a_file_are_the_only_ones(tmp_path: Path) -> None:
     file = tmp_path / "ca.pem"
-    file.write_bytes("# Büro\r\n".encode("latin-1") + certificate("one").replace("\n", "\r\n").encode())
+    file.write_bytes("# Büro\r\n".encode() + certificate("one").replace("\n", "\r\n").encode())
 
     assert names(tls_context(Settings(ca_cert=str(file), ca_path="/does/not/exist"))) == ["one"]
 

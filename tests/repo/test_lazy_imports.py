@@ -1,6 +1,7 @@
 """A lazy import saves time and memory only while nothing uses its name during the import of the module."""
 
 import ast
+import re
 import subprocess
 import sys
 
@@ -29,13 +30,13 @@ def lazy_names(module):
 
 
 def names_in_fields(module):
-    """Dataclasses and structs evaluate the annotations of their fields."""
+    """Dataclasses and structs look up the names in the annotations of their fields, also within quotes."""
     classes = (each for each in ast.walk(module) if isinstance(each, ast.ClassDef))
     annotations = (each.annotation for kind in classes for each in kind.body if isinstance(each, ast.AnnAssign))
-    return {each.id for annotation in annotations for each in ast.walk(annotation) if isinstance(each, ast.Name)}
+    return {name for annotation in annotations for name in re.findall(r"(?<![\w.])\w+", ast.unparse(annotation))}
 
 
-def test_a_field_whose_type_is_imported_lazily_has_quotes():
+def test_a_field_whose_type_is_imported_lazily_names_it_through_an_alias():
     modules = {
         file.relative_to(ROOT): ast.parse(text) for file in source_files() if "\nlazy " in (text := file.read_text())
     }

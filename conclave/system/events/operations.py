@@ -66,6 +66,10 @@ class ConfigFields(Struct):
     ] = UNSET
 
 
+type _StartedHub = Hub | None
+"""Without an alias, the dataclass would import it."""
+
+
 @dataclass
 class EventOperations:
     """The part of `sys/` for events."""
@@ -73,7 +77,7 @@ class EventOperations:
     node: LocalNode
     event_demand: EventDemand
     http_rules: HttpRules
-    _event_hub: "Hub | None" = None  # noqa: UP037  (without quotes, the dataclass would import it)
+    _event_hub: _StartedHub = None
     unlisted = ("events/subscribe",)
 
     @operation(

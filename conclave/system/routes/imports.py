@@ -22,13 +22,17 @@ IN_PROGRESS: Final = "another import is in progress"
 NOT_WRAPPED: Final = "the report of an import cannot be wrapped; it contains no secrets"
 
 
+type _LastJob = ImportJob | None
+"""Without an alias, the dataclass would import it."""
+
+
 @dataclass
 class ImportOperations:
     """The import's part of `sys/`."""
 
     lifecycle: Lifecycle
     snapshots: Snapshots
-    _import_job: "ImportJob | None" = None  # noqa: UP037  (without quotes, the dataclass would import it)
+    _import_job: _LastJob = None
     unlisted = ("import",)
 
     @operation("import", read=True, writes=True, sudo=True)  # only the leader knows the progress

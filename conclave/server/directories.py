@@ -3,12 +3,12 @@
 import contextlib
 import logging
 import os
-import shutil
 import stat
 import tempfile
 import weakref
 from pathlib import Path
 from typing import Final
+lazy import shutil
 
 from conclave.server.options import StartFailed
 from conclave.storage.environment import lock_directory, make_directory

@@ -5,8 +5,8 @@ The records are copied into an installation, which replaces the state like a sna
 
 import contextlib
 import logging
-import shutil
 from typing import Final
+lazy import shutil
 
 from conclave.storage.environment import LMDB_FILE
 from conclave.storage.errors import StorageError

@@ -229,7 +229,10 @@ class ExternalNode(ClusterNode):
 
     def _defers_claim(self) -> bool:
         """Outdated nodes go first, because this node's first term would stop them all."""
-        return self._has_fitter_peer() or self._roster.awaits_clocks() or self._roster.hears_outdated()
+        head = self._replica.head
+        if head is not None and head.version < PROTOCOL_MIN and self._roster.hears_outdated():
+            return True
+        return self._has_fitter_peer() or self._roster.awaits_clocks()
 
     def _has_fitter_peer(self) -> bool:
         if self.clocks.rejects_majority:  # They listen, so they were unsealed, but this node cannot hear them.

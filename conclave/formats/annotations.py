@@ -4,7 +4,8 @@
 would silently lose its mark.
 """
 
-from typing import Annotated, Any, Literal, TypeAliasType, Union, get_args, get_origin
+from collections.abc import Iterator
+from typing import Annotated, Any, Literal, NewType, TypeAliasType, Union, get_args, get_origin
 
 
 def unaliased(annotation: Any, _enclosing: frozenset[TypeAliasType] = frozenset()) -> Any:
@@ -31,6 +32,20 @@ def metadata_of(annotation: Any) -> tuple[Any, ...]:
     if get_origin(written) is Union:
         return tuple(each for member in get_args(written) for each in metadata_of(member))
     return ()
+
+
+def inner_metadata_of(written: Any, *, is_inner: bool = False) -> Iterator[Any]:
+    """Yield the metadata that `metadata_of` omits from an annotation without aliases, such as that of a list's items."""
+    origin = get_origin(written)
+    if origin is Annotated:
+        if is_inner:
+            yield from written.__metadata__
+        yield from inner_metadata_of(written.__origin__, is_inner=is_inner)
+    elif isinstance(written, NewType):
+        yield from inner_metadata_of(unaliased(written.__supertype__), is_inner=True)
+    else:
+        for each in get_args(written):
+            yield from inner_metadata_of(each, is_inner=is_inner or origin is not Union)
 
 
 def _value_of(alias: TypeAliasType, arguments: tuple[Any, ...]) -> Any:

@@ -33,15 +33,9 @@ from conclave.formats.annotations import metadata_of
 from conclave.formats.durations import parse_seconds
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Context, Feature
+from conclave.sdk.engine.mark_keys import DENIED_AS, DROPPED, IMPLIED_BY, IN_PATH, NEEDS, NORMALIZED, OLDER_NAME_OF
 
-NEEDS: Final = "needs"
-DROPPED: Final = "dropped"
 IGNORED: Final = "ignored"
-NORMALIZED: Final = "normalized"
-DENIED_AS: Final = "denied_as"
-IMPLIED_BY: Final = "implied_by"
-OLDER_NAME_OF: Final = "older_name_of"
-IN_PATH: Final = "in_path"
 NESTED: Final = "nested"
 NULL_MEANS: Final = "null_means"
 FORM: Final = "form."

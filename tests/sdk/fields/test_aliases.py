@@ -1,11 +1,13 @@
 """A field keeps its marks, its limits and its conversion if its type is a `type` alias."""
 
-from typing import Annotated
+from typing import Annotated, NewType
 
 import pytest
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, defstruct
 
 from conclave.sdk import Context, Engine, Response, operation
+from conclave.sdk.engine import Operation
+from conclave.sdk.engine.checks import check_complete
 from conclave.sdk.fields.descriptions import fields_of
 from conclave.sdk.fields.marks import confidential, needs, normalized
 from conclave.sdk.formats import Seconds
@@ -67,6 +69,14 @@ def test_a_policy_denies_each_spelling_of_a_value(vault, name):
 
 def test_a_secret_stays_confidential():
     assert [each.name for each in fields_of(Settings) if each.is_confidential] == ["phrase", "pin"]
+
+
+@pytest.mark.parametrize(
+    "kind", [list[Host], dict[str, Owner] | None, NewType("Name", Annotated[str, needs(Planned.NEW)])]
+)
+def test_a_mark_that_nothing_would_read_is_rejected(kind):
+    with pytest.raises(TypeError, match="put it on the whole field"):
+        check_complete("route", Operation.UPDATE, defstruct("Fields", [("hosts", kind)]))
 
 
 def test_values_are_converted_and_checked(vault):

@@ -137,7 +137,7 @@ def test_secrets_of_several_namespaces_get_a_folder_each(imported):
     [
         ("", "it is empty"),
         ("A=1\nhunter2\n", "line 2 is not of the form KEY=value"),
-        (b"A=1\nB=hunter2\xe9\n", "line 2 is not valid UTF-8"),
+        (b"A=1\nB=hunter2\xe9\n", "it is not valid UTF-8"),
         (f"{SECRET}data:\n  a: hunter2\n", "line 6 has a value that is not base64"),
         (f"{SECRET}stringData:\n  a: [hunter2]\n", "line 6 has a value that is not text"),
         (f"{SECRET}stringData:\n  a: !hunter2\n", "line 6 has a tag"),

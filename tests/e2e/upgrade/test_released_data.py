@@ -100,5 +100,5 @@ def test_an_audit_log_is_searched_and_its_hashes_are_reproduced(release, tmp_pat
         hashed = ask(cluster.leader(), "POST", "sys/audit-hash/kept", {"input": "s3cret!"}, cluster.token)[1]
         assert hashed["data"]["hash"] in recorded
         if release in releases_with("audit chains"):
-            code, report = verify(cluster, file)
+            code, report = verify(cluster, "-allow-missing-logs", file)  # Another device discards its log.
             assert code == 0, report

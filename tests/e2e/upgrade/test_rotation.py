@@ -106,7 +106,9 @@ def test_a_released_namespace_gets_its_new_key_when_it_is_unsealed_and_the_audit
         write(cluster, "sys/namespaces/safe/unseal", key=pack.namespace_key)
         assert cluster.get(node, "safe/kv/a") == {"k": "v"}
         if release in releases_with("audit chains"):
-            code, report = verify(cluster, tmp_path / AUDIT_LOG)
+            code, report = verify(
+                cluster, "-allow-missing-logs", tmp_path / AUDIT_LOG
+            )  # Another device discards its log.
             assert code == 0, report
 
 

@@ -51,6 +51,8 @@ TESTS = (
 """Below the release's tests/. After a release, add its new tests of pages."""
 CORRECTED: tuple[str, ...] = ()
 """These tests expect a wrong result of the old client, so they run only with it. The changelog names each correction."""
+IN_PROCESS = ("test_the_policy_opens_no_route_that_writes", "test_an_auditor_reads_an_auth_method_without")
+"""These tests run the release's own server in their process, so they say nothing about this one."""
 SUITES = [f"--suite={name}" for name in ("emergencies", "events", "external_keys", "stores")]
 
 
@@ -77,7 +79,8 @@ def test_the_tests_of_the_release_pass(release, pythons, tests, client):
     options += [
         f"-Wignore:{each}" for each in (":DeprecationWarning", ":FutureWarning", "It looks like `register_random`")
     ]
-    options += ["-k", f"not ({' or '.join(CORRECTED)})"] if client == "new" and CORRECTED else []
+    omitted = (*IN_PROCESS, *CORRECTED) if client == "new" else IN_PROCESS
+    options += ["-k", f"not ({' or '.join(omitted)})"]
 
     with tempfile.TemporaryDirectory() as short:  # The path of a Unix socket has at most 107 bytes.
         command = [python, "-m", "pytest", *options, f"--basetemp={short}", f"tests/{tests}"]

@@ -3,12 +3,14 @@
 import errno
 import fcntl
 import gc
+import logging
 import os
 import re
 import socket
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import pytest
 from hypothesis import settings
@@ -25,6 +27,16 @@ settings.load_profile("conclave")
 
 # Once a test has used gRPC, its fork handlers would start threads in each child, which can crash before its exec.
 os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
+
+
+class _Loggers(dict[str, Any]):
+    """pytest walks all loggers before each test, while a thread of an earlier test may still import a module with one."""
+
+    def values(self):
+        return list(super().values())
+
+
+logging.Logger.manager.loggerDict = _Loggers(logging.Logger.manager.loggerDict)
 
 _CLOUD_VARIABLE = re.compile(r"AWS_|AZURE_|CLOUDSDK_|GCE_|GOOGLE_|IDENTITY_|MSI_|(?i:https?_proxy)")
 _LOOPBACK = re.compile(r"localhost|127\.[\d.]+|::1")

@@ -8,7 +8,6 @@ import asyncio
 import contextlib
 import logging
 import os
-import platform
 import resource
 import signal
 import sys
@@ -117,7 +116,7 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: F
     found = revision.find()
     commit = {} if found is None else {"Commit": f"{found.commit}, {found.date}"}
     workers = 1 if fork_server is None else worker_count(config)
-    process = {"Version": version, "Python": platform.python_version(), "Workers": str(workers)}
+    process = {"Version": version, "Python": sys.version.split()[0], "Workers": str(workers)}
     if packages := dict.fromkeys(f"{point.package} {point.version}" for point in plugins.added()):
         process["Plugins"] = ", ".join(packages)
     show(banner(config, where, process | commit))

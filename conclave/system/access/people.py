@@ -1,9 +1,9 @@
 """A person or an application: its logins, its entity, its tokens and its leases, found by a name that people know."""
 
 import re
-import shlex
 from collections.abc import AsyncIterator, Iterable, Sequence
 from typing import Final
+lazy import shlex
 
 from msgspec import Struct, structs
 

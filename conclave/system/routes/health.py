@@ -6,10 +6,10 @@ JSON and codes recorded from a real server; source: Vault's API pages "sys/healt
 """
 
 import os
-import platform
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Annotated, Any, Final
+lazy import platform
 
 from msgspec import Meta, Struct
 

@@ -1,7 +1,7 @@
 """The page of `client/applications/`, which sets up an application. Its result has the text that logs in."""
 
-import shlex
 from typing import Final
+lazy import shlex
 
 from starlette.responses import Response
 

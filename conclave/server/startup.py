@@ -21,7 +21,6 @@ def main(options: Options) -> int:
     gc.disable()  # Imports create many objects and little garbage.
     from conclave.server.main import serve  # noqa: PLC0415  (it imports every package; see above)
 
-    gc.collect()  # What is frozen is never freed.
     gc.freeze()
     gc.enable()
     return serve(options, signals)

@@ -15,7 +15,7 @@ from msgspec import Meta, structs
 from conclave.config.address_templates import TemplateError, resolve
 from conclave.config.limits import limited
 from conclave.config.schema import WORKERS_MAX, HeaderTable
-from conclave.formats.annotations import unaliased
+from conclave.formats.annotations import metadata_of, unaliased
 from conclave.formats.durations import NANOSECONDS, format_duration, parse_duration_ns
 from conclave.formats.network.address_rules import AddressRules
 from conclave.formats.redaction import redacted
@@ -94,7 +94,7 @@ def plain_type(field: structs.FieldInfo) -> Any:
 
 def meta_of(field: structs.FieldInfo) -> Meta:
     """Return the limits and the description of a field."""
-    return next((meta for meta in getattr(unaliased(field.type), "__metadata__", ()) if isinstance(meta, Meta)), Meta())
+    return next((meta for meta in metadata_of(field.type) if isinstance(meta, Meta)), Meta())
 
 
 def options(value: Any) -> dict[str, str]:

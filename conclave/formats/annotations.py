@@ -34,18 +34,14 @@ def metadata_of(annotation: Any) -> tuple[Any, ...]:
     return ()
 
 
-def inner_metadata_of(written: Any, *, is_inner: bool = False) -> Iterator[Any]:
-    """Yield the metadata that `metadata_of` omits from an annotation without aliases, such as that of a list's items."""
-    origin = get_origin(written)
-    if origin is Annotated:
-        if is_inner:
-            yield from written.__metadata__
-        yield from inner_metadata_of(written.__origin__, is_inner=is_inner)
-    elif isinstance(written, NewType):
-        yield from inner_metadata_of(unaliased(written.__supertype__), is_inner=True)
-    else:
-        for each in get_args(written):
-            yield from inner_metadata_of(each, is_inner=is_inner or origin is not Union)
+def all_metadata_of(written: Any) -> Iterator[Any]:
+    """Yield the metadata at any depth of an annotation without aliases, also that of a list's items."""
+    if get_origin(written) is Annotated:
+        yield from written.__metadata__
+    if isinstance(written, NewType):
+        yield from all_metadata_of(unaliased(written.__supertype__))
+    for each in get_args(written):
+        yield from all_metadata_of(each)
 
 
 def _value_of(alias: TypeAliasType, arguments: tuple[Any, ...]) -> Any:

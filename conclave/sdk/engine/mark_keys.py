@@ -1,10 +1,11 @@
 """The keys in `Meta.extra` of the marks that guard policies and upgrades. `fields/marks.py` creates and explains them."""
 
+from collections.abc import Iterable
 from typing import Any, Final
 
 from msgspec import Meta
 
-from conclave.formats.annotations import inner_metadata_of
+from conclave.formats.annotations import all_metadata_of, metadata_of
 
 NEEDS: Final = "needs"
 DROPPED: Final = "dropped"
@@ -18,5 +19,9 @@ _GUARDS: Final = frozenset({NEEDS, DROPPED, NORMALIZED, DENIED_AS, IMPLIED_BY, O
 
 def has_misplaced_mark(annotation: Any) -> bool:
     """Tell whether such a mark is on a part of a field, such as a list's item. Nothing reads it there."""
-    metas = (each for each in inner_metadata_of(annotation) if isinstance(each, Meta))
-    return any(_GUARDS.intersection(each.extra or ()) for each in metas)
+    guards = _guards_in(all_metadata_of(annotation))
+    return bool(guards) and len(guards) > len(_guards_in(metadata_of(annotation)))
+
+
+def _guards_in(metadata: Iterable[Any]) -> list[Meta]:
+    return [each for each in metadata if isinstance(each, Meta) and _GUARDS.intersection(each.extra or ())]

@@ -3,12 +3,12 @@
 from collections.abc import Callable, Iterator
 from functools import cache
 from inspect import get_annotations
-from typing import Annotated, Any, Final, get_args, get_origin
+from typing import Any, Final
 
 import msgspec
 from msgspec import Meta, Struct, inspect, structs
 
-from conclave.formats.annotations import unaliased
+from conclave.formats.annotations import all_metadata_of, unaliased
 from conclave.formats.duration_fields import SECONDS_KIND
 from conclave.sdk.fields.marks import COMMON_NAMES, FORM, IGNORED, KEEPS_OMITTED, Reference
 
@@ -116,10 +116,7 @@ def _describe(described: type[Struct], field: structs.FieldInfo) -> Field:
 
 
 def _metadata(annotation: Any) -> Iterator[Meta]:
-    if get_origin(annotation) is Annotated:
-        yield from (each for each in get_args(annotation)[1:] if isinstance(each, Meta))
-    for argument in get_args(annotation):
-        yield from _metadata(argument)
+    return (each for each in all_metadata_of(annotation) if isinstance(each, Meta))
 
 
 def _bare(info: inspect.Type) -> inspect.Type:

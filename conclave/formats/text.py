@@ -80,14 +80,15 @@ def decode_text(content: bytes, source: str) -> str:
         TextError: the bytes have another encoding, or are no text.
     """
     with _decoding(source):
-        return _checked(content.decode(json.detect_encoding(content)), source)
+        return _checked(content.decode(json.detect_encoding(content)).lstrip("\ufeff"), source)
 
 
 def decode_pieces(pieces: Iterator[bytes], source: str) -> Iterator[str]:
     """Decode like `decode_text`, but piece by piece. The first piece must have four bytes, to show the encoding."""
     first = next(pieces, b"")
     with _decoding(source):
-        for text in codecs.iterdecode(chain([first], pieces), json.detect_encoding(first)):
+        texts = codecs.iterdecode(chain([first], pieces), json.detect_encoding(first))
+        for text in chain([next(texts, "").lstrip("\ufeff")], texts):
             yield _checked(text, source)
 
 

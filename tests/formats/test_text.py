@@ -13,6 +13,7 @@ from conclave.formats.text import (
     clean_value,
     common_prefix,
     decode_exactly,
+    decode_pieces,
     decode_text,
     one_word,
     plain_lines,
@@ -27,6 +28,12 @@ WRITTEN = 'name = "Zoë"\nend = 1\n'
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", "utf-32-be"])
 def test_a_text_is_the_same_in_every_unicode_encoding(encoding: str) -> None:
     assert decode_text(WRITTEN.encode(encoding), "a.hcl") == WRITTEN
+
+
+def test_a_doubled_mark_is_removed():
+    content = ("\ufeff" + WRITTEN).encode("utf-8-sig")
+
+    assert decode_text(content, "a") == "".join(decode_pieces(iter([content]), "a")) == WRITTEN
 
 
 def test_a_mark_may_stand_in_front_of_utf_16_and_big_endian_text() -> None:

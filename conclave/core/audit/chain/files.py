@@ -17,7 +17,7 @@ LINE_BYTES_MAX: Final = 256 << 20
 """Limit of a line: far above the record of the largest request."""
 _PIECE_BYTES: Final = 1 << 16
 _BLOCK_BYTES: Final = 1 << 18
-_HEAD_BYTES: Final = 4
+_HEAD_BYTES: Final = 8
 _MARK: Final = "a byte-order mark"
 _GZIP: Final = b"\x1f\x8b"
 _ZSTD: Final = b"\x28\xb5\x2f\xfd"
@@ -135,8 +135,15 @@ class LogFile:
 
 
 def _encoding_of(head: bytes) -> str:
-    """A log starts with NUL bytes if it was truncated while a writer held it open. They would pass for UTF-32."""
-    return json.detect_encoding(head) if any(head[:4]) else "utf-8"
+    """Return the encoding of a log with these first bytes.
+
+    A log starts with NUL bytes if it was truncated while a writer held it open. They pass for big-endian UTF-16 or UTF-32,
+    but then do not read as the start of a record.
+    """
+    encoding = json.detect_encoding(head)
+    start = head.decode(encoding, "replace")
+    is_hole = head.startswith(b"\0") and ("\0" in start or not start.isascii())
+    return "utf-8" if is_hole else encoding
 
 
 def _size_of(stream: IO[bytes]) -> int | None:

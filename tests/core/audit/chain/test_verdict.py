@@ -211,8 +211,9 @@ def test_an_unreadable_file_gets_its_cause(log, content, cause):
         log[1].verify(content)
 
 
-def test_a_hole_at_the_start_is_no_encoding():
-    file = LogFile("0", io.BytesIO(bytes(4096) + b'\n{"a":1}\n'))
+@pytest.mark.parametrize("size", [1, 2, 3, 4, 4096])
+def test_a_hole_at_the_start_is_no_encoding(size):
+    file = LogFile("0", io.BytesIO(bytes(size) + b'{"time":1}\n{"a":1}\n'))
 
     assert (list(file.lines())[-1], file.conversions) == (b'{"a":1}\n', {})
 

@@ -88,7 +88,7 @@ class RequestingContext(ssl.SSLContext):
 
 def _set_groups(context: Any, groups: str) -> None:
     """Call OpenSSL itself, because pyOpenSSL can set only a single curve."""
-    if not Binding.lib.SSL_CTX_set1_curves_list(context._context, groups.encode()):  # noqa: SLF001
+    if not Binding.lib.SSL_CTX_set1_curves_list(context._context, groups.encode()):  # noqa: SLF001  (it has no public handle)
         raise SSL.Error(f"unknown key exchange in {groups}")
 
 

@@ -38,7 +38,7 @@ def write_for_a_while(cluster, node, written):
         name = f"n{len(written)}"
         cluster.insist(node, "POST", f"secret/data/{name}", {"data": {"name": name}})
         written.append(name)
-        time.sleep(0.1)
+        time.sleep(0.1)  # It paces the writes, which `lost` reads again at each node.
 
 
 def lost(cluster, written):

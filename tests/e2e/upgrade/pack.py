@@ -116,7 +116,7 @@ class Recorder:
     def _filled(self, cluster: Cluster) -> Pack:
         pack = released.filled(cluster, self.version)
         pack.commit = self.commit
-        time.sleep(FLUSH_SECONDS)
+        time.sleep(FLUSH_SECONDS)  # No response shows that the nodes have stored it.
         return pack
 
 

@@ -142,7 +142,7 @@ def _encoding_of(head: bytes) -> str:
     """
     encoding = json.detect_encoding(head)
     start = head.decode(encoding, "replace")
-    is_hole = head.startswith(b"\0") and ("\0" in start or not start.isascii())
+    is_hole = encoding.endswith("-be") and ("\0" in start or not start.isascii())
     return "utf-8" if is_hole else encoding
 
 

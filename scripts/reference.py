@@ -24,7 +24,7 @@ from conclave.config import schema
 from conclave.config.seals import SEALS, Seal
 from conclave.config.unsupported import UNSUPPORTED
 from conclave.config.values import plain_type
-from conclave.formats.annotations import unaliased
+from conclave.formats.annotations import metadata_of
 from conclave.formats.durations import format_duration, format_duration_ns
 from conclave.telemetry.metrics import Metrics, Summary, prometheus_name
 from conclave.telemetry.prometheus import kind_of
@@ -157,7 +157,7 @@ def _keys(title: str, kind: type[Struct]) -> Iterator[str]:
 
 
 def _description(field: structs.FieldInfo) -> str:
-    metadata = getattr(unaliased(field.type), "__metadata__", ())
+    metadata = metadata_of(field.type)
     return next((meta.description for meta in metadata if isinstance(meta, Meta) and meta.description), "")
 
 

@@ -5,7 +5,7 @@ would silently lose its mark.
 """
 
 from collections.abc import Iterator
-from typing import Annotated, Any, Literal, NewType, TypeAliasType, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, NewType, TypeAliasType, get_args, get_origin
 
 
 def unaliased(annotation: Any, _enclosing: frozenset[TypeAliasType] = frozenset()) -> Any:
@@ -24,24 +24,18 @@ def unaliased(annotation: Any, _enclosing: frozenset[TypeAliasType] = frozenset(
     return annotation if inner == arguments else origin[inner]
 
 
-def metadata_of(annotation: Any) -> tuple[Any, ...]:
-    """Return the metadata of an `Annotated`, also within an alias or a union such as `Owner | None`."""
-    written = unaliased(annotation)
-    if get_origin(written) is Annotated:
-        return (*metadata_of(written.__origin__), *written.__metadata__)
-    if get_origin(written) is Union:
-        return tuple(each for member in get_args(written) for each in metadata_of(member))
-    return ()
+def metadata_of(annotation: Any) -> Iterator[Any]:
+    """Yield the metadata at any depth, the outermost first: also within an alias, a union or a list's items."""
+    return _metadata_in(unaliased(annotation))
 
 
-def all_metadata_of(written: Any) -> Iterator[Any]:
-    """Yield the metadata at any depth of an annotation without aliases, also that of a list's items."""
+def _metadata_in(written: Any) -> Iterator[Any]:
     if get_origin(written) is Annotated:
         yield from written.__metadata__
     if isinstance(written, NewType):
-        yield from all_metadata_of(unaliased(written.__supertype__))
+        yield from metadata_of(written.__supertype__)
     for each in get_args(written):
-        yield from all_metadata_of(each)
+        yield from _metadata_in(each)
 
 
 def _value_of(alias: TypeAliasType, arguments: tuple[Any, ...]) -> Any:

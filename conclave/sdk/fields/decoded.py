@@ -11,10 +11,18 @@ from typing import Any, Final
 from msgspec import Struct, structs
 
 from conclave.sdk.engine import Declaration, Request
-from conclave.sdk.engine.mark_keys import DENIED_AS, IMPLIED_BY, IN_PATH, NORMALIZED, OLDER_NAME_OF
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import converters_of, reject_long
-from conclave.sdk.fields.marks import NULL_MEANS, POLICY_NAMES, marked_fields
+from conclave.sdk.fields.marks import (
+    DENIED_AS,
+    IMPLIED_BY,
+    IN_PATH,
+    NORMALIZED,
+    NULL_MEANS,
+    OLDER_NAME_OF,
+    POLICY_NAMES,
+    marked_fields,
+)
 
 type Decode = Callable[[Any], list[Any] | None]
 """Returns the entries of a list, the "key=value" pairs of a map, or else the one value; None if it is invalid."""
@@ -151,7 +159,8 @@ def _decode(
     try:
         converted = convert(value)
         if isinstance(converted, dict):
-            return [f"{key}={each}" if isinstance(each, str) else {key: each} for key, each in converted.items()]
+            pairs = ((key, each) for key, given in converted.items() for each in _spelled(given, normalize))
+            return [f"{key}={each}" if isinstance(each, str) else {key: each} for key, each in pairs]
         entries = converted if isinstance(converted, list) else [converted]
         if normalize is None:
             return entries
@@ -159,3 +168,11 @@ def _decode(
         return [entry for each in normal for entry in (each if isinstance(each, list) else [each])]
     except ValueError, TypeError:
         return None
+
+
+def _spelled(value: Any, normalize: Callable[[str], Any] | None) -> list[Any]:
+    """Return what one value of a map means."""
+    if normalize is None or not isinstance(value, str):
+        return [value]
+    normal = normalize(value)
+    return normal if isinstance(normal, list) else [normal]

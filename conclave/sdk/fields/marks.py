@@ -33,9 +33,15 @@ from conclave.formats.annotations import metadata_of
 from conclave.formats.durations import parse_seconds
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Context, Feature
-from conclave.sdk.engine.mark_keys import DENIED_AS, DROPPED, IMPLIED_BY, IN_PATH, NEEDS, NORMALIZED, OLDER_NAME_OF
 
+NEEDS: Final = "needs"
+DROPPED: Final = "dropped"
 IGNORED: Final = "ignored"
+NORMALIZED: Final = "normalized"
+DENIED_AS: Final = "denied_as"
+IMPLIED_BY: Final = "implied_by"
+OLDER_NAME_OF: Final = "older_name_of"
+IN_PATH: Final = "in_path"
 NESTED: Final = "nested"
 NULL_MEANS: Final = "null_means"
 FORM: Final = "form."
@@ -110,7 +116,7 @@ AUTH_ACCESSORS: Final = _for_forms(refers_to=AUTH_MOUNTS)
 
 
 def normalized(normalize: Callable[[str], Any], *, only_denies: bool = False) -> Meta:
-    """Mark a string, or a list of strings, of which the handler takes several spellings for one value.
+    """Mark a string, or a list or map of strings, of which the handler takes several spellings for one value.
 
     The function returns that value, or a list of values; it may raise `ValueError`. Only policies use it: the handler still
     gets what was sent. It also gets the values of rules, so it should return a glob as a glob.

@@ -5,6 +5,7 @@ would silently lose its mark.
 """
 
 from collections.abc import Iterator
+from itertools import chain
 from typing import Annotated, Any, Literal, NewType, TypeAliasType, get_args, get_origin
 
 
@@ -26,16 +27,21 @@ def unaliased(annotation: Any, _enclosing: frozenset[TypeAliasType] = frozenset(
 
 def metadata_of(annotation: Any) -> Iterator[Any]:
     """Yield the metadata at any depth, the outermost first: also within an alias, a union or a list's items."""
-    return _metadata_in(unaliased(annotation))
+    return chain.from_iterable(metadata_groups(annotation))
 
 
-def _metadata_in(written: Any) -> Iterator[Any]:
+def metadata_groups(annotation: Any) -> list[tuple[Any, ...]]:
+    """Return the same, with one tuple for each `Annotated`."""
+    return list(_groups_in(unaliased(annotation)))
+
+
+def _groups_in(written: Any) -> Iterator[tuple[Any, ...]]:
     if get_origin(written) is Annotated:
-        yield from written.__metadata__
+        yield written.__metadata__
     if isinstance(written, NewType):
-        yield from metadata_of(written.__supertype__)
+        yield from metadata_groups(written.__supertype__)
     for each in get_args(written):
-        yield from _metadata_in(each)
+        yield from _groups_in(each)
 
 
 def _value_of(alias: TypeAliasType, arguments: tuple[Any, ...]) -> Any:

@@ -159,8 +159,7 @@ def _decode(
     try:
         converted = convert(value)
         if isinstance(converted, dict):
-            pairs = ((key, each) for key, given in converted.items() for each in _spelled(given, normalize))
-            return [f"{key}={each}" if isinstance(each, str) else {key: each} for key, each in pairs]
+            return [f"{key}={each}" if isinstance(each, str) else {key: each} for key, each in converted.items()]
         entries = converted if isinstance(converted, list) else [converted]
         if normalize is None:
             return entries
@@ -168,11 +167,3 @@ def _decode(
         return [entry for each in normal for entry in (each if isinstance(each, list) else [each])]
     except ValueError, TypeError:
         return None
-
-
-def _spelled(value: Any, normalize: Callable[[str], Any] | None) -> list[Any]:
-    """Return what one value of a map means."""
-    if normalize is None or not isinstance(value, str):
-        return [value]
-    normal = normalize(value)
-    return normal if isinstance(normal, list) else [normal]

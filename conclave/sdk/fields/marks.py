@@ -29,7 +29,7 @@ from typing import Any, Final
 from msgspec import NODEFAULT, Meta, Struct, structs
 
 from conclave.cluster.features import ONCE_UPGRADED
-from conclave.formats.annotations import metadata_of
+from conclave.formats.annotations import metadata_groups
 from conclave.formats.durations import parse_seconds
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Context, Feature
@@ -116,7 +116,7 @@ AUTH_ACCESSORS: Final = _for_forms(refers_to=AUTH_MOUNTS)
 
 
 def normalized(normalize: Callable[[str], Any], *, only_denies: bool = False) -> Meta:
-    """Mark a string, or a list or map of strings, of which the handler takes several spellings for one value.
+    """Mark a string, or a list of strings, of which the handler takes several spellings for one value.
 
     The function returns that value, or a list of values; it may raise `ValueError`. Only policies use it: the handler still
     gets what was sent. It also gets the values of rules, so it should return a glob as a glob.
@@ -295,7 +295,8 @@ def marked_fields(declared: type[Struct], *kinds: str) -> tuple[tuple[structs.Fi
     return tuple(
         (field, mark)
         for field in structs.fields(declared)
-        for each in metadata_of(field.type)
+        for metadata in reversed(metadata_groups(field.type))  # The last mark of a kind wins: the outermost.
+        for each in metadata
         if isinstance(each, Meta)
         for kind, mark in (each.extra or {}).items()
         if kind in kinds

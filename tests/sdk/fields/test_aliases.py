@@ -31,7 +31,7 @@ class Settings(Struct):
     pin: Hidden[str] | None = None
     mirror: Host | None = None
     hosts: list[Host] = []
-    routes: dict[str, Host] = {}
+    peers: Annotated[list[Annotated[str, normalized(str.strip)]], normalized(str.lower)] = []
     owners: list[Owner] = []
     roles: dict[str, Owner] | None = None
     author: Author | None = None
@@ -84,7 +84,7 @@ def test_a_mark_within_a_field_s_type_waits_for_its_feature(vault, name, value):
 
 @pytest.mark.parametrize(
     ("name", "denied", "spelled", "other"),
-    [("hosts", "db", ["DB"], ["web"]), ("routes", "a=db", {"a": "DB"}, {"a": "web"})],
+    [("hosts", "db", ["DB"], ["web"]), ("peers", "db", ["DB"], ["web"])],
 )
 def test_a_policy_denies_each_spelling_of_an_item(vault, name, denied, spelled, other):
     rule = f'path "m/config" {{ capabilities = ["create", "update"], denied_parameters = {{ {name} = ["{denied}"] }} }}'

@@ -20,8 +20,9 @@ from conclave.formats.durations import format_duration
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.engine import Declaration, Engine, Operation, Works
+from conclave.sdk.engine.mark_keys import OLDER_NAME_OF
 from conclave.sdk.fields.descriptions import Field, as_sent, fields_of
-from conclave.sdk.fields.marks import OLDER_NAME_OF, marked_fields
+from conclave.sdk.fields.marks import marked_fields
 from conclave.sdk.fields.root_rotation import ScheduleFields
 from conclave.sdk.listing import Page
 from conclave.system.routes.whole import System

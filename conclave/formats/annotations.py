@@ -5,8 +5,7 @@ would silently lose its mark.
 """
 
 from collections.abc import Iterator
-from itertools import chain
-from typing import Annotated, Any, Literal, NewType, TypeAliasType, get_args, get_origin
+from typing import Annotated, Any, Literal, NewType, TypeAliasType, Union, get_args, get_origin
 
 
 def unaliased(annotation: Any, _enclosing: frozenset[TypeAliasType] = frozenset()) -> Any:
@@ -25,23 +24,24 @@ def unaliased(annotation: Any, _enclosing: frozenset[TypeAliasType] = frozenset(
     return annotation if inner == arguments else origin[inner]
 
 
-def metadata_of(annotation: Any) -> Iterator[Any]:
-    """Yield the metadata at any depth, the outermost first: also within an alias, a union or a list's items."""
-    return chain.from_iterable(metadata_groups(annotation))
-
-
-def metadata_groups(annotation: Any) -> list[tuple[Any, ...]]:
-    """Return the same, with one tuple for each `Annotated`."""
-    return list(_groups_in(unaliased(annotation)))
-
-
-def _groups_in(written: Any) -> Iterator[tuple[Any, ...]]:
+def metadata_of(annotation: Any) -> tuple[Any, ...]:
+    """Return the metadata of an `Annotated`, also within an alias or a union such as `Owner | None`."""
+    written = unaliased(annotation)
     if get_origin(written) is Annotated:
-        yield written.__metadata__
+        return (*metadata_of(written.__origin__), *written.__metadata__)
+    if get_origin(written) is Union:
+        return tuple(each for member in get_args(written) for each in metadata_of(member))
+    return ()
+
+
+def all_metadata_of(written: Any) -> Iterator[Any]:
+    """Yield the metadata at any depth of an annotation without aliases, also that of a list's items."""
+    if get_origin(written) is Annotated:
+        yield from written.__metadata__
     if isinstance(written, NewType):
-        yield from metadata_groups(written.__supertype__)
+        yield from all_metadata_of(unaliased(written.__supertype__))
     for each in get_args(written):
-        yield from _groups_in(each)
+        yield from all_metadata_of(each)
 
 
 def _value_of(alias: TypeAliasType, arguments: tuple[Any, ...]) -> Any:

@@ -4,8 +4,9 @@ import re
 
 from msgspec import NODEFAULT, structs
 
+from conclave.sdk.engine.mark_keys import OLDER_NAME_OF
 from conclave.sdk.fields.descriptions import fields_of
-from conclave.sdk.fields.marks import OLDER_NAME_OF, marked_fields
+from conclave.sdk.fields.marks import marked_fields
 from tests.round_trip.trials import is_same
 
 EMPTY: tuple[object, ...] = (None, "", 0, "0", "0s", [], {})

@@ -16,6 +16,7 @@ from msgspec import Struct, msgpack, structs
 from msgspec import inspect as kinds
 
 from conclave.formats.annotations import unaliased
+from conclave.sdk.engine.mark_keys import has_misplaced_mark
 from conclave.sdk.messages import Operation
 
 _JSON_TYPES: Final = (dict, list, str, int, float, bool)
@@ -110,6 +111,8 @@ def _problem_of(fields: type[Struct], *, is_query: bool) -> str:
     for name in fields.__struct_fields__:
         try:
             hint = unaliased(hints[name])
+            if has_misplaced_mark(hint):
+                return f"the field {fields.__name__}.{name} has a mark on a part of its type; put it on the whole field"
             if _is_plain(hint):
                 msgpack.Decoder(hint)  # It checks the constraints, many times faster than `type_info`.
                 continue

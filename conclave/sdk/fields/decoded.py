@@ -11,18 +11,10 @@ from typing import Any, Final
 from msgspec import Struct, structs
 
 from conclave.sdk.engine import Declaration, Request
+from conclave.sdk.engine.mark_keys import DENIED_AS, IMPLIED_BY, IN_PATH, NORMALIZED, OLDER_NAME_OF
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import converters_of, reject_long
-from conclave.sdk.fields.marks import (
-    DENIED_AS,
-    IMPLIED_BY,
-    IN_PATH,
-    NORMALIZED,
-    NULL_MEANS,
-    OLDER_NAME_OF,
-    POLICY_NAMES,
-    marked_fields,
-)
+from conclave.sdk.fields.marks import NULL_MEANS, POLICY_NAMES, marked_fields
 
 type Decode = Callable[[Any], list[Any] | None]
 """Returns the entries of a list, the "key=value" pairs of a map, or else the one value; None if it is invalid."""

@@ -1,6 +1,6 @@
 """The declared fields of an operation in plain terms, for OpenAPI, path help and the forms of the web interface. Pure."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import cache
 from inspect import get_annotations
 from typing import Any, Final
@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Meta, Struct, inspect, structs
 
-from conclave.formats.annotations import metadata_of, unaliased
+from conclave.formats.annotations import all_metadata_of, unaliased
 from conclave.formats.duration_fields import SECONDS_KIND
 from conclave.sdk.fields.marks import COMMON_NAMES, FORM, IGNORED, KEEPS_OMITTED, Reference
 
@@ -95,7 +95,7 @@ def as_sent(field: Field) -> Field:
 def _describe(described: type[Struct], field: structs.FieldInfo) -> Field:
     owner = next(each for each in described.__mro__ if field.name in get_annotations(each))
     annotation = unaliased(field.type)
-    metadata = [each for each in metadata_of(annotation) if isinstance(each, Meta)]
+    metadata = list(_metadata(annotation))
     marks = {name: value for each in metadata for name, value in (each.extra or {}).items()}
     info = _bare(inspect.type_info(annotation))
     return Field(
@@ -113,6 +113,10 @@ def _describe(described: type[Struct], field: structs.FieldInfo) -> Field:
         declared_by=f"{owner.__module__}.{owner.__name__}",
         **{name.removeprefix(FORM): value for name, value in marks.items() if name.startswith(FORM)},
     )
+
+
+def _metadata(annotation: Any) -> Iterator[Meta]:
+    return (each for each in all_metadata_of(annotation) if isinstance(each, Meta))
 
 
 def _bare(info: inspect.Type) -> inspect.Type:

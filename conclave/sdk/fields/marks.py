@@ -29,19 +29,13 @@ from typing import Any, Final
 from msgspec import NODEFAULT, Meta, Struct, structs
 
 from conclave.cluster.features import ONCE_UPGRADED
-from conclave.formats.annotations import metadata_groups
+from conclave.formats.annotations import metadata_of
 from conclave.formats.durations import parse_seconds
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Context, Feature
+from conclave.sdk.engine.mark_keys import DENIED_AS, DROPPED, IMPLIED_BY, IN_PATH, NEEDS, NORMALIZED, OLDER_NAME_OF
 
-NEEDS: Final = "needs"
-DROPPED: Final = "dropped"
 IGNORED: Final = "ignored"
-NORMALIZED: Final = "normalized"
-DENIED_AS: Final = "denied_as"
-IMPLIED_BY: Final = "implied_by"
-OLDER_NAME_OF: Final = "older_name_of"
-IN_PATH: Final = "in_path"
 NESTED: Final = "nested"
 NULL_MEANS: Final = "null_means"
 FORM: Final = "form."
@@ -295,8 +289,7 @@ def marked_fields(declared: type[Struct], *kinds: str) -> tuple[tuple[structs.Fi
     return tuple(
         (field, mark)
         for field in structs.fields(declared)
-        for metadata in reversed(metadata_groups(field.type))  # The last mark of a kind wins: the outermost.
-        for each in metadata
+        for each in metadata_of(field.type)
         if isinstance(each, Meta)
         for kind, mark in (each.extra or {}).items()
         if kind in kinds

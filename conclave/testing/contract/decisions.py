@@ -20,9 +20,10 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
 from conclave.sdk.engine import PLACEHOLDER, Declaration, Engine, Operation, Request, Response
+from conclave.sdk.engine.mark_keys import DENIED_AS
 from conclave.sdk.errors import PermissionDenied, RequestError
 from conclave.sdk.fields.descriptions import Field, fields_of
-from conclave.sdk.fields.marks import DENIED_AS, marked_fields
+from conclave.sdk.fields.marks import marked_fields
 from conclave.testing.contract.effects import Effect, ObservingServer, Where
 from conclave.testing.contract.variants import (
     NAME,

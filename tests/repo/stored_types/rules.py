@@ -13,7 +13,8 @@ from typing import Final, NamedTuple
 from msgspec import Struct
 
 from conclave.cluster.features import Feature
-from conclave.sdk.fields.marks import DROPPED, NEEDS, marked_fields
+from conclave.sdk.engine.mark_keys import DROPPED, NEEDS
+from conclave.sdk.fields.marks import marked_fields
 from tests.repo.stored_types.record import Release
 from tests.repo.stored_types.shapes import Shape
 

@@ -3,9 +3,11 @@
 from typing import Annotated, NewType
 
 import pytest
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, defstruct
 
 from conclave.sdk import Context, Engine, Response, operation
+from conclave.sdk.engine import Operation
+from conclave.sdk.engine.checks import check_complete
 from conclave.sdk.fields.descriptions import fields_of
 from conclave.sdk.fields.marks import confidential, needs, normalized
 from conclave.sdk.formats import Seconds
@@ -18,7 +20,6 @@ type Host = Annotated[str, normalized(str.lower, only_denies=True)]
 type Hidden[T] = Annotated[T, confidential()]
 type Count = Annotated[int, Meta(ge=1)]
 type Lifetime = Seconds | None
-Author = NewType("Author", Annotated[str, needs(Planned.NEW)])
 
 
 class Settings(Struct):
@@ -30,11 +31,6 @@ class Settings(Struct):
     deputy: Owner | None = None
     pin: Hidden[str] | None = None
     mirror: Host | None = None
-    hosts: list[Host] = []
-    peers: Annotated[list[Annotated[str, normalized(str.strip)]], normalized(str.lower)] = []
-    owners: list[Owner] = []
-    roles: dict[str, Owner] | None = None
-    author: Author | None = None
 
 
 class Aliased(Engine):
@@ -75,24 +71,12 @@ def test_a_secret_stays_confidential():
     assert [each.name for each in fields_of(Settings) if each.is_confidential] == ["phrase", "pin"]
 
 
-@pytest.mark.parametrize(("name", "value"), [("owners", ["ann"]), ("roles", {"a": "ann"}), ("author", "ann")])
-def test_a_mark_within_a_field_s_type_waits_for_its_feature(vault, name, value):
-    vault.fake.replica.recorded_version = Planned.NEW.version - 1
-
-    assert f"'{name}' can be used once" in rejection(vault.write("m/config", {name: value}))
-
-
 @pytest.mark.parametrize(
-    ("name", "denied", "spelled", "other"),
-    [("hosts", "db", ["DB"], ["web"]), ("peers", "db", ["DB"], ["web"])],
+    "kind", [list[Host], dict[str, Owner] | None, NewType("Name", Annotated[str, needs(Planned.NEW)])]
 )
-def test_a_policy_denies_each_spelling_of_an_item(vault, name, denied, spelled, other):
-    rule = f'path "m/config" {{ capabilities = ["create", "update"], denied_parameters = {{ {name} = ["{denied}"] }} }}'
-    vault.write("sys/policies/acl/p", {"policy": rule})
-    token = vault.new_token(policies=["p"]).client_token
-
-    assert "permission denied" in rejection(vault.write("m/config", {name: spelled}, token=token))
-    assert data_of(vault.write("m/config", {name: other}, token=token))
+def test_a_mark_that_nothing_would_read_is_rejected(kind):
+    with pytest.raises(TypeError, match="put it on the whole field"):
+        check_complete("route", Operation.UPDATE, defstruct("Fields", [("hosts", kind)]))
 
 
 def test_values_are_converted_and_checked(vault):

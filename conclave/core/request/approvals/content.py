@@ -12,10 +12,11 @@ from msgspec import Struct
 
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Context, Engine, Match, Operation
+from conclave.sdk.engine.mark_keys import IN_PATH, OLDER_NAME_OF
 from conclave.sdk.errors import RequestError
 from conclave.sdk.fields.bodies import converters_of, decode_as_sent, decode_fields
 from conclave.sdk.fields.decoded import decoded_fields
-from conclave.sdk.fields.marks import IGNORED, IN_PATH, NESTED, OLDER_NAME_OF, marked_fields
+from conclave.sdk.fields.marks import IGNORED, NESTED, marked_fields
 
 _WHOLE_BODY: Final = frozenset({("kv", "{path...}"), ("cubbyhole", "{path...}"), ("system", "wrapping/wrap")})
 """The built-in routes whose writes take any fields."""

@@ -15,9 +15,10 @@ from conclave.core.context.targets import match_of
 from conclave.core.request.pipeline import call_handler
 from conclave.core.routing.mounts import is_auth_path
 from conclave.sdk.engine import MountContext, Operation, Response, Step
+from conclave.sdk.engine.mark_keys import OLDER_NAME_OF
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, permission_denied
-from conclave.sdk.fields.marks import FORM, OLDER_NAME_OF, marked_fields
+from conclave.sdk.fields.marks import FORM, marked_fields
 from conclave.system.backup.recovery.rights import check_write, may_read
 from conclave.system.backup.recovery.sources import Source, is_copy, live_target
 

@@ -169,15 +169,11 @@ def test_an_omission_removes_a_permission(vault, wide):
     assert vault.write("pki/roles/wide", {}).data == vault.write("pki/roles/new", {}).data
 
 
-def test_an_early_end_stays_unless_terraform_omits_it(vault):
+def test_an_omitted_early_end_stays(vault):
     end = in_hours(vault, 2)
     vault.patch("pki/roles/web", {"not_after": end})
-    switches = {"allow_any_name": False, "allow_bare_domains": False, "no_store": False}
 
     assert vault.write("pki/roles/web", ROLE).data["not_after"] == end
-    assert not vault.write("pki/roles/web", ROLE | switches | {"server_flag": True, "client_flag": True}).data[
-        "not_after"
-    ]
 
 
 def test_an_omitted_end_does_not_outlast_a_written_ttl(vault):

@@ -207,9 +207,10 @@ class Nomad(Engine):
     @operation("config/lease", update=WriteLease)
     def write_lease(self, ctx: Context, body: WriteLease) -> Response:
         """Set the lifetimes of tokens. An omitted one stays if it is shorter than the mount's."""
-        stored = ctx.storage.get("config/lease", LeaseTimes)
-        if stored and ctx.request.parameters():  # Terraform resets both with an empty write.
-            body = with_restrictions(ctx, body, {"ttl": stored.ttl_seconds, "max_ttl": stored.max_ttl_seconds})
+        if stored := ctx.storage.get("config/lease", LeaseTimes):
+            lifetimes = {"ttl": stored.ttl_seconds, "max_ttl": stored.max_ttl_seconds}
+            lifted = [] if ctx.request.parameters() else list(lifetimes)  # Terraform resets both with an empty write.
+            body = with_restrictions(ctx, body, lifetimes, lifted_if_omitted=lifted)
         ctx.storage.put("config/lease", LeaseTimes(body.ttl, body.max_ttl))
         return Response()
 

@@ -252,10 +252,12 @@ class RabbitMq(Engine):
     def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
         """Create or replace a role. It needs `tags` or `vhosts`; omitted `vhost_topics` stay for its virtual hosts."""
         vhosts = _json_field(body.vhosts, "vhosts", dict[str, Rights])
+        topics = _json_field(body.vhost_topics, "vhost_topics", dict[str, dict[str, TopicRights]])
         if stored := ROLES.get(ctx, name):  # An exchange without topic rights allows every topic.
             kept = {vhost: rights for vhost, rights in stored.vhost_topics.items() if vhost in vhosts}
-            body = with_restrictions(ctx, body, {"vhost_topics": msgspec.to_builtins(kept) or ""})
-        topics = _json_field(body.vhost_topics, "vhost_topics", dict[str, dict[str, TopicRights]])
+            # hvac sends an empty string for an unset argument. Terraform and forms remove the topics with `{}`.
+            written = WriteRole(vhost_topics=topics)
+            topics = with_restrictions(ctx, written, {"vhost_topics": kept}, is_blank_omitted=True).vhost_topics
         if not body.tags and not vhosts:
             raise InvalidRequest("both tags and vhosts not specified")
         ctx.storage.put(ROLES.path(name), Role(body.tags, vhosts, topics))

@@ -57,7 +57,9 @@ _SWITCHES: Final = (
     "allow_subdomains",
     "allow_user_key_ids",
 )
-"""Fields that every version of Terraform's provider sends. They identify its writes; see `_restrictions`."""
+"""Fields that every version of Terraform's provider sends. They identify its writes; see `_with_kept`."""
+_SENT_BY_HVAC: Final = "install_script"
+"""A field of the key type `dynamic`, which Vault has removed. Every call of hvac's `create_role` still sends it."""
 REPORTED_ROLES: Final = roles_in("roles/")
 
 
@@ -231,7 +233,7 @@ class RoleOperations(Engine):
         """Create or replace a role. Omitted fields get their defaults, unless that would lift a restriction."""
         stored = find_role(ctx, name)
         if stored and stored.key_type == body.key_type.lower():
-            body = with_restrictions(ctx, body, _restrictions(ctx, stored))
+            body = _with_kept(ctx, body, stored)
         role = checked_role(Role(**asdict(body)))
         defaults = asdict(Role())
         for field, value in asdict(role).items():
@@ -287,20 +289,25 @@ class RoleOperations(Engine):
         return Response()
 
 
-def _restrictions(ctx: Context, stored: Role) -> dict[str, Any]:
-    """Return the stored values that a write keeps if it omits them, because their defaults could allow more.
+def _with_kept(ctx: Context, written: WriteRole, stored: Role) -> WriteRole:
+    """Return a written role with the stored values that it omits, where their defaults could allow more.
 
     For example, an empty `allowed_critical_options` allows every option, so a write that omits it keeps the stored list. An
     empty `allowed_users` is the strictest value, so that field needs no such protection.
 
-    Terraform is the exception. It always sends the whole role, and empties a field of `_LIFTED_WHEN_EMPTY` by omitting it.
+    Two clients cannot distinguish "empty" from "omitted". Terraform empties a field of `_LIFTED_WHEN_EMPTY` by omitting it,
+    and hvac omits a field by sending an empty string.
     """
-    names = ["issuer_ref", "ttl", "max_ttl"]
+    names = ["issuer_ref", "ttl", "max_ttl", *_LIFTED_WHEN_EMPTY]
     if stored.not_before_duration < Role().not_before_duration:
         names.append("not_before_duration")
-    if not is_whole_role(ctx, _SWITCHES):
-        names += _LIFTED_WHEN_EMPTY
-    return values_of(stored, (name for name in names if _applies(name, stored)))
+    return with_restrictions(
+        ctx,
+        written,
+        values_of(stored, (name for name in names if _applies(name, stored))),
+        lifted_if_omitted=_LIFTED_WHEN_EMPTY if is_whole_role(ctx, _SWITCHES) else (),
+        is_blank_omitted=_SENT_BY_HVAC in ctx.request.parameters(),
+    )
 
 
 def _summary(ctx: Context, name: str) -> dict[str, str] | None:

@@ -37,7 +37,7 @@ from conclave.sdk import (
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.engine.risks import Reviewed, Risk
 from conclave.sdk.fields.cidrs import check_cidrs
-from conclave.sdk.fields.restrictions import is_whole_role, values_of, with_restrictions
+from conclave.sdk.fields.restrictions import is_whole_role, report_lifted, values_of, with_restrictions
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value
 
 DOMAINS_MAX: Final = 4096
@@ -71,12 +71,25 @@ _RESTRICTIONS: Final = (
 _SWITCHES: Final = (
     "allow_any_name",
     "allow_bare_domains",
+    "allow_glob_domains",
+    "allow_ip_sans",
+    "allow_localhost",
     "allow_subdomains",
-    "server_flag",
+    "allow_wildcard_certificates",
+    "allowed_uri_sans_template",
+    "basic_constraints_valid_for_non_ca",
     "client_flag",
+    "code_signing_flag",
+    "email_protection_flag",
+    "enforce_hostnames",
+    "generate_lease",
     "no_store",
+    "require_cn",
+    "server_flag",
+    "use_csr_common_name",
+    "use_csr_sans",
 )
-"""Some of the fields that Terraform's provider always sends. `is_whole_role` recognises its writes by them."""
+"""The switches that Terraform's provider always sends, in every version that knows `not_after`. They identify its writes."""
 _USAGES: Final = (
     "server_flag",
     "client_flag",
@@ -299,8 +312,11 @@ class RoleOperations(Engine):
     def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
         """Create or replace a role. Omitted fields get their defaults, unless that would lift a restriction."""
         if current := find_role(ctx.storage, name):
-            body = _with_kept(ctx, body, current.as_fields())
-        return store_role(ctx, name, Role.of(_with_addresses(ctx, body)))
+            stored = current.as_fields()
+            body = _with_kept_addresses(ctx, _with_kept(ctx, body, stored), stored)
+        else:
+            body = _with_addresses(ctx, body)
+        return store_role(ctx, name, Role.of(body))
 
     @operation("roles/{name}", patch=WriteRole)
     def patch_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
@@ -323,13 +339,14 @@ def _with_kept(ctx: Context, role: WriteRole, stored: WriteRole) -> WriteRole:
     role = with_restrictions(ctx, role, values_of(stored, _restrictions(ctx, role, stored)))
     if not any(getattr(role, each) for each in _USAGES):  # A certificate without usages is valid for all.
         role = with_restrictions(ctx, role, values_of(stored, _USAGES))
-    # Terraform's provider removes `not_after` by omitting it, so its writes must not keep the stored value.
-    if stored.not_after and not is_whole_role(ctx, _SWITCHES):
+    if stored.not_after:
         # A fixed end overrides `ttl` and `max_ttl`, so it is a restriction only if it comes before the end they give.
         lifetime_seconds = written_ttl or role.max_ttl or ctx.mount.max_lease_ttl_seconds
         end_by_lifetime = ctx.wall_ns // NANOSECONDS + lifetime_seconds
         if parse_time(stored.not_after, "not_after") < end_by_lifetime:
-            role = with_restrictions(ctx, role, {"not_after": stored.not_after})
+            # Terraform's provider removes `not_after` by omitting it, so its writes must not keep the stored value.
+            lifted = ["not_after"] if is_whole_role(ctx, _SWITCHES) else []
+            role = with_restrictions(ctx, role, {"not_after": stored.not_after}, lifted_if_omitted=lifted)
     return role
 
 
@@ -352,6 +369,20 @@ def _restrictions(ctx: Context, written: WriteRole, stored: WriteRole) -> Iterat
         keeps_type = ctx.request.parameters().get("key_type") is None or written.key_type == stored.key_type
         if keeps_type and stored.key_type != "ed25519" and stored.key_bits > key_kind(stored.key_type, 0).bits:
             yield "key_bits"
+
+
+def _with_kept_addresses(ctx: Context, role: WriteRole, stored: WriteRole) -> WriteRole:
+    """Adjust the address ranges of a role that is written again.
+
+    Terraform sends `allow_ip_sans=true` by default, and its plan does not show the ranges. So its write asks for every
+    address only if it turns that switch on.
+    """
+    was_limited = stored.allow_ip_sans and bool(stored.allowed_ip_sans_cidr)
+    if not (was_limited and is_whole_role(ctx, _SWITCHES)):
+        role = _with_addresses(ctx, role)
+    if was_limited and role.allow_ip_sans and not role.allowed_ip_sans_cidr:
+        report_lifted(ctx, ["allowed_ip_sans_cidr"])
+    return role
 
 
 def _with_addresses(ctx: Context, role: WriteRole) -> WriteRole:

@@ -4,7 +4,7 @@ import msgspec
 from msgspec import Struct, structs
 
 from conclave.core.routing.mounts import LockoutSettings
-from conclave.core.tokens.origins import EndedMethods, Origin
+from conclave.core.tokens.origins import EndedSelectors, Origin, Selector
 from conclave.core.tokens.store import Holding, TokenRecord
 from conclave.methods.approle.method import Role, SecretId
 from conclave.methods.userpass.method import User
@@ -92,7 +92,9 @@ def test_a_token_has_this_layout() -> None:
 
 
 def test_the_auth_methods_with_deletions_have_this_layout() -> None:
-    assert holds("919192a170a16b", EndedMethods([("p", "k")]))
+    assert holds(
+        "919293a170a16bc393a170c0c2", EndedSelectors([Selector("p", "k", is_case_sensitive=True), Selector("p")])
+    )
 
 
 def test_lockout_settings_have_this_layout() -> None:

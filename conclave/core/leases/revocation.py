@@ -30,7 +30,7 @@ from conclave.core.state.view import (
     StateView,
 )
 from conclave.core.tokens.cubbyholes import cubbyhole_of
-from conclave.core.tokens.origins import note_ending
+from conclave.core.tokens.origins import EVERYBODY, Selector, note_ending
 from conclave.core.tokens.store import RevokedPrefix, TokenRecord, Tokens, revoked_in, store_revoked
 from conclave.sdk.errors import TooManyRequests
 
@@ -196,12 +196,18 @@ def revoke_prefix(view: StateView, prefix: str) -> None:
         _clear_prefix(view, REVOKED_AT_ONCE_MAX)
 
 
-def revoke_logins(view: StateView, prefix: str, key: str, name: str) -> None:
+def revoke_logins(view: StateView, selector: Selector, name: str) -> None:
     """Revoke the tokens of a user or a role, like `revoke_prefix`; also batch tokens, and orphans made without sudo."""
-    note_ending(view.area(AREA_TOKENS), prefix, key, name, view.now_ns)
-    if revoked_logins.walk_for(view, prefix):
-        revoked_logins.add_name(view, prefix, key, name)
+    note_ending(view.area(AREA_TOKENS), selector, name, view.now_ns)
+    if revoked_logins.walk_for(view, selector.prefix):
+        revoked_logins.add_name(view, selector, name)
         _clear_logins(view, REVOKED_AT_ONCE_MAX)
+
+
+def _revoke_all_logins(view: StateView, mount: Mount) -> None:
+    """Revoke the tokens of an auth method that have no lease below its path: batch tokens, and orphans."""
+    if mount.is_auth:
+        revoke_logins(view, Selector(mount.path), EVERYBODY)
 
 
 def forget_pending(view: StateView, prefix: str) -> int:
@@ -236,6 +242,7 @@ def revoke_moved(view: StateView, mount: Mount) -> None:
         places = {*_uncleared_origins(view, mount), (view.namespace.id, prefix)}
         view.root.area(AREA_MOVED).put(mount.uuid, _Origins(sorted(places)))
     _add_revoked_prefix(view, RevokedPrefix(prefix, view.now_ns, [(prefix, b"")], view.now_ns + MOVE_PAUSE_NS))
+    _revoke_all_logins(view, mount)
 
 
 def _uncleared_origins(view: StateView, mount: Mount) -> list[tuple[str, str]]:
@@ -461,6 +468,7 @@ def _delete_piece(view: StateView, deletion: PendingDeletion, limit: int) -> boo
 def revoke_mount(view: StateView, mount: Mount) -> None:
     """Revoke the leases of a removed mount, and delete its storage once nothing needs it."""
     revoke_prefix(view, mount.path)
+    _revoke_all_logins(view, mount)
     if _is_needed(view, mount):
         keep_disabled(view, mount)
     else:

@@ -13,7 +13,7 @@ from conclave.core.leases.store import LeaseRecord, Walk, leases_of, walk_leases
 from conclave.core.routing.mounts import TOKEN_PATH
 from conclave.core.routing.namespaces import namespace_id_in
 from conclave.core.state.view import AREA_LEASES, AREA_TOKENS, StateView
-from conclave.core.tokens.origins import Origin
+from conclave.core.tokens.origins import Origin, Selector
 from conclave.core.tokens.store import RevokedLogins, TokenRecord, revoked_in, store_revoked
 from conclave.sdk.errors import TooManyRequests
 
@@ -21,18 +21,18 @@ NAMES_MAX: Final = 4096
 """Limit of an auth method's names that wait, because each step stores all of them."""
 
 
-def add_name(view: StateView, prefix: str, key: str, name: str) -> None:
-    """Make the earlier service tokens of a user or a role invalid. See `Origin.names_at` for `prefix` and `key`.
+def add_name(view: StateView, selector: Selector, name: str) -> None:
+    """Make the earlier service tokens of a user or a role invalid.
 
     Raises:
         TooManyRequests: too many names wait.
     """
     revoked = revoked_in(view)
-    entry = next((each for each in revoked.logins if (each.prefix, each.key) == (prefix, key)), None)
+    entry = next((each for each in revoked.logins if each.selector == selector), None)
     others = [each for each in revoked.logins if each is not entry]
-    added = {name.lower(): view.now_ns}
+    added = {selector.normalized(name): view.now_ns}
     if entry is None:
-        entry = RevokedLogins(prefix, key, added, walk_for(view, prefix))
+        entry = RevokedLogins(selector, added, walk_for(view, selector.prefix))
     elif len(entry.times_ns) < NAMES_MAX:
         entry = structs.replace(entry, times_ns=entry.times_ns | added, late_names=sorted({*entry.late_names, *added}))
     else:
@@ -59,14 +59,14 @@ def next_leases(view: StateView, limit: int, skip: int = 0) -> tuple[list[LeaseR
         remaining.insert(0, structs.replace(first, walk=walk))
     elif first.late_names:
         times_ns = {name: first.times_ns[name] for name in first.late_names}
-        remaining.append(RevokedLogins(first.prefix, first.key, times_ns, walk_for(view, first.prefix)))
+        remaining.append(RevokedLogins(first.selector, times_ns, walk_for(view, first.selector.prefix)))
     store_revoked(view, structs.replace(revoked, logins=remaining))
     return [each for each in leases if _is_revoked(view, each, first)], looked_at
 
 
 def _is_revoked(view: StateView, lease: LeaseRecord, revoked: RevokedLogins) -> bool:
     """The lease knows the role of a login, even if the method leaves that out of the token's metadata."""
-    if lease.role and lease.id.startswith(revoked.prefix) and revoked.has_ended(lease.role, lease.issued_ns):
+    if revoked.has_ended(Origin(lease.id, role=lease.role), lease.arrived_ns):
         return True
     token = view.area(AREA_TOKENS).get(lease.token, TokenRecord) if lease.token else None
     return token is not None and revoked.cover(token)

@@ -1,13 +1,14 @@
-"""The users and roles with whose deletion a token ends, and the times of those deletions.
+"""The users, roles and auth methods with whose deletion a token ends, and the times of those deletions.
 
 A service token is deleted soon after its user or role (`core/leases/revoked_logins.py`). A batch token has no record to
-delete, so each use compares it with a lasting record of the deletion. Service tokens never read these records.
+delete, so each use compares it with a lasting record of the deletion. Service tokens never read these records. Disabling or
+moving an auth method counts as the deletion of a name that all its tokens have.
 
-Area `tokens`: `ended-methods/<first segment of an auth method's name>` the methods that have had a deletion,
-`ended-logins/<hash of the method and the name>` the time of the last one.
+Area `tokens`: `ended-methods/<hash of an auth method's path>` the selectors that have had a deletion there,
+`ended-logins/<hash of the selector and the name>` the time of the last one.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from msgspec import Struct
@@ -16,6 +17,8 @@ from conclave.crypto.primitives import hash_text
 from conclave.sdk.engine import Storage
 from conclave.sdk.names import AUTH_PREFIX
 
+EVERYBODY: Final = "*"
+"""The name of every token for a selector without a key."""
 _TIME_BYTES: Final = 8
 
 
@@ -26,48 +29,70 @@ class Origin(Struct, array_like=True, frozen=True):
     meta: dict[str, str] | None = None
     role: str = ""
 
-    def names_at(self, prefix: str, key: str) -> list[str]:
-        """Return its user's and role's names at the auth method with a prefix, which has them at a key of the metadata."""
-        if not self.path.startswith(prefix):
+
+class Selector(Struct, array_like=True, frozen=True):
+    """How to find the tokens of an auth method by the name of a user or a role. New fields go last, with defaults."""
+
+    prefix: str  # "auth/approle/"
+    key: str | None = None  # of the tokens' metadata that has the name; None: see `EVERYBODY`
+    is_case_sensitive: bool = False
+
+    def names_of(self, origin: Origin) -> list[str]:
+        """Return the normalized names of an origin's user and role; none if it is of another auth method."""
+        if not origin.path.startswith(self.prefix):
             return []
-        return [name for name in ((self.meta or {}).get(key), self.role) if name]
+        if self.key is None:
+            return [EVERYBODY]
+        return [self.normalized(name) for name in ((origin.meta or {}).get(self.key), origin.role) if name]
+
+    def normalized(self, name: str) -> str:
+        """Return the spelling in which a name is compared."""
+        return name if self.is_case_sensitive else name.lower()
 
 
-class EndedMethods(Struct, array_like=True, frozen=True):
-    """Auth methods whose names start with the same segment. New fields go last, with defaults."""
+class EndedSelectors(Struct, array_like=True, frozen=True):
+    """The selectors that have had a deletion at one path. New fields go last, with defaults."""
 
-    keys: list[tuple[str, str]] = []  # the arguments of `Origin.names_at`
-
-
-def note_ending(storage: Storage, prefix: str, key: str, name: str, now_ns: int) -> None:
-    """End the batch tokens that a user or a role has got so far."""
-    methods = storage.get(_methods_path(prefix), EndedMethods) or EndedMethods()
-    if (prefix, key) not in methods.keys:
-        storage.put(_methods_path(prefix), EndedMethods([*methods.keys, (prefix, key)]))
-    storage.put(_time_path(prefix, name), now_ns.to_bytes(_TIME_BYTES))
+    selectors: list[Selector] = []
 
 
-def has_ended(storage: Storage, origins: Iterable[Origin], issued_ns: int) -> bool:
-    """Tell whether a user or role of a batch token was deleted after the token was issued."""
-    return any(_has_ended(storage, each, issued_ns) for each in origins)
+def note_ending(storage: Storage, selector: Selector, name: str, now_ns: int) -> None:
+    """End the batch tokens that have been issued so far for a name."""
+    path = _selectors_path(selector.prefix)
+    ended = storage.get(path, EndedSelectors) or EndedSelectors()
+    if selector not in ended.selectors:
+        storage.put(path, EndedSelectors([*ended.selectors, selector]))
+    storage.put(_time_path(selector, selector.normalized(name)), now_ns.to_bytes(_TIME_BYTES))
 
 
-def _has_ended(storage: Storage, origin: Origin, issued_ns: int) -> bool:
-    methods = storage.recall(_methods_path(origin.path), EndedMethods)
-    if methods is None:
-        return False
-    for prefix, key in methods.keys:
-        for name in origin.names_at(prefix, key):
-            time = storage.recall(_time_path(prefix, name), bytes)
-            if time is not None and issued_ns <= int.from_bytes(time):
+def has_ended(storage: Storage, origins: Iterable[Origin], arrived_ns: int) -> bool:
+    """Tell whether a user, role or auth method of a batch token was deleted after the token was issued or imported."""
+    return any(_has_ended(storage, each, arrived_ns) for each in origins)
+
+
+def _has_ended(storage: Storage, origin: Origin, arrived_ns: int) -> bool:
+    for selector in _ended_selectors(storage, origin.path):
+        for name in selector.names_of(origin):
+            time = storage.recall(_time_path(selector, name), bytes)
+            if time is not None and arrived_ns <= int.from_bytes(time):
                 return True
     return False
 
 
-def _methods_path(path: str) -> str:
-    """A token's path does not tell where the name of its auth method ends, and that method may be disabled."""
-    return "ended-methods/" + path.removeprefix(AUTH_PREFIX).partition("/")[0]
+def _ended_selectors(storage: Storage, path: str) -> Iterator[Selector]:
+    """A token's path does not tell where the path of its auth method ends, and that method may be disabled."""
+    prefix = AUTH_PREFIX
+    for segment in path.removeprefix(AUTH_PREFIX).split("/")[:-1]:
+        prefix += segment + "/"
+        if ended := storage.recall(_selectors_path(prefix), EndedSelectors):
+            yield from ended.selectors
 
 
-def _time_path(prefix: str, name: str) -> str:
-    return "ended-logins/" + hash_text(f"{prefix}\n{name.lower()}", "conclave-login")
+def _selectors_path(prefix: str) -> str:
+    return "ended-methods/" + hash_text(prefix, "conclave-login")
+
+
+def _time_path(selector: Selector, name: str) -> str:
+    # The kind keeps a user with the name `EVERYBODY` apart from the whole auth method.
+    kind = "method" if selector.key is None else "name"
+    return "ended-logins/" + hash_text(f"{kind}\n{selector.prefix}\n{name}", "conclave-login")

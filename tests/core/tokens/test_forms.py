@@ -61,7 +61,8 @@ def assert_nothing_is_left(vault):
     view = vault.fake.view()
     assert view.area(AREA_LEASES).list() == []
     assert view.expiry.next_time() is None
-    assert len(view.area(AREA_TOKENS).list()) == 2  # the root token, and its index
+    lasting = {"ended-logins/", "ended-methods/"}  # A disabled method leaves these for its batch tokens.
+    assert len(set(view.area(AREA_TOKENS).list()) - lasting) == 2  # the root token, and its index
     assert len(vault.keys("auth/token/accessors")) == 1
 
 

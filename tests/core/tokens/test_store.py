@@ -11,7 +11,7 @@ from conclave.core.seal.batch_keys import ENDED_KEY, Ended, close_earlier_terms,
 from conclave.core.state.local_records import store_fixed
 from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.core.tokens.cubbyholes import cubbyhole_of
-from conclave.core.tokens.origins import Origin, note_ending
+from conclave.core.tokens.origins import EVERYBODY, Origin, Selector, note_ending
 from conclave.core.tokens.store import (
     ANCESTORS_MAX,
     BATCH,
@@ -537,7 +537,7 @@ def test_a_revoked_login_ends_only_the_earlier_tokens_of_that_name_and_method(to
         return make(tokens, path=path, meta=name and {"user": name}, ttl_seconds=60, **more)[1]
 
     ended, others = of("Ada"), [of("bob"), of(None), of("ada", "auth/b/login")]
-    logins = RevokedLogins("auth/a/", "user", {"ada": view.now_ns, "bob": view.now_ns - 1}, [])
+    logins = RevokedLogins(Selector("auth/a/", "user"), {"ada": view.now_ns, "bob": view.now_ns - 1}, [])
 
     store_revoked(view, RevokedPrefixes(logins=[logins]))
 
@@ -550,10 +550,34 @@ def test_a_noted_ending_lasts_only_for_the_earlier_batch_tokens_of_that_name_and
 
     ended, others = of("Ada"), [of("bob"), of("eve"), of("ada", "auth/a/c/login"), of("ada", "auth/b/login")]
 
-    note_ending(view.area(AREA_TOKENS), "auth/a/b/", "user", "ada", view.now_ns)
-    note_ending(view.area(AREA_TOKENS), "auth/a/b/", "user", "bob", view.now_ns - 1)
+    note_ending(view.area(AREA_TOKENS), Selector("auth/a/b/", "user"), "ada", view.now_ns)
+    note_ending(view.area(AREA_TOKENS), Selector("auth/a/b/", "user"), "bob", view.now_ns - 1)
 
     assert (tokens.is_valid(ended), all(map(tokens.is_valid, others))) == (False, True)
+
+
+def test_a_user_with_the_name_of_everybody_does_not_repeat_the_ending_of_a_method(tokens, view):
+    note_ending(view.area(AREA_TOKENS), Selector("auth/a/"), EVERYBODY, view.now_ns - 1)
+    _, record = make(tokens, path="auth/a/login", meta={"user": "ada"}, ttl_seconds=60, token_type="batch")
+
+    note_ending(view.area(AREA_TOKENS), Selector("auth/a/", "user"), EVERYBODY, view.now_ns)
+
+    assert tokens.is_valid(record)
+
+
+@pytest.mark.parametrize("token_type", ["service", "batch"])
+@pytest.mark.parametrize(("ended_ns", "is_valid"), [(at(0) - 1, True), (at(0), False)])
+def test_an_imported_token_ends_only_with_a_method_that_was_disabled_after_the_import(
+    tokens, view, token_type, ended_ns, is_valid
+):
+    record = TokenRecord("", "", [], "auth/a/login", at(-60), type=token_type, imported_ns=at(0))
+
+    if token_type == BATCH:
+        note_ending(view.area(AREA_TOKENS), Selector("auth/a/"), EVERYBODY, ended_ns)
+    else:
+        store_revoked(view, RevokedPrefixes(logins=[RevokedLogins(Selector("auth/a/"), {EVERYBODY: ended_ns}, [])]))
+
+    assert tokens.is_valid(record) is is_valid
 
 
 def test_the_origins_of_a_token_count_towards_its_size(tokens):

@@ -3,6 +3,7 @@
 import pytest
 
 from conclave.methods.ldap.settings import Config
+from conclave.sdk.errors import PermissionDenied
 from tests.clients import auth_of, client, is_done
 from tests.support.login_defaults import check_deletion_ends_access, check_life_is_limited, raising, store
 from tests.support.risks import mend, unsafe
@@ -43,6 +44,17 @@ def test_a_token_gets_no_longer_life(vault, slapd):
     vault.write(CONFIG, slapd.login_config)
 
     check_life_is_limited(vault, log_in(vault))
+
+
+def test_all_spellings_are_one_user_for_a_deletion_even_if_entries_keep_their_case(vault, slapd):
+    vault.write(CONFIG, slapd.login_config | {"case_sensitive_names": True})
+    vault.write("auth/ldap/users/Kim1", {"policies": "admin"})
+    tokens = [auth_of(log_in(vault, name)).client_token for name in ("Kim1", "KIM1", "kim2")]
+
+    vault.delete("auth/ldap/users/Kim1")
+
+    lookups = [vault.read("auth/token/lookup-self", token=each) for each in tokens]
+    assert [isinstance(each, PermissionDenied) for each in lookups] == [True, True, False]
 
 
 def test_a_deleted_user_loses_the_tokens_of_any_spelling(vault, slapd):

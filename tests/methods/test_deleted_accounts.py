@@ -337,3 +337,17 @@ def test_an_orphan_in_a_namespace_ends_with_its_user_and_not_with_a_namesake_abo
     assert all(map(works, tokens))
     shop.delete("auth/userpass/users/ada")
     assert not any(map(works, tokens))
+
+
+@pytest.mark.parametrize(("deleted", "kept"), [("ab", "Ab"), ("Ab", "ab")])
+def test_token_roles_that_differ_only_in_case_keep_their_own_tokens(vault, deleted, kept):
+    vault.write("auth/token/roles/daemon", {"orphan": True})
+    (path, login), (_, other_login) = token_role(vault, deleted), token_role(vault, kept)
+    own = [login(), child_of(vault, f"create/{deleted}", type="batch"), *made_by(login())]
+    others = [other_login(), child_of(vault, f"create/{kept}", type="batch"), *made_by(other_login())]
+
+    vault.delete(path)
+
+    assert ({works(each) for each in own}, {works(each) for each in others}) == ({False}, {True})
+    vault.advance(5)
+    assert ({works(each) for each in own}, {works(each) for each in others}) == ({False}, {True})

@@ -22,9 +22,11 @@ class Deletion(Struct):
     keep_tokens: Annotated[bool, KEEP_TOKENS] = False
 
 
-def delete_with_tokens(ctx: MountContext, body: Deletion, path: str, key: str, name: str) -> bool:
-    """Delete the record of a user or a role, and tell whether it existed. See `revoke_logins` for `key` and `name`."""
+def delete_with_tokens(
+    ctx: MountContext, body: Deletion, path: str, key: str, name: str, *, is_case_sensitive: bool = False
+) -> bool:
+    """Delete the record of a user or a role, and tell whether it existed. See `revoke_logins` for the other arguments."""
     existed = ctx.storage.delete(path)
     if existed and not body.keep_tokens:
-        ctx.revoke_logins(key, name)
+        ctx.revoke_logins(key, name, is_case_sensitive=is_case_sensitive)
     return existed

@@ -1,5 +1,6 @@
 """From a level to the rules of a grant, by the engine's declaration (`sdk/engine/levels.py`). Pure."""
 
+import re
 from collections import defaultdict
 from typing import Final
 
@@ -9,6 +10,8 @@ from conclave.sdk.engine import PLACEHOLDER
 from conclave.sdk.engine.levels import Grantable
 
 LISTINGS: Final = frozenset({"list", "scan"})
+WILDCARD: Final = re.compile(r"(^|/)(\+|\.\.?)(/|$)|\*/?$|\+\*|\{\{|\}\}")
+"""What a rule does not take as text: a wildcard, a template, or a segment of dots."""
 
 
 def terms_of(kind: Grantable, name: str, level: str, *, has_approval: bool) -> Terms:

@@ -1,10 +1,14 @@
 """transit/backup and restore: a key with all its versions and settings, unencrypted, in Conclave's own format.
 
 `restore` also takes the backups of Vault and OpenBao (`vault_backups.py`).
+
+A restored key gets the approvals of the grants on its original, so a backup names its mount. One that does not, such as
+Vault's, counts as a backup of the mount that restores it.
 """
 
 import base64
 import binascii
+import re
 from collections.abc import Iterator, Sequence
 from typing import Annotated, Final
 
@@ -40,6 +44,7 @@ VAULT_CHARACTERS_MAX: Final = 5 << 20
 BODY_BYTES_MAX: Final = VAULT_CHARACTERS_MAX + (64 << 10)
 _JSON_START: Final = "ey"
 """How a JSON object starts in base64. Vault's backups are JSON; Conclave's start with the byte `BACKUP_VERSION`."""
+_MOUNT_UUID: Final = re.compile("[0-9a-f-]{0,36}")
 
 
 class Backup(Struct):
@@ -72,6 +77,7 @@ class BackupOperations(Engine):
             raise InvalidReference("1 error occurred:\n\t* exporting is disallowed on the policy\n\n")
         if not key.allows_plaintext_backup:
             raise InvalidReference("1 error occurred:\n\t* plaintext backup is disallowed on the policy\n\n")
+        key = msgspec.structs.replace(key, backup_mount_uuid=ctx.mount.uuid)
         packed = bytes([BACKUP_VERSION]) + msgspec.msgpack.encode(key)
         return Response({"backup": base64.b64encode(packed).decode()})
 
@@ -132,7 +138,7 @@ async def _restore(ctx: Context, body: Backup, name: str) -> Step:
     key = await ctx.in_thread(lambda: _unpacked(ctx, body.backup, is_foreign=is_foreign))
     _reject_external(key)
     name = name or key.name
-    if not name or "/" in name or not key.is_sound:
+    if not name or "/" in name or not key.is_sound or not _MOUNT_UUID.fullmatch(key.backup_mount_uuid):
         raise InvalidRequest("the backup is corrupt, or the name is invalid")
     keyset.check_capacity(list(key.versions.values()))
     if body.auto_rotate_period is not None:
@@ -144,7 +150,8 @@ async def _restore(ctx: Context, body: Backup, name: str) -> Step:
     def put(step: MountContext) -> Response:
         if keyset.find(step, name) is not None and not body.force:
             raise InvalidRequest(f"1 error occurred:\n\t* key {name!r} already exists\n\n")
-        keep(step, msgspec.structs.replace(key, name=name))
+        keep(step, msgspec.structs.replace(key, name=name, backup_mount_uuid=""))
+        step.inherit_approvals(keyset.GRANTABLE, name, key.backup_mount_uuid or step.mount.uuid, key.name)
         return Response()
 
     return put

@@ -21,12 +21,11 @@ from conclave.engines.transit.exports import ExportOperations
 from conclave.engines.transit.external import references
 from conclave.engines.transit.imports import ImportOperations
 from conclave.engines.transit.keys import KeyOperations
-from conclave.engines.transit.keyset import Key, KeyVersion, find
+from conclave.engines.transit.keyset import GRANTABLE, Key, KeyVersion, find
 from conclave.engines.transit.rotation import RotationOperations
 from conclave.engines.transit.sign import Hmac, Sign, SignOperations
 from conclave.sdk import Context, MountContext, Spelling, Storage
 from conclave.sdk.engine import Match
-from conclave.sdk.engine.levels import usable
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.errors import InvalidRequest
@@ -34,10 +33,6 @@ from conclave.sdk.fields.bodies import decode_fields
 
 RULED_VERSIONS_MAX: Final = 200
 """Versions that rules may tell apart in a request for a whole key; each costs a match in the same step."""
-_USES: Final = (
-    *(f"{verb}/{{name}}" for verb in ("encrypt", "decrypt", "rewrap", "datakey/plaintext", "datakey/wrapped")),
-    *(f"{verb}/{{name}}{algorithm}" for verb in ("sign", "verify", "hmac") for algorithm in ("", "/*")),
-)
 _EXPORTS: Final = ("export/{_kind}/{name}", "export/{_kind}/{name}/{version}")
 
 
@@ -136,7 +131,7 @@ class Transit(
     """Encryption, signatures and hashes with keys that never leave the server."""
 
     type = "transit"
-    grantable = (usable("keys/{name}", dict.fromkeys(_USES, "update")),)
+    grantable = (GRANTABLE,)
     using_routes = (
         *((f"{verb}/{{name}}", f"{verb}/{{name}}/{{algorithm}}") for verb in ("sign", "verify", "hmac")),
         ("hash", "hash/{algorithm}"),

@@ -22,6 +22,7 @@ from conclave.engines.transit import primitives
 from conclave.engines.transit.primitives import ALL_TYPES, EXTERNAL, KEY_TYPES, Cipher, KeyType, PrivateKey, PublicKey
 from conclave.sdk import Collection, Context, InvalidRequest
 from conclave.sdk.crypto import ed25519_signer
+from conclave.sdk.engine import levels
 from conclave.sdk.formats import NANOSECONDS, rfc3339
 
 HMAC_KEY_BYTES: Final = 32
@@ -96,6 +97,7 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
     derives_like_vault: bool = False  # convergent nonces and derived Ed25519 keys; False: as in release 0.1.0
     has_counter_kdf: bool = False  # Vault created it before it had HKDF, or imported it
     last_vault_nonce_version: int = 0  # up to this version, convergent nonces ignore associated data, as in Vault
+    backup_mount_uuid: str = ""  # only in a backup: the mount that has written it
 
     @cached_property
     def kind(self) -> KeyType:
@@ -330,6 +332,11 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
 
 
 KEYS: Final = Collection("keys/{name}", "key", Key)
+_USES: Final = (
+    *(f"{verb}/{{name}}" for verb in ("encrypt", "decrypt", "rewrap", "datakey/plaintext", "datakey/wrapped")),
+    *(f"{verb}/{{name}}{algorithm}" for verb in ("sign", "verify", "hmac") for algorithm in ("", "/*")),
+)
+GRANTABLE: Final = levels.usable("keys/{name}", dict.fromkeys(_USES, "update"))
 
 
 def check_capacity(versions: Sequence[KeyVersion]) -> None:

@@ -1,13 +1,10 @@
 """From a path as people spell it to the object of a grant, by the engine's declaration."""
 
-import re
-from typing import Final
-
 from msgspec import Struct
 
 from conclave.audit_logs.search.spellings import path_of
 from conclave.core.context.targets import located
-from conclave.core.grants.levels import terms_of
+from conclave.core.grants.levels import WILDCARD, terms_of
 from conclave.core.grants.records import Terms
 from conclave.core.grants.store import Place
 from conclave.sdk.engine import PLACEHOLDER, compile_pattern
@@ -16,8 +13,6 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.system.access.changes import CHARACTERS_MAX, SEGMENTS_MAX
 from conclave.system.access.objects.routes import object_of
 from conclave.system.access.reader import Reader
-
-_WILDCARD: Final = re.compile(r"(^|/)(\+|\.\.?)(/|$)|\*/?$|\+\*|\{\{|\}\}")
 
 
 class Object(Struct, frozen=True):
@@ -47,7 +42,7 @@ def checked_path(typed: str) -> str:
         raise InvalidRequest(f"the path has at most {CHARACTERS_MAX // 2} characters and {SEGMENTS_MAX - 2} segments")
     if not path.isprintable():
         raise InvalidRequest(f"the path {path!r} has an invisible character")
-    if _WILDCARD.search(path):
+    if WILDCARD.search(path):
         raise InvalidRequest(f"{path!r} has a wildcard, a template or dots; name one secret, or a folder with a last /")
     return path
 

@@ -4,34 +4,23 @@ A grant with an *approval* makes its holder's requests wait for other people, as
 policy names a path, so it applies again to a mount that is recovered there. But a grant names its mount by id, and has ended
 with that mount. Without this module, disabling and recovering a mount would remove the need for an approval.
 
-The approvals come from three places:
-
-* the grants in the snapshot;
-* today's grants on the same mount id;
-* today's grants on a disabled *copy*: a mount that an earlier recovery made from this one. The approvals of a deleted role
-  or key are kept under such a copy, too (`Grants.set_aside`).
-
-Only the approvals return, not the grants' rights, because somebody may have removed those since the snapshot. A grant's
-*home* is the namespace that stores it: that of the mount, or one above it.
+The approvals come from the grants in the snapshot, and from today's (`core/grants/inherited.py`). A grant's *home* is the
+namespace that stores it: that of the mount, or one above it.
 """
 
 from collections.abc import Iterator
-from hashlib import sha256
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from msgspec import structs
 
 from conclave.core.grants.endings import homes_of
+from conclave.core.grants.inherited import binds, ids_with_approvals, put_approvals
 from conclave.core.grants.levels import terms_of
 from conclave.core.grants.records import Grant, Subject, SubjectKind
 from conclave.core.grants.store import ROLE_DIRECTORIES, Grants
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.mount_index import view_of_mount
 from conclave.core.state.view import StateView
-
-RESTORED: Final = (
-    "The approvals of its grants apply again, but the grants give no rights; see `conclave access grants`."
-)
 
 
 class Recovered(NamedTuple):
@@ -53,16 +42,7 @@ def restore_approvals(old: Recovered, new: Recovered) -> bool:
     found = list(_of_roles(old, new) if new.mount.is_auth else _on_objects(old, new))
     if not old.path:
         Grants(new.view).note_copy(old.mount.uuid, new.mount.uuid)
-    seen = set()
-    for home, grant, mount in found:
-        approval = home.namespace.id, mount.uuid, grant.subject.id, grant.path, grant.approvers_id, grant.expires_ns
-        if approval in seen:
-            continue
-        seen.add(approval)
-        # The original may still exist. A repeated step gives the same name.
-        digest = sha256(f"{grant.name} {mount.uuid} {grant.subject.id} {grant.path}".encode()).hexdigest()
-        name = f"{grant.name.rpartition('-')[0]}-{digest[:8]}"
-        Grants(home).put(structs.replace(grant.without_rights(), name=name), mount)
+    put_approvals(found)
     return bool(found)
 
 
@@ -82,17 +62,14 @@ def _approvals_on(old: Recovered, today: StateView) -> Iterator[tuple[StateView,
         if namespace.is_within(home.namespace.id):
             for grants, mount_uuid in _holders(old, home):
                 found = grants.at(mount_uuid, old.path) if old.path else grants.near(mount_uuid, "")
-                yield from ((home, each) for each in found if _binds(each, today))
+                yield from ((home, each) for each in found if binds(each, today))
 
 
 def _holders(old: Recovered, home: StateView) -> Iterator[tuple[Grants, str]]:
     """Yield a namespace's grants in the snapshot and today, each with an id that the mount has in them."""
     yield Grants(old.view.above(home.namespace.id)), old.mount.uuid
-    today = Grants(home)
-    yield today, old.mount.uuid
-    for copy in today.copies_of(old.mount.uuid):
-        if copy not in view_of_mount(home, copy).router.by_uuid:
-            yield today, copy
+    for mount_uuid in ids_with_approvals(home, old.mount.uuid):
+        yield Grants(home), mount_uuid
 
 
 def _of_roles(old: Recovered, new: Recovered) -> Iterator[tuple[StateView, Grant, Mount]]:
@@ -100,7 +77,7 @@ def _of_roles(old: Recovered, new: Recovered) -> Iterator[tuple[StateView, Grant
     if directory is None or old.view.namespace.id != new.view.namespace.id:
         return
     for grant in _held_by_roles(old, new.view, directory):
-        if _binds(grant, new.view) and (mount := _mount_of(grant, new.view)):
+        if binds(grant, new.view) and (mount := _mount_of(grant, new.view)):
             name = grant.subject.role_name
             role = Subject(SubjectKind.ROLE, Grants(new.view).role_id(new.mount.uuid, name), new.mount.uuid, name)
             yield new.view, structs.replace(grant, subject=role), mount
@@ -126,7 +103,3 @@ def _mount_of(grant: Grant, today: StateView) -> Mount | None:
     """
     home = view_of_mount(today, grant.mount_uuid)
     return home.router.by_uuid.get(grant.mount_uuid) if home.namespace.is_within(today.namespace.id) else None
-
-
-def _binds(grant: Grant, today: StateView) -> bool:
-    return grant.has_approval and not 0 < grant.expires_ns <= today.now_ns

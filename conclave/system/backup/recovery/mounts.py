@@ -21,6 +21,7 @@ from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.events.emitting import emit_mount
 from conclave.core.grants.endings import clear_path
+from conclave.core.grants.inherited import RESTORED
 from conclave.core.identity.disabled_methods import NO_ALIASES, checksum_with
 from conclave.core.identity.entities import Identities
 from conclave.core.leases.jobs import AREA_JOBS, Job, JobKind, Jobs
@@ -45,7 +46,7 @@ from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Requ
 from conclave.sdk.listing import all_paths
 from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES
 from conclave.storage.errors import StorageError
-from conclave.system.backup.recovery.approvals import RESTORED, Recovered, restore_approvals
+from conclave.system.backup.recovery.approvals import Recovered, restore_approvals
 from conclave.system.backup.recovery.auth_methods import (
     METHOD_SET_BACK,
     PastAlias,

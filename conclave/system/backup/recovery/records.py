@@ -12,6 +12,7 @@ from msgspec import Struct, structs
 
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.context.targets import match_of
+from conclave.core.grants.inherited import RESTORED
 from conclave.core.identity.entities import Identities
 from conclave.core.local_node import LocalNode
 from conclave.core.request.inner import writes as inner_writes
@@ -23,7 +24,7 @@ from conclave.sdk.engine.mark_keys import OLDER_NAME_OF
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, permission_denied
 from conclave.sdk.fields.marks import FORM, marked_fields
-from conclave.system.backup.recovery.approvals import RESTORED, Recovered, restore_approvals
+from conclave.system.backup.recovery.approvals import Recovered, restore_approvals
 from conclave.system.backup.recovery.rights import check_write, may_read
 from conclave.system.backup.recovery.sources import Source, is_copy, live_target, read_at
 

@@ -2,10 +2,10 @@
 
 import pytest
 
+from conclave.core.grants.inherited import RESTORED
 from conclave.core.levels import Level
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.system.access.grants import upkeep
-from conclave.system.backup.recovery.approvals import RESTORED
 from tests.support.grants import add_user, grant, join, listed, log_in, put_policy, remove, rule, tried
 from tests.system.loaded_snapshots import Past, loaded
 

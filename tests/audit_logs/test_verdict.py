@@ -9,12 +9,13 @@ import random
 from compression import zstd
 
 import pytest
+from msgspec import structs
 
 from conclave.audit_logs.files import LogFile
 from conclave.core.audit.chain.links import link_of
 from conclave.formats.text import TextError
 from conclave.storage.barrier.keyring import Keyring
-from tests.core.audit.chain.logs import enable, proof_of, restart, work
+from tests.core.audit.chain.logs import Proof, enable, proof_of, restart, work
 from tests.support.fakes import started_vault
 from tests.support.forgeries import derived
 
@@ -249,3 +250,17 @@ def test_a_log_with_checkpoints_but_without_files_is_a_finding_unless_allowed(tm
     assert proof.verify(old.read_bytes(), new.read_bytes()).valid
     assert [note.partition(":")[0] for note in verdict.notes] == [f"log {absent} of device file/ was NOT verified"]
     assert proof.verify(old.read_bytes(), new.read_bytes()).notes == []
+
+
+@pytest.mark.parametrize("step", [1, -1], ids=["oldest first", "newest first"])
+def test_the_count_of_an_absent_log_is_that_of_all_its_runs_in_any_order(log, step):
+    lines, proof = log
+    latest = max(proof.checkpoints, key=lambda each: each.run)
+    overlapping = structs.replace(latest, log="other", node_id="other", run=latest.run + "0", records=5)
+    earlier = structs.replace(overlapping, run="0" * len(latest.run), time_ns=0, records=7)
+    checkpoints = [*proof.checkpoints, *[earlier, overlapping][::step]]
+
+    verdict = Proof(proof.keys, checkpoints).verify(b"".join(lines), may_lack_logs=True)
+
+    [finding] = verdict.findings
+    assert finding.detail.startswith("all 12 records of node other")

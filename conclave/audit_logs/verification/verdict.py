@@ -239,10 +239,9 @@ class _Judge:
             return
         period = _period_of_parts([part for parts in self._parts.values() for part in parts])
         absent: dict[tuple[str, str, str], int] = defaultdict(int)
-        lacking = set()  # The absence of these logs is that of a node, which `may_lack_logs` does not excuse.
+        # The absence of these logs is that of a node, which `may_lack_logs` does not excuse.
+        lacking = {(each.log, each.node_id) for each in self._checkpoints if self._belongs_to_files(each, period)}
         for each in self._checkpoints:
-            if self._belongs_to_files(each, period):
-                lacking.add((each.log, each.node_id))
             is_wanted = (each.log, each.node_id) in lacking or not self._scope.may_lack_logs
             is_absent = (each.log, node_tag(each.node_id)) not in self._parts
             if is_wanted and is_absent and self._is_in_scope(each, period):

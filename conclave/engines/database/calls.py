@@ -49,6 +49,13 @@ async def verify(opened: Plugin) -> str:
     return await _repeated("verify", opened.verify, Backoff())
 
 
+async def try_out(ctx: Context, opened: Plugin) -> None:
+    """Log in with the settings of a write, and warn if the database would not keep changes of accounts."""
+    await verify(opened)
+    if warning := await _repeated("verify", opened.try_saving, Backoff()):
+        ctx.warn(warning)
+
+
 async def _repeated[T](operation: str, attempt: Callable[[], Awaitable[T]], backoff: Backoff) -> T:
     while True:
         try:

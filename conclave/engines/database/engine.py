@@ -8,7 +8,7 @@ from msgspec import structs
 
 from conclave.engines import DATABASES
 from conclave.engines.database import accounts, rotation
-from conclave.engines.database.calls import call, connection_of, settings_of, stored_connection, verify
+from conclave.engines.database.calls import call, connection_of, settings_of, stored_connection, try_out
 from conclave.engines.database.exposure import (
     advice_about_tls,
     check_switch_to_scram,
@@ -171,7 +171,7 @@ class Database(Engine):
         accounts.account_name(ctx, connection, "role", "name")  # A trial name, to reject an invalid template.
         try:
             if connection.is_verified:
-                await verify(opened)
+                await try_out(ctx, opened)
         except RequestError as error:
             cause = str(error)
             if isinstance(error, NotAdmitted):

@@ -457,11 +457,13 @@ def has_same_user(role: StaticRole, used: Connection | None, connection: Connect
 async def _set_password(ctx: MountContext, name: str, username: str, password: str, statements: list[str]) -> None:
     await check_statements(await plugin_of(ctx, name), Purpose.ROTATION, statements)
     try:
-        await call(ctx, name, "set_password", lambda db: db.set_password(username, password, statements))
+        warning = await call(ctx, name, "set_password", lambda db: db.set_password(username, password, statements))
     except PartlyApplied as error:
         message = f"only some of the rotation statements were applied: {error}"
         ctx.warn(message)
         raise InternalError(message) from None
+    if warning:
+        ctx.warn(warning)
 
 
 async def _reach(ctx: MountContext, name: str) -> None:

@@ -192,6 +192,10 @@ class Plugin(ABC):
     async def verify(self) -> str:
         """Log in, and return the password that is valid."""
 
+    async def try_saving(self) -> str:
+        """Return a warning if a restart of the database would undo changes of accounts. It follows a `verify`."""
+        return ""
+
     async def checks_password(self, name: str, statements: Sequence[str]) -> bool:
         """Tell whether a denied login from this node shows that `set_password` has had no effect."""
         del name, statements
@@ -227,8 +231,11 @@ class Plugin(ABC):
         """
 
     @abstractmethod
-    async def set_password(self, name: str, password: str, statements: Sequence[str]) -> None:
-        """Give an existing account another password. After `Rejected`, except `PartlyApplied`, it has the old one."""
+    async def set_password(self, name: str, password: str, statements: Sequence[str]) -> str | None:
+        """Give an existing account another password. After `Rejected`, except `PartlyApplied`, it has the old one.
+
+        It may return a warning, like `try_saving`.
+        """
 
     @abstractmethod
     async def aclose(self) -> None:

@@ -153,3 +153,36 @@ def test_a_server_without_an_acl_file_is_not_logged(world: World, caplog: pytest
     world.credentials()
 
     assert "did not save" not in caplog.text
+
+
+SHOP = {"db_name": "db", "username": "shop", "rotation_period": "1h"}
+
+
+@pytest.mark.parametrize("path", ["config/db", "rotate-root/db", "rotate-role/shop", "static-roles/till"])
+def test_a_set_up_or_rotation_warns_if_the_account_may_not_save(saving: World, path: str) -> None:
+    assert is_done(saving.vault.write("database/static-roles/shop", SHOP))
+    saving.server.ask("ACL", "SETUSER", "till", "ON", ">till-0")
+    saving.server.ask("ACL", "SETUSER", "keeper", "-acl|save")
+    fields = {"config/db": {"allowed_roles": "*"}, "static-roles/till": SHOP | {"username": "till"}}
+
+    response = saving.vault.write(f"database/{path}", fields.get(path, {}))
+
+    assert isinstance(response, Response), response
+    [warning] = response.warnings
+    assert "restart" in warning
+    assert "acl|save" in warning
+    assert saving.credentials()
+
+
+def test_a_set_up_without_verification_does_not_try_to_save(saving: World) -> None:
+    saving.server.ask("ACL", "SETUSER", "keeper", "-acl|save")
+
+    assert is_done(saving.configure(verify_connection=False))
+
+
+def test_a_server_without_an_acl_file_gets_no_warning(world: World) -> None:
+    world.server.ask("ACL", "SETUSER", "shop", "ON", ">shop-0")
+
+    assert is_done(world.configure())
+    assert is_done(world.vault.write("database/static-roles/shop", SHOP))
+    assert is_done(world.vault.write("database/rotate-role/shop"))

@@ -4,7 +4,8 @@ A role's statement is a JSON list of ACL rules: `["~cache:*", "+@read"]`. Withou
 host must have verified TLS, whatever the scheme of `connection_url` is.
 
 A server keeps its accounts only in memory, so each change is followed by `ACL SAVE`. Otherwise a restart would bring back old
-passwords and revoked accounts. The change has happened even if the server cannot save it, so that failure is only logged.
+passwords and revoked accounts. The change has happened even if the server cannot save it, so that failure is no error.
+It is logged, and the set-up and each rotation warn of it. An operator may deny the command to keep the file unchanged.
 
 Source: Vault's page "Redis database plugin HTTP API"; the page "ACL" of Redis' documentation.
 """
@@ -13,7 +14,7 @@ import contextlib
 import logging
 import re
 import ssl
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any, ClassVar, Final, override
 from urllib.parse import parse_qsl, urlsplit
 
@@ -44,6 +45,10 @@ HANDSHAKE_SECONDS_MAX: Final = 5
 _NOT_READY: Final = re.compile("closed by server|reset by peer|max number of clients|loading the dataset")
 """The driver has one type for these errors and for an unreachable server."""
 _NO_ACL_FILE: Final = "not configured to use an ACL file"
+_NOT_SAVED: Final = (
+    "The database did not save its accounts, so its restart will bring back old passwords and revoked accounts. "
+    "The connection's account needs +acl|save, and the server a writable ACL file. The server says: {cause}"
+)
 _SCHEMES: Final = {"redis": False, "valkey": False, "rediss": True, "valkeys": True}
 
 
@@ -162,40 +167,51 @@ class Redis(Plugin):
         async with self._pool.connection(is_fresh=True):
             return self._password
 
-    async def _run(self, *words: str, secret: str = "", saves: bool = True) -> Any:
-        """Run a subcommand of ACL. `SAVE` is sent with it, so that a lost connection is unlikely to part them."""
-        commands = [("ACL", *words), ("ACL", "SAVE")] if saves else [("ACL", *words)]
+    @override
+    async def try_saving(self) -> str:
+        async with self._connection() as connection:
+            await connection.send_command("ACL", "SAVE")
+            return await self._await_save(connection)
+
+    async def _change(self, *words: str, secret: str = "") -> str:
+        """Change an account, and return any warning. `SAVE` goes with it, so a lost connection is unlikely to part them."""
+        async with self._connection(secret) as connection:
+            await connection.send_packed_command(connection.pack_commands([("ACL", *words), ("ACL", "SAVE")]))
+            await connection.read_response()  # After an error, the pool closes the connection.
+            return await self._await_save(connection)
+
+    @contextlib.asynccontextmanager
+    async def _connection(self, secret: str = "") -> AsyncIterator[Any]:
+        """Yield a connection of the pool, and turn the driver's errors into those of a plugin."""
         errors = driver("redis.exceptions", "redis")
         try:
             async with self._pool.connection() as connection:
-                await connection.send_packed_command(connection.pack_commands(commands))
-                response = await connection.read_response()  # After an error, the pool closes the connection.
-                if saves:
-                    await self._await_save(connection)
-                return response
+                yield connection
         except errors.ResponseError as error:
             raise Rejected(hidden(reason(error), self._settings.passwords, [secret])) from None
         except (OSError, errors.RedisError) as error:
             text = hidden(reason(error), self._settings.passwords, [secret])
             raise ConnectionLost(f"the connection to the database broke: {text}") from None
 
-    async def _await_save(self, connection: Any) -> None:
-        """Read the response to `ACL SAVE`, and log the first of a series of failures."""
+    async def _await_save(self, connection: Any) -> str:
+        """Read the response to `ACL SAVE`, and return a warning if that has failed. Log the first of a series of failures."""
+        cause = ""
         try:
             await connection.read_response()
         except driver("redis.exceptions", "redis").ResponseError as error:
-            if self._is_saving and _NO_ACL_FILE not in str(error):
-                fields = {"host": self._details["host"], "port": self._details["port"], "reason": reason(error)}
-                log.warning("Redis did not save its accounts, so its restart will undo their changes", extra=fields)
-            self._is_saving = False
-        else:
-            self._is_saving = True
+            if _NO_ACL_FILE not in str(error):
+                cause = hidden(reason(error), self._settings.passwords)
+        if cause and self._is_saving:
+            fields = {"host": self._details["host"], "port": self._details["port"], "reason": cause}
+            log.warning("Redis did not save its accounts, so its restart will undo their changes", extra=fields)
+        self._is_saving = not cause
+        return _NOT_SAVED.format(cause=cause) if cause else ""
 
     @override
     async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
         """The database has no expiry time of its own."""
         del expires_ns
-        await self._run("SETUSER", name, "RESET", "ON", f">{password}", *expanded(statements), secret=password)
+        await self._change("SETUSER", name, "RESET", "ON", f">{password}", *expanded(statements), secret=password)
 
     @override
     async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
@@ -204,14 +220,17 @@ class Redis(Plugin):
     @override
     async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
         del statements, hosts
-        await self._run("DELUSER", name)
+        await self._change("DELUSER", name)
 
     @override
-    async def set_password(self, name: str, password: str, statements: Sequence[str]) -> None:
+    async def set_password(self, name: str, password: str, statements: Sequence[str]) -> str:
         del statements
-        if await self._run("GETUSER", name, saves=False) is None:
+        async with self._connection() as connection:
+            await connection.send_command("ACL", "GETUSER", name)
+            user = await connection.read_response()
+        if user is None:
             raise Rejected(f"there is no user {name!r}")
-        await self._run("SETUSER", name, "RESETPASS", f">{password}", secret=password)
+        return await self._change("SETUSER", name, "RESETPASS", f">{password}", secret=password)
 
     @override
     async def aclose(self) -> None:

@@ -96,10 +96,7 @@ class Replay:
 
     def _snapshot_records(self) -> Generator[Pairs, None, _Pass]:
         checking = Checking(self._source)
-        count = 0
-        for _, pairs in checking.records():
-            count += len(pairs)
-            yield pairs
+        count = yield from _counted(pairs for _, pairs in checking.records())
         meta, manifest = checking.result()
         applied = manifest.applied
         result = Replayed(
@@ -122,10 +119,7 @@ class Replay:
         assert self._last is not None, "a bundle has at least one segment"
         base = _Part(self._source, contents.base_bytes)
         checking = Checking(base)
-        count = 0
-        for pairs in self._changes.applied_to(base_pairs for _, base_pairs in checking.records()):
-            count += len(pairs)
-            yield pairs
+        count = yield from _counted(self._changes.applied_to(pairs for _, pairs in checking.records()))
         meta, _ = checking.result()
         check_base(self._last.header.base, base.digest.digest())
         if meta.index != self._last.header.base.index:
@@ -205,6 +199,15 @@ class Replay:
                 time_ns = max(time_ns, write_set.time_ns)
         self._applied = Applied(index, term, time_ns)
         self._version = max(self._version, segment.header.version)
+
+
+def _counted(steps: Iterator[Pairs]) -> Generator[Pairs, None, int]:
+    """Yield the steps, and return the number of their records."""
+    count = 0
+    for pairs in steps:
+        count += len(pairs)
+        yield pairs
+    return count
 
 
 class _Part:

@@ -3,8 +3,10 @@ r"""The PROXY protocol, versions 1 and 2: a load balancer's header with the clie
     PROXY TCP4 192.0.2.7 10.0.0.1 56324 443\r\n          version 1: a line of text
     \r\n\r\n\0\r\nQUIT\n  21 11 000c  …addresses…            version 2: binary
 
-Only the client's address is used; the rest, including TLVs of version 2, is skipped. Health checks of the balancer (`LOCAL`,
-`UNKNOWN`) contain no client: then the connection's own address applies. Source: HAProxy's "The PROXY protocol", 2020/03/05.
+Only the client's address is used; the rest is skipped, including the optional type-length-value fields (TLVs) of version 2.
+Health checks of the balancer (`LOCAL`, `UNKNOWN`) contain no client: then the connection's own address applies.
+
+Source: HAProxy's "The PROXY protocol", 2020/03/05.
 """
 
 import struct
@@ -19,16 +21,21 @@ LINE_BYTES_MAX: Final = 107
 HEADER_BYTES_MAX: Final = 4096
 """The longest accepted header of version 2: balancers send a few hundred bytes, including TLVs."""
 
-_SIGNATURE: Final = b"\r\n\r\n\x00\r\nQUIT\n"
+# Version 1.
 _BEGIN: Final = b"PROXY "
+_IP_VERSIONS: Final = {b"TCP4": 4, b"TCP6": 6}
+
+# Version 2. Its fixed start has the signature, the command, the address family and transport, and the length of the rest.
+_SIGNATURE: Final = b"\r\n\r\n\x00\r\nQUIT\n"
 _FIXED: Final = struct.Struct("!12sBBH")
+# The commands, with the protocol's version in their upper four bits.
 _LOCAL: Final = 0x20
 _PROXIED: Final = 0x21
+# By address family: the layout of source, destination, source port and destination port; and the parser of an address.
 _ADDRESSES: Final[dict[int, tuple[str, Callable[[bytes], IPv4Address | IPv6Address]]]] = {
     0x1: ("!4s4sHH", IPv4Address),
     0x2: ("!16s16sHH", IPv6Address),
 }
-_FAMILIES: Final = {b"TCP4": 4, b"TCP6": 6}
 
 
 class ProxyHeader(Struct, frozen=True):
@@ -53,11 +60,12 @@ def read_header(received: bytes) -> ProxyHeader | None:
     Raises:
         BadProxyHeader: it is malformed or too long.
     """
+    # The first bytes may be only a part of a signature, such as b"PRO". The reader then returns None, to wait for more.
     if received.startswith(_BEGIN[: len(received)]):
         return _read_line(received)
     if received.startswith(_SIGNATURE[: len(received)]):
         return _read_binary(received)
-    return ProxyHeader(0, None)
+    return ProxyHeader(length=0, client=None)
 
 
 def _read_line(received: bytes) -> ProxyHeader | None:
@@ -72,7 +80,7 @@ def _read_line(received: bytes) -> ProxyHeader | None:
     try:
         source, _, port, _ = rest
         address = ip_address(source.decode("ascii"))
-        is_sound = address.version == _FAMILIES.get(family) and port.isdigit() and int(port) <= 0xFFFF
+        is_sound = address.version == _IP_VERSIONS.get(family) and port.isdigit() and int(port) <= 0xFFFF
     except ValueError:
         is_sound = False
     if not is_sound:
@@ -89,13 +97,13 @@ def plain_address(address: IPv4Address | IPv6Address) -> str:
 def _read_binary(received: bytes) -> ProxyHeader | None:
     if len(received) < _FIXED.size:
         return None
-    _, command, kind, rest_bytes = _FIXED.unpack_from(received)
+    _, command, family_and_transport, rest_bytes = _FIXED.unpack_from(received)
     length = _FIXED.size + rest_bytes
     if command not in (_LOCAL, _PROXIED) or length > HEADER_BYTES_MAX:
         raise BadProxyHeader("the header of the PROXY protocol is malformed")
     if len(received) < length:
         return None
-    family = _ADDRESSES.get(kind >> 4)
+    family = _ADDRESSES.get(family_and_transport >> 4)
     if command == _LOCAL or family is None:
         return ProxyHeader(length, None)
     layout, parse = family

@@ -1,6 +1,10 @@
 """Where `login` keeps a token: in a file, or with the user's token helper.
 
-Without a named server, the file is `~/.vault-token` (0600, no newline), as for Vault's own clients. A named server has:
+A *token helper* is a program that the user has configured to keep the token, for example in a keychain. It is run with the
+argument `get`, `store` or `erase`. A *named server* is one whose address and flags the user has saved (`named_servers.py`).
+
+Without a named server, the file is `~/.vault-token` (0600, no newline), as for Vault's own clients. The directory of a named
+server has:
 
     ADDRESS.server-token    its token, or
     ADDRESS.TOKEN.helper    an empty file, if the helper has the token
@@ -50,7 +54,7 @@ class TokenStore:
         if self._directory:
             file = self._directory / (_digest(settings.address) + _SUFFIX)
         else:
-            named = variable(environment, "BAO_TOKEN_PATH", "VAULT_TOKEN_PATH")[1]
+            _, named = variable(environment, "BAO_TOKEN_PATH", "VAULT_TOKEN_PATH")
             file = Path(named) if named else home(environment) / ".vault-token"
         self.file = None if self._helper else file
 
@@ -61,6 +65,7 @@ class TokenStore:
             ForeignToken: it must not be sent to this server.
         """
         if self.file:
+            # VAULT_TOKEN_PATH may lead to the file of a named server. This raises if that server has another address.
             server_of(self.file, [self._settings.address])
             return text_of(self.file) if os.access(self.file, os.R_OK) and not self.file.is_dir() else ""
         token = self._ask("get")
@@ -94,8 +99,8 @@ class TokenStore:
         elif not self._directory:
             self._ask("erase")
         # For a named server, the helper's token is only erased if it has a mark here. It may be another server's by now.
-        is_with_helper = self._helper and any(file.suffix != _SUFFIX for file in self._files())
-        if is_with_helper and set(self._marks_of(self._ask("get"))) & set(self._files()):
+        has_mark = self._helper and any(file.suffix != _SUFFIX for file in self._files())
+        if has_mark and set(self._marks_of(self._ask("get"))) & set(self._files()):
             self._ask("erase")
         self._remove_files(but=None)
 
@@ -110,9 +115,11 @@ class TokenStore:
         return f"{_digest(self._settings.address)}.{_digest(token)}.helper"
 
     def _marks_of(self, token: str) -> list[Path]:
+        """Return a token's marks in the directories of all named servers."""
         return self._servers.files(f"*.{_digest(token)}.helper")
 
     def _files(self) -> list[Path]:
+        """Return the token files and marks of this named server; none without a named server."""
         found = self._directory.iterdir() if self._directory else ()
         return [file for file in found if file.suffix in (_SUFFIX, ".helper")]
 
@@ -127,12 +134,13 @@ class TokenStore:
         variables = dict(self._environment)
         namespace = settings.namespace
         # The helper gets a named server's stored namespace, because -namespace does not change that server's token.
-        # A damaged server has no address, and is not read.
+        # If the server's saved flags are damaged, the settings have no address, and the flags are not read again.
         if settings.server and settings.address:
             namespace = str(self._servers.read(settings.server).get("namespace", ""))
         for name, value in (("ADDR", settings.address), ("NAMESPACE", namespace.strip("/"))):
             for full in (f"BAO_{name}", f"VAULT_{name}"):
-                if variables.get(full, "").strip("/") != value:  # the helper's key keeps the user's spelling
+                # A helper may look its token up by these values. So one that differs only in outer slashes stays as it is.
+                if variables.get(full, "").strip("/") != value:
                     variables[full] = value
         shell = () if sys.platform == "win32" else ("/bin/sh", "-c", '"$0" "$1"')  # for scripts without "#!"
         done = subprocess.run(  # noqa: S603  (the user's own program)
@@ -165,13 +173,13 @@ def server_of(file: Path, addresses: Iterable[str]) -> str:
 
 def _configured_helper(environment: Mapping[str, str]) -> str:
     """Return the path of the token helper, or "". Other files with these names, such as a server's, are ignored."""
-    named = variable(environment, "BAO_CONFIG_PATH", "VAULT_CONFIG_PATH")[1]
+    _, named = variable(environment, "BAO_CONFIG_PATH", "VAULT_CONFIG_PATH")
     names = [named] if named else ["~/.bao", "~/.vault"]
     files = [_expanded(name, environment) for name in names]
     for file in files:
         if not (is_present(file) and file.is_file()):
             continue
-        # In UTF-16, each letter of the word has a zero byte.
+        # The file may be in UTF-16, where each letter of the word comes with a zero byte.
         if b"token_helper" not in read_file(file).replace(b"\0", b""):
             continue
         try:

@@ -1,4 +1,7 @@
-"""Times in the form of Vault's API: RFC 3339 in UTC, with nanoseconds without trailing zeros."""
+"""Times in the form of Vault's API: RFC 3339 in UTC, with nanoseconds without trailing zeros.
+
+It also parses the times that people type: an age such as "10 minutes ago" (`parse_moment`), and a date (`parse_deadline`).
+"""
 
 import re
 import time
@@ -11,11 +14,13 @@ from conclave.formats.text import clean_value
 
 SECONDS_OF_A_DAY: Final = 86_400
 _LAST_SECOND: Final = 253_402_300_799  # of the year 9999
+# The groups are the date with the time to the second, the digits of the fraction, and the zone.
 _RFC3339: Final = r"([0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9:]{8})(?:[.,]([0-9]+))?(Z|[-+][0-9]{2}:?[0-9]{2})"
 _TWO_DIGITS: Final = tuple(f"{number:02d}" for number in range(60))
 _MOMENT_CHARACTERS_MAX: Final = 100
 _NO_MOMENT: Final = 'expected a time with a zone, such as 2027-03-01T14:30:00Z, or one like "10 minutes ago"'
 
+# A count and its unit: "1h" and "30m" in "1h30m", "1.5 days", or "an hour".
 _AGE_PART: Final = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,9})? ?|an? )([a-z]{1,7}) ?")
 _UNIT_SECONDS: Final = {
     **dict.fromkeys(("s", "sec", "secs", "second", "seconds"), 1),
@@ -33,11 +38,13 @@ def rfc3339(time_ns: int) -> str:
     read; for 1,000 secrets, it would save 0.3 of 74 µs.
     """
     seconds = time_ns // NANOSECONDS
+    # Adding 10**9 and dropping its "1" pads the nanoseconds to nine digits.
     fraction = str(NANOSECONDS + time_ns % NANOSECONDS)[1:].rstrip("0")
     hour = _TWO_DIGITS[seconds // 3600 % 24]
     minute = _TWO_DIGITS[seconds // 60 % 60]
     second = _TWO_DIGITS[seconds % 60]
-    return f"{_date(seconds // SECONDS_OF_A_DAY)}T{hour}:{minute}:{second}{fraction and '.'}{fraction}Z"
+    point = "." if fraction else ""
+    return f"{_date(seconds // SECONDS_OF_A_DAY)}T{hour}:{minute}:{second}{point}{fraction}Z"
 
 
 def parse_rfc3339(text: str) -> int:
@@ -56,7 +63,7 @@ def parse_rfc3339(text: str) -> int:
 def parse_moment(text: str, now_ns: int) -> int:
     """Return the nanoseconds since 1970 of "10 minutes ago", "1h30m ago" or RFC 3339; raises `ValueError`.
 
-    A time without a zone is rejected, because a wrong guess would restore another hour.
+    A time without a zone is rejected, because with a wrongly guessed zone, a restore would go back to another hour.
     """
     text = " ".join(clean_value(text).lower().split())
     if len(text) > _MOMENT_CHARACTERS_MAX:
@@ -68,11 +75,14 @@ def parse_moment(text: str, now_ns: int) -> int:
 
 
 def _before(now_ns: int, age: str) -> int:
-    age_ns = sum(
-        parse_strict_duration_ns("1s" if count.startswith("a") else f"{count.strip()}s") * _UNIT_SECONDS[unit]
-        for count, unit in _AGE_PART.findall(age)
-    )
-    if _AGE_PART.sub("", age) or age_ns > now_ns:
+    """Return the time that lies an age such as "1h30m" before now; raises `KeyError` for an unknown unit."""
+    age_ns = 0
+    for count, unit in _AGE_PART.findall(age):
+        number = "1" if count.startswith("a") else count.strip()  # "a" and "an" mean one.
+        # The number is read as seconds, which keeps a fraction exact, and then scaled to its unit.
+        age_ns += parse_strict_duration_ns(f"{number}s") * _UNIT_SECONDS[unit]
+    unparsed = _AGE_PART.sub("", age)
+    if unparsed or age_ns > now_ns:
         raise ValueError(_NO_MOMENT)
     return now_ns - age_ns
 
@@ -93,6 +103,7 @@ def parse_deadline(text: str) -> int:
     return int(moment.timestamp())
 
 
-@lru_cache(maxsize=4096)  # eleven years: among many secrets, one that is read was written on any day, in any second
+# Reads of many secrets need the times of their writes, which can be on any day. 4,096 days are eleven years.
+@lru_cache(maxsize=4096)
 def _date(days: int) -> str:
     return time.strftime("%Y-%m-%d", time.gmtime(days * SECONDS_OF_A_DAY))

@@ -1,5 +1,11 @@
 """A table of classes by name that imports each class at its first use, so that a node pays only for what it mounts.
 
+An entry is at first a *reference*, "module:Class", and after its import the class. A class is either built in, or a *plugin*:
+one that another installed package declares by an entry point. Code on the event loop does this:
+
+    await registry.load("transit")
+    engine = registry["transit"]
+
 * `load` imports in a thread, so a slow import delays only the requests that need it.
 * A plugin is never imported on the event loop. Whatever its import does, the result is the class or `NotLoaded`.
 * A failed import is tried again after a pause, because its cause may pass.
@@ -30,6 +36,7 @@ RETRY_SECONDS: Final = 10.0
 """Pause after a failed import."""
 REASON_CHARACTERS_MAX: Final = 500
 _MODULES: Final[dict[str, Registry[object]]] = {}
+"""For `load_modules`: a registry for each module, whose only entry has the module's name as its reference."""
 
 
 class NotLoaded(Unavailable):
@@ -102,7 +109,7 @@ class Registry[T](MutableMapping[str, type[T]]):
         try:
             await asyncio.wait([ended], timeout=max(0, attempt.until_seconds - time.monotonic()))
         finally:
-            ended.cancel()
+            ended.cancel()  # This drops only the wait. The import's own future is running, and cannot be cancelled.
 
     def is_loading(self, name: str) -> bool:
         """Start the import of a class if it needs one, and tell whether `load` would wait for it."""
@@ -113,7 +120,10 @@ class Registry[T](MutableMapping[str, type[T]]):
 
     @override
     def __getitem__(self, name: str) -> type[T]:
-        """Return a class. Without an earlier `load`, a built-in one is imported here; only threads wait for a plugin.
+        """Return a class.
+
+        Without an earlier `load`, a built-in class is imported here. A plugin is imported in a thread, and this waits for
+        that only if the caller is not on the event loop.
 
         Raises:
             NotLoaded: its import has failed, or has not ended.
@@ -125,8 +135,9 @@ class Registry[T](MutableMapping[str, type[T]]):
             try:
                 built_in: type[T] = _resolved(entry)
             except ModuleNotFoundError:
-                raise  # The caller names the missing extra.
-            except (OSError, ImportError) as error:  # Without a free descriptor, an extension raises the latter.
+                raise  # An optional library is missing. The caller names the extra that installs it.
+            except (OSError, ImportError) as error:
+                # Without a free file descriptor, a Python module raises `OSError`, and a compiled one `ImportError`.
                 raise NotLoaded(f'this node cannot load "{name}" now; its log has the reason') from error
             self._entries[name] = built_in
             return built_in
@@ -167,6 +178,7 @@ class Registry[T](MutableMapping[str, type[T]]):
                     check(name, found)
         except BaseException as error:  # noqa: BLE001  # the edge of a plugin, which may also call sys.exit
             reason = cause_of(error)
+            # A module of `load_modules` that is not installed is not logged: the code that needs it reports that.
             is_optional = name in _MODULES and found == name and isinstance(error, ModuleNotFoundError)
             is_new_reason = previous is None or previous.ended.result() != reason
             if not is_optional and is_new_reason:

@@ -39,6 +39,7 @@ class Recorder:
         node = self._node
         transaction = self._node.store.writing()
         node.store.overlay.subscribe(EVENT_TABLE, self._row_changed)
+        # A node records events only while somebody wants them.
         want_events(node.reading(transaction), _FOREVER_NS)
         await result_of(lambda done: node.store.commit(transaction, done))
 
@@ -48,6 +49,11 @@ class Recorder:
         return events
 
     def _row_changed(self, _index: int, key: bytes) -> None:
+        # The event log has a row for each log entry with events. A deleted row is reported, too, and yields no events.
         root = self._node.reading()
-        for view, event in filter(None, (opened(root, stored) for _, stored in EventLog(root).at(key))):
+        for _, stored in EventLog(root).at(key):
+            found = opened(root, stored)
+            if found is None:  # The event's namespace has been deleted.
+                continue
+            view, event = found
             self._events.append(Event(event.type, event.path, dict(event.metadata), view.namespace.path))

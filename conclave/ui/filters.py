@@ -17,8 +17,13 @@ from conclave.sdk.names import display_name
 from conclave.ui.client import encode_json
 
 SLACK_SECONDS_MAX: Final = 600
-"""A time that was just set to "1h" or "10d" has moved a little, and should not read as 59 minutes or 9 days."""
+"""The most that `moment` adds to a distance before it rounds down.
+
+When a page shows a time that was just set to "1h" or "10d" from now, a little less is left. It should not read as 59
+minutes or 9 days.
+"""
 _UNITS: Final = (("day", 86_400), ("hour", 3600), ("minute", 60), ("second", 1))
+# For `label`: the words with a fixed case, and in `_WORDS` also the abbreviations that it spells out.
 _SPELLINGS: Final = """ACL ACME AIA API ARN ARNs AWS Azure CA CAS CIDR CIDRs CN Consul CORS CRL CRLs CSR DER DN DNS DR DRBG
 EAB EC2 GCE GCP GitHub HMAC HTTP IAM ID IDs IP JKS JSON JWKS JWT KMS Kubernetes LDAP LDIF MFA NAS OCSP OID OIDC OIDs Okta
 OTP OU PEM PGP PKCS7 PKCS12 PKI PSS QR RSA S3 sAMAccountName SAN SANs SKID SQL SSH STS TLS TOTP TTL UI URI URIs URL URLs
@@ -69,7 +74,8 @@ _REWORDINGS: Final = (
     (r"given default lease TTL greater than system ", "the default lease TTL is longer than the server's "),
     (r"given default lease TTL greater than given ", "the default lease TTL is longer than the "),
 )
-"""Clients match Vault's messages, so the API keeps their Go terms. Only pages change them."""
+"""Patterns in the API's messages, with plainer words for pages. The API keeps Vault's words, because clients match them."""
+# The start of Vault's list of errors: "2 errors occurred:", and the "* " of its first item.
 _ERROR_LIST: Final = re.compile(r"\A\d+ errors? occurred:\s*\* ")
 _CONVERSION: Final = re.compile(r'error converting input for field "(\w+)"')
 _GO_DURATION: Final = re.compile(r"(?:\d{1,6}h)?\d{1,2}m\d{1,2}s")
@@ -133,7 +139,7 @@ def moment(value: str | float | None) -> Markup:
         ahead_seconds = when.timestamp() - time.time()
     except ValueError, OverflowError:
         return Markup.escape(value or "never")
-    if when.year <= 1970:
+    if when.year <= 1970:  # An unset time is 0, or the year 1 as in Go.
         return Markup("never")
     slack_seconds = min(abs(ahead_seconds) / 1000 + 1, SLACK_SECONDS_MAX)
     rounded = " ".join(duration(abs(ahead_seconds) + slack_seconds).split()[:2])  # the largest unit: "2 days"

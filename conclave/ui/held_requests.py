@@ -1,9 +1,10 @@
-"""Files the requests of pages for approval. Their wrapping tokens stay in an encrypted cookie, like the session's token.
+"""Lets a person request an approval when a page's call to the API needs one, because a control group guards it.
 
-While a person types the reason, the page holds the call in an encrypted field, because its body may have secrets.
-
-A page's call that a control group guards leads to an *offer*: a form that asks whether to request the approval. Submitting
-it *files* the call: the API stores it, and returns the wrapping token that releases it once it is approved.
+1. The page shows an *offer*: a form that asks whether to request the approval. While the person types the reason, the form
+   holds the call in an encrypted field, because the call's body may have secrets.
+2. Submitting the form *files* the call: the API stores it, and returns a wrapping token. That token stays in an encrypted
+   cookie, like the session's token. Its accessor is the id of the request.
+3. Once the request is approved, the wrapping token *releases* it: the API runs the call.
 """
 
 import hashlib
@@ -29,7 +30,7 @@ _COOKIE: Final = "requests"
 class _Filed(Struct, array_like=True):
     accessor: str
     token: str
-    digest: bytes  # of the call
+    digest: bytes  # of the call, so that the same call finds its open request again
 
 
 class _Cookie(Struct, array_like=True):
@@ -47,7 +48,7 @@ async def offer_for(ctx: PageContext, call: ApiCall) -> Offer:
             ctx.poll()
         if status in OPEN:
             return Offer(address=_address(ctx, filed), is_approved=status == "approved")
-    return Offer(ctx.cookies.encrypt(_field_name(ctx), call, OFFER_SECONDS_MAX))
+    return Offer(encrypted_call=ctx.cookies.encrypt(_field_name(ctx), call, OFFER_SECONDS_MAX))
 
 
 def offered_call(ctx: PageContext) -> ApiCall:
@@ -59,6 +60,7 @@ def offered_call(ctx: PageContext) -> ApiCall:
 
 
 def _field_name(ctx: PageContext) -> str:
+    # The encryption authenticates this name, so an offer can be decrypted only with the same session token.
     return f"call-{_digest(ctx.api.token).hex()}"
 
 
@@ -78,6 +80,7 @@ async def file_request(ctx: PageContext, call: ApiCall, reason: str) -> str | Re
         raise TooManyRequests(f"this browser has {len(requests)} open requests for approval; withdraw one first")
     reply = await ctx.api.using(namespace=call.namespace).send(call, may_be_held=True, reason=reason)
     needs_approval = any(warning.startswith(NEEDS_APPROVAL) for warning in reply.warnings)
+    # A reply can also be wrapped because the call has asked for that. Only the warning shows that the API holds the call.
     if reply.wrap_info is None or not needs_approval:
         return reply
     filed = _Filed(reply.wrap_info["accessor"], reply.wrap_info["token"], _digest(call))
@@ -91,7 +94,8 @@ async def open_requests(ctx: PageContext) -> list[dict[str, Any]]:
 
 
 async def listed(ctx: PageContext, route: str) -> list[dict[str, Any]]:
-    """Return a whole list, the oldest first. The API's pages are in the order of accessors, and the lists are limited."""
+    """Return the whole list at a route, "requests" or "history", the oldest first."""
+    # This does not page: the API's pages would be in the order of accessors, not of age, and the lists have a size limit.
     try:
         found = (await ctx.api.call("LIST", ROUTES + route)).data
     except NotFound:

@@ -13,16 +13,18 @@ on each table, so the moment of a flush does not matter.
 
 Rules it enforces:
 
-* Entries are applied one by one, in order of their index. The applied index and the time never decrease.
+* Entries are applied one by one, in order of their index. The applied index never decreases. Neither does the time,
+  except by a swap with `Stage.REWIND`.
 * A committed entry takes effect at once. Flushes write entries to the state in groups, by age and by size; until then they
   are safe in the log, and are replayed after a crash.
 * Loss of leadership drops the proposed layer.
 * Staged records cannot be read before the swap. All nodes reject the swap if staged records are missing.
 * This is the only feed of changes. Caches subscribe here and get every committed write, in order.
 
-Keys have 32 bytes or more; the first 16 identify their directory or table. Layers are grouped by these 16 bytes, so that a
-listing reads only its own directory. All methods except `FlushJob.run` run on one thread. The overlay decrypts nothing and
-knows nothing of consensus.
+Keys have 32 bytes or more. The first 16, the *prefix*, identify their directory, or a table of rows such as the event log;
+such a table is not one of the state's two. Layers are grouped by prefix, so that a listing reads only its own directory.
+
+All methods except `FlushJob.run` run on one thread. The overlay decrypts nothing and knows nothing of consensus.
 
 The *feed* has four forms. Callbacks (`subscribe`) get each write set, or each changed key of a directory. `followers` get the
 puts and deletes of one directory, and learn when the state is replaced. Other caches only compare a number with the one that
@@ -77,7 +79,7 @@ _versions: Final = count(1)
 
 
 class _Batch:
-    """The net effect of committed entries on the two tables of the state.
+    """The net effect of committed entries on the two tables of the state. A `table` is 0 or 1; either can be the live one.
 
     Attributes:
         layers: the changes of each table.
@@ -180,7 +182,7 @@ class Overlay:
         versions: a number for each 16-byte prefix. A committed change under it gives it one that this process has never used.
     """
 
-    has_read_set = False  # see `Transaction`
+    has_read_set = False  # A prepared write uses a substitute for the overlay that has one; see `Transaction`.
 
     def __init__(self, state: StateStore, *, keeps_outcomes: bool = True) -> None:
         self._state = state
@@ -232,7 +234,7 @@ class Overlay:
     def propose(self, index: int, write_set: WriteSet) -> None:
         """Show a write set, which this leader has put into the log at `index`, to uncommitted reads.
 
-        The last entry may come in several parts.
+        Small writes share an entry, so several calls in a row may have the same index.
         """
         assert index >= max(self.last_proposed_index, self.applied_index + 1), "proposals come in order of their index"
         keys: list[bytes] = []
@@ -296,7 +298,8 @@ class Overlay:
         self.applied_index = index
         self.applied_term = term
         self.membership = membership
-        self._is_flush_wanted = True  # a new member can be given the state only once it knows it
+        # A snapshot is made from the flushed state, and a new member can get it only once its membership has that member.
+        self._is_flush_wanted = True
         self._settle_proposed(index)
 
     def _settle_proposed(self, index: int) -> None:
@@ -332,8 +335,9 @@ class Overlay:
             if write_set.stage.swaps:  # the same on every node: the entry has its index, and changes nothing
                 log.error("a staged state is not whole and is dropped", extra={"index": index})
             self._forget_staged()
-        # While a state is staged on disk, no snapshot of it can be sent.
-        self._is_flush_wanted = self._is_flush_wanted or not self.staging_since
+        # While a state is staged on disk, no snapshot of it can be sent. So the end of the staging is flushed without delay.
+        if not self.staging_since:
+            self._is_flush_wanted = True
 
     def _forget_staged(self, *, staging_since: int = 0) -> None:
         self._batch.clear(1 - self._live)
@@ -444,6 +448,7 @@ class Overlay:
             else:
                 last = later
                 low = middle + 1
+        # `last` may have been deleted. The table shrinks only at its front, so then all its keys have been.
         return last if last and self.get(last, uncommitted=uncommitted) is not None else None
 
     def _below_from(self, prefix: bytes, start: bytes, changes: Container[bytes]) -> Iterator[bytes]:
@@ -454,7 +459,7 @@ class Overlay:
         """
         passed = self._passed.get(prefix, b"")
         keys = self._below(prefix, max(start, passed))
-        if start > passed:
+        if start > passed:  # The keys between `passed` and `start` are not examined, so the run cannot be extended.
             return keys
         first = next((key for key in keys if key not in changes), None)
         if first is None:
@@ -482,7 +487,7 @@ class Overlay:
         return True
 
     def has_marker(self, key: bytes) -> bool:
-        """Whether a directory's marker is committed or proposed."""
+        """Whether a directory's marker, its record in the parent directory (`barrier/tree.py`), is committed or proposed."""
         return self.get(key, uncommitted=True) is not None
 
     def proposes_under(self, prefix: bytes) -> bool:
@@ -504,14 +509,16 @@ class Overlay:
 
     def _update_layers(self) -> None:
         """Compute the layers that a read consults, newest first, and whether they hide the state below."""
-        # For each directory, the key below which the layers replace all of the state.
+        # For `_below_from`: for each directory, the key below which the layers replace all of the state.
         self._passed: dict[bytes, bytes] = {}
         batches = (self._batch,) if self._job is None else (self._batch, self._job.batch)
         layers: list[_Layer] = []
         self._is_below_hidden = False
         for batch in batches:
             layers.append(batch.layers[self._live])
-            if batch.is_cleared[self._live]:
+            if batch.is_cleared[
+                self._live
+            ]:  # The table was emptied, so its older layer and its records on disk are void.
                 self._is_below_hidden = True
                 break
         self._layers = tuple(layers)
@@ -567,11 +574,11 @@ class Overlay:
         reported = []
         if write_set.puts or write_set.deletes:
             self.revision.number = next(_versions)
-        for key in write_set.deletes + [key for key, _ in write_set.puts]:  # so an entry's row of events comes last
+        # An entry's row of the event log is its last put. Deletes come first, so that this row is reported after all changes.
+        for key in write_set.deletes + [key for key, _ in write_set.puts]:
             prefix = key[:PREFIX_BYTES]
-            # The next lookup then draws a new number.
             if prefix in versions:
-                versions.drop(prefix)
+                versions.drop(prefix)  # The next lookup draws a new number.
             if prefix in followed:
                 reported.append(key)
         if self.followers:
@@ -653,7 +660,7 @@ class _Outcomes:
     """The responses to recently committed forwarded requests, bounded by number, bytes and age."""
 
     def __init__(self, since: int) -> None:
-        self.since = since
+        self.since = since  # the index from which on no outcome has been dropped
         self._responses: dict[bytes, tuple[int, bytes]] = {}  # by request id: index and response
         self._order: deque[tuple[int, int, bytes]] = deque()  # time, index, request id
         self._bytes = 0
@@ -666,7 +673,7 @@ class _Outcomes:
         self._responses[request_id] = (index, response)
         self._order.append((now_ns, index, request_id))
         self._bytes += len(response)
-        while self._is_over(now_ns):
+        while self._exceeds_limits(now_ns):
             _, dropped_index, dropped_id = self._order.popleft()
             kept_index, kept_response = self._responses[dropped_id]
             if kept_index == dropped_index:  # Otherwise the response is that of a later step, and stays.
@@ -677,8 +684,8 @@ class _Outcomes:
     def get(self, request_id: bytes) -> tuple[int, bytes] | None:
         return self._responses.get(request_id)
 
-    def _is_over(self, now_ns: int) -> bool:
-        if len(self._order) <= 1:
+    def _exceeds_limits(self, now_ns: int) -> bool:
+        if len(self._order) <= 1:  # The newest outcome always stays.
             return False
         oldest_ns, _, _ = self._order[0]
         return (

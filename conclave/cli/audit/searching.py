@@ -1,4 +1,14 @@
-"""`conclave audit search` with files. It needs no server: the log itself tells which login an entity has."""
+"""`conclave audit search` with files. It needs no server: the log itself tells which login an entity has.
+
+A search reads the files up to four times:
+
+1. If the user has named a person, to find that person's entity and logins.
+2. To find the requests.
+3. If the path seems misspelt, to suggest a similar one.
+4. If rows have an entity but no name, to find the names.
+
+`audit_logs/search/query.py` has the queries, their results, and most of the sentences about a result.
+"""
 
 import math
 import re
@@ -34,16 +44,23 @@ from conclave.client.spelling import did_you_mean
 
 HINT_SECONDS: Final = 0.3
 """How long the log is read for a path that is like a misspelt one."""
+# The paths, and the types of mounts, in which one object may have several paths; see `_other_routes`.
 _WITH_OTHER_ROUTES: Final = re.compile(r"^(auth|identity|sys)/|/(issue|sign|issuer)/")
 _TYPES_WITH_OTHER_ROUTES: Final = frozenset({"aws", "gcp", "ns_identity", "ns_system", "pki", "ssh", "transit"})
 
 
 def search_files(call: Call, fields: dict[str, Any], who: str) -> dict[str, Any]:
-    """Return the same data as `sys/audit-search`."""
+    """Return the same data as `sys/audit-search`, from the files that are the call's arguments.
+
+    Args:
+        fields: the arguments of `query_of`.
+        who: the name or id of the person whose requests are wanted; empty for everybody.
+    """
     with ExitStack() as stack:
         try:
             query = query_of(**fields, now_ns=time.time_ns())
-            search = partial(_search, {name: _copy(call, name, stack) for name in dict.fromkeys(call.arguments)})
+            copies = {name: _copy(call, name, stack) for name in dict.fromkeys(call.arguments)}
+            search = partial(_search, copies)
             if who:
                 people = search(Query(who=(who,), grouping=Grouping.PEOPLE))
                 # The record of a failed login has no entity, so the search also needs the names of the person's logins.
@@ -52,10 +69,10 @@ def search_files(call: Call, fields: dict[str, Any], who: str) -> dict[str, Any]
             else:
                 people = Found()
                 found = search(query)
-            mistake = doubt(query, found)
-            if mistake and not found.is_folder:
+            path_warning = doubt(query, found)  # not empty if the path seems misspelt, or lacks the slash of a folder
+            if path_warning and not found.is_folder:
                 everything = search(Query(grouping=Grouping.SUMMARY, limit=ROWS_MAX), HINT_SECONDS)
-                mistake += _near(query.paths[0], everything)
+                path_warning += _similar_path_hint(query.paths[0], everything)
         except ValueError as error:
             raise UsageError(str(error)) from None
         names = _names(people) | _names(found)
@@ -67,9 +84,9 @@ def search_files(call: Call, fields: dict[str, Any], who: str) -> dict[str, Any]
     elif 0 < query.since_ns < found.first_ns:
         found.incomplete.append(f"The files have no records before {to_second(found.first_ns)}.")
     incomplete = [
-        *filter(None, [mistake, _other_routes(query, found)]),
+        *filter(None, [path_warning, _other_routes(query, found)]),
         *found.incomplete,
-        *unchecked(people.namesakes),
+        *unchecked(people.namesakes),  # other logins with a similar name, which may be the same person
     ]
     rows = [row.shown(names.get(row.entity_id)) for row in found.rows]
     return {
@@ -79,10 +96,11 @@ def search_files(call: Call, fields: dict[str, Any], who: str) -> dict[str, Any]
     }
 
 
-def _near(path: str, everything: Found) -> str:
+def _similar_path_hint(path: str, everything: Found) -> str:
     paths = {row.namespace + row.path for row in everything.rows if row.outcome in SUCCESSES}
+    # The log has a kv secret as "secret/data/app", but people also write "secret/app".
     paths |= {each.replace("/data/", "/", 1) for each in paths}
-    if path.endswith("/*"):
+    if path.endswith("/*"):  # Compare a folder with the folders of the same depth: "kv/app/db" becomes "kv/app/*".
         paths = {"/".join([*each.split("/")[: path.count("/")], "*"]) for each in paths}
     return did_you_mean(path, sorted(paths)).replace("\n", " ")
 
@@ -124,7 +142,7 @@ def _search(copies: Mapping[str, IO[bytes] | None], query: Query, seconds: float
             with nullcontext(copy) if copy else Path(name).open("rb") as stream:
                 stream.seek(0)
                 scanner.scan(LogFile(name, stream), "stdin" if name == "-" else name)
-        except TimeoutError:
+        except TimeoutError:  # The scanner has reached its deadline; the rows so far are the result.
             break
         except OSError as error:
             scanner.note(f"cannot be read in {name}: {error.strerror}")

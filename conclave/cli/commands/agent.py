@@ -62,7 +62,12 @@ def _run(name: str, call: Call) -> int:
 
 
 def run_process(name: str, call: Call, run: Callable[[Options], int], overrides: dict[str, object]) -> int:
-    """Run an agent or one of its relatives with the options of a command that has `CONFIG_FLAG` and `LOG_FLAGS`."""
+    """Run the agent, the proxy or a Kubernetes plugin, for a command that has `CONFIG_FLAG` and `LOG_FLAGS`.
+
+    Args:
+        run: the main function of that process; it returns the exit code.
+        overrides: values that replace top-level keys of the configuration files. The log flags are added to them.
+    """
     flags = call.flags
     paths = [Path(path) for path in flags.strings("config") if path]
     if not paths:
@@ -71,11 +76,14 @@ def run_process(name: str, call: Call, run: Callable[[Options], int], overrides:
     for flag in LOG_FLAGS:
         if value := flags.text(flag.name):
             overrides[flag.name.replace("-", "_")] = value
-    client = server_settings(flags, call.environment, flags.text("server"))  # a default server would override the files
+    # Only a server that -server names counts here. The user's default server would override the configuration files.
+    client = server_settings(flags, call.environment, flags.text("server"))
     warn_of_conflicts(flags, call.environment, client, call.warn)
     if client.show or client.wrap_ttl:
         raise CommandError("Error: -output-curl-string, -output-policy and -wrap-ttl do not apply to this command")
-    address = client.address if client.server else flags.text("address").strip()  # VAULT_AGENT_ADDR names this agent
+    # An empty address, and None for `is_tls_checked`, leave these settings to the configuration files.
+    # Without a named server, `client.address` is of no use: it prefers VAULT_AGENT_ADDR, which names this agent itself.
+    address = client.address if client.server else flags.text("address").strip()
     is_tls_checked = client.is_tls_checked if client.server or flags.is_given("tls-skip-verify") else None
     try:
         return run(Options(name, paths, overrides, client, address, is_tls_checked, call.environment))

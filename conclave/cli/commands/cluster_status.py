@@ -2,7 +2,9 @@
 
 The command is needed most when the cluster is broken, so a failed request does not end it. It first reads the node's own
 state, which needs no token, and then `sys/cluster-status`. `Status.unchecked` names the parts that could not be read, and
-the reason. `conclave/status/` finds the problems in the result. The *verdict* is the document of `-format=json`.
+the reason. `conclave/status/` finds the problems in the result, and `Status.reported` adds those that this file has met,
+such as a rejected token. A problem is a *fault*, which makes the command fail, or only a *notice*. The *verdict* is the
+document of `-format=json`.
 """
 
 import datetime as dt
@@ -32,6 +34,7 @@ _STATES: Final = ("standby", "performancestandby", "drsecondary", "sealed", "uni
 """The states in which `sys/health` has an error status. A parameter such as `sealedcode=200` overrides that status."""
 _PATH: Final = "sys/cluster-status"
 _DENIED: Final = "Your token was rejected"
+# For `Status.unchecked`: `_WORK` is unchecked if only the members could be read, and `_CLUSTER` if only this node could.
 _WORK: Final = "leases, rotations and other background work"
 _CLUSTER: Final = f"other members, backups, {_WORK}"
 
@@ -106,7 +109,8 @@ def _with_details(client: Client, status: Status) -> Status:
 def _denial(settings: Settings, status: Status, cause: str) -> Problem:
     """Return the problem of a rejected token. With `can_wait`, it is a notice instead of a fault."""
     is_token_invalid = "invalid token" in cause
-    if not is_token_invalid or status.replication.is_secondary:  # On a secondary, nobody can log in.
+    # A login helps only if the token is invalid, not if it lacks the right. And on a secondary, nobody can log in.
+    if not is_token_invalid or status.replication.is_secondary:
         return Problem(Check.TOKEN.label, _DENIED, cause, can_wait=True, step="")
     login = shlex.join(login_arguments(settings))
     step = f"conclave login {{at}} {login}" if login else ""  # `Problem` replaces {at} with the flag -address.
@@ -170,11 +174,11 @@ def _from_here(command: str, settings: Settings, given: Callable[[str], bool]) -
         if text and (needs_all_settings or given(name)):
             flags.append(f"-{name}={shlex.quote(text)}")
     if settings.namespace and "-namespace=" not in command:
-        flags.append("-namespace=/")
-    at = next(index for index, word in enumerate(words) if word.startswith("-address="))
+        flags.append("-namespace=/")  # The command is meant for the root namespace, not for the user's.
+    address_index = next(index for index, word in enumerate(words) if word.startswith("-address="))
     if settings.server and has_same_address:
-        words[at] = f"-server={settings.server}"
-    return " ".join([shlex.join(words[:at]), *flags, shlex.join(words[at:])])
+        words[address_index] = f"-server={settings.server}"
+    return " ".join([shlex.join(words[:address_index]), *flags, shlex.join(words[address_index:])])
 
 
 def _lines(problem: Problem, call: Call) -> Iterator[str]:

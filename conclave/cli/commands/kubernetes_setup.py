@@ -1,4 +1,8 @@
-"""`kubernetes setup`: prepares the vault for the plugins of kube-apiserver, and prints what the control plane needs."""
+"""`kubernetes setup`: prepares the vault for the plugins of kube-apiserver, and prints what the control plane needs.
+
+There are two plugins: the *signer* signs the tokens of service accounts, and *kms* encrypts Secrets. This file turns the
+flags into a `Plan`, and prints the result. `conclave/kubernetes/setup/` does the work.
+"""
 
 from pathlib import Path, PurePosixPath
 from typing import Final
@@ -80,7 +84,7 @@ def setup(call: Call) -> int:
         with doing("Error setting up Kubernetes"):
             result = set_up(call.client.replaced(wrap_ttl=""), plan, output, call.environment, report)
         _show(call, result, report)
-    finally:
+    finally:  # After a failure, too, the operator must learn what was already changed.
         for change in report.changes:
             call.warn(change)
         for warning in report.warnings:
@@ -97,9 +101,18 @@ def _plan(call: Call, output: Path | None) -> Plan:
     name = text("name")
     ca_file = flags.text("plugin-ca")
     signer = Plugin(
-        "signer", f"{name}-signer", text("signer-mount", f"{name}-signer").strip("/"), "", text("signer-listen")
+        kind="signer",
+        role=f"{name}-signer",
+        mount=text("signer-mount", f"{name}-signer").strip("/"),
+        listen=text("signer-listen"),
     )
-    kms = Plugin("kms", f"{name}-kms", text("kms-mount").strip("/"), text("kms-key", name), text("kms-listen"))
+    kms = Plugin(
+        kind="kms",
+        role=f"{name}-kms",
+        mount=text("kms-mount").strip("/"),
+        key=text("kms-key", name),
+        listen=text("kms-listen"),
+    )
     old_keys: list[str] = []
     for file in flags.strings("old-public-key"):
         old_keys += public_keys(read_file(Path(file)), file)
@@ -107,8 +120,8 @@ def _plan(call: Call, output: Path | None) -> Plan:
         raise UsageError("-algorithm must be RS256, ES256, ES384 or ES512")
     return Plan(
         name=name,
-        signer=signer if _is_selected(call, "signer", "kms") else None,
-        kms=kms if _is_selected(call, "kms", "signer") else None,
+        signer=signer if _is_selected(call, "signer", other="kms") else None,
+        kms=kms if _is_selected(call, "kms", other="signer") else None,
         issuer=text("issuer"),
         algorithm=text("algorithm"),
         token_seconds_max=_token_seconds_max(call),

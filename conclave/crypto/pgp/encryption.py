@@ -54,12 +54,13 @@ def encrypt(keys: Sequence[str], plaintexts: Sequence[str]) -> list[Encrypted]:
 
 
 def _run(request: bytes) -> list[Encrypted | str]:
-    command = [sys.executable, "-P", str(_CHILD)]
+    """Run `child.py`, and return for each key its message, or the reason why the key was rejected."""
+    command = [sys.executable, "-P", str(_CHILD)]  # -P keeps the script's directory out of the search path for modules.
     try:
         done = subprocess.run(command, input=request, capture_output=True, timeout=SECONDS_MAX, check=False)  # noqa: S603  (our own program)
     except subprocess.TimeoutExpired:
         raise PgpError(TOO_COMPLEX) from None
-    if done.returncode < 0:  # the library aborts when it reaches the limit of memory
+    if done.returncode < 0:  # A signal has ended it: the library aborts when it reaches the limit of memory.
         raise PgpError(TOO_COMPLEX)
     if done.returncode:
         raise OSError(f"the process for PGP ended with exit code {done.returncode}; is pysequoia installed?")

@@ -3,8 +3,11 @@
 A control group can hold a write until it is approved. Its `Preview` lets approvers see which keys would change, and has a
 *revision*: a text that changes if another request changes what this one would overwrite.
 
-A rotation writes a version without a request to `data/`. `generating_write` describes that write, so that the guards of
-`data/` apply to it.
+A secret's metadata can name keys whose values the engine generates, and a *rotation* gives them new values (`generating.py`).
+So a rotation writes a version without a request to `data/`. `generating_write` describes that write, so that the *guards* of
+`data/` apply to it: the `deny` rules, parameter rules and control groups of policies.
+
+A `path` is relative to the mount. In version 2, its first segment is the *area*, such as `data` or `metadata`.
 """
 
 from contextlib import suppress
@@ -30,66 +33,87 @@ class _Versions(Struct):
 
 
 def unversioned(ctx: Context, path: str) -> Preview | None:
-    """Preview a write or a deletion."""
+    """Preview a write or a deletion in version 1 of the engine; None for any other request."""
     if ctx.request.operation not in (Operation.UPDATE, Operation.DELETE) or not path or path.endswith("/"):
         return None
     record = UNVERSIONED + path
     data = canonical_object(ctx.request.body) if ctx.request.operation is Operation.UPDATE else b"{}"
-    return Preview(path, ctx.storage.revision(record), ctx.storage.get(record), data)
+    return Preview(read_path=path, revision=ctx.storage.revision(record), current=ctx.storage.get(record), data=data)
 
 
 def versioned(ctx: Context, path: str) -> Preview | None:
-    """Preview a change of a secret. Its revision covers what the request overwrites: versions, settings, or both."""
+    """Preview a change in version 2 of the engine; None if the request is no change, or a write without data.
+
+    The revision covers what the request overwrites: versions, settings, or both.
+    """
     area, _, name = path.partition("/")
     request = ctx.request
-    secret = load(ctx, name) or Secret(0, 0)
+    secret = load(ctx, name) or Secret(created_ns=0, updated_ns=0)
     number = secret.current_version
-    data = b"{}"
-    is_patch = request.operation is Operation.PATCH
     newest = secret.versions.get(number)
     revision = str(number)
     current = None
     if newest is not None and newest.is_readable(ctx.now_ns):
-        # Numbers start again after a removal. The record's own revision would also change with the metadata.
+        # The number alone is not enough: if the secret is removed and written again, its numbers start again at 1.
+        # `revision_of` would be too much: it also changes with the metadata, which a write of data does not overwrite.
         revision = f"{number}@{newest.created_ns}"
         current = data_of(ctx.storage, name, secret, number)
-    settings = f"{secret.metadata_version}@{secret.created_ns}"
+    settings_revision = f"{secret.metadata_version}@{secret.created_ns}"
+    # Unless a case below changes these, the preview shows that the current version loses all its keys.
+    data = b"{}"
+    is_patch = request.operation is Operation.PATCH
     has_keys = True
     match area, request.operation:
         case "data", Operation.UPDATE | Operation.PATCH if data := bytes(decode_fields(_Data, request)[0].data):
-            canonical_object(data)
+            canonical_object(data)  # It raises unless the data is a JSON object.
         case "data", Operation.DELETE:
             pass
-        case "metadata", Operation.DELETE:
+        case "metadata", Operation.DELETE:  # It removes all versions and the settings.
             revision = revision_of(ctx, name)
         case "delete" | "undelete" | "destroy", Operation.UPDATE:
-            named = set(decode_fields(_Versions, request)[0].versions)
+            # Only the versions that the request names count for the revision.
+            fields, _ = decode_fields(_Versions, request)
+            named = set(fields.versions)
             versions = (secret.versions[each] for each in sorted(named & secret.versions.keys()))
             states = [(each.created_ns, each.deletion_ns, each.is_destroyed) for each in versions]
             revision = sha256(json.encode(states)).hexdigest()
             has_keys = number in named and area != "undelete"
         case "metadata" | "rotate", _ if write := generating_write(ctx, path):
-            revision = f"{revision} {settings}"
+            # A rotation patches the generated keys, and the settings decide which keys those are.
+            revision = f"{revision} {settings_revision}"
             data = json.encode(write.fields["data"])
             is_patch = True
         case "metadata", Operation.UPDATE | Operation.PATCH:
-            revision = settings
+            revision = settings_revision
             has_keys = False
         case _:
             return None
-    return Preview(f"data/{name}", revision, current, data, is_patch, has_keys, secret.updated_ns)
+    return Preview(
+        read_path=f"data/{name}",
+        revision=revision,
+        current=current,
+        data=data,
+        is_patch=is_patch,
+        has_keys=has_keys,
+        updated_ns=secret.updated_ns,
+    )
 
 
 def generating_write(ctx: Context, path: str) -> IncludedWrite | None:
-    """Return the write of a rotation, or of the rotations whose keys or times a request changes. Its values are empty."""
+    """Return the write to `data/` that a request causes by rotations; None if it causes none.
+
+    A request to `rotate/` writes at once. A write of metadata causes later writes if it changes which keys are generated, or
+    when. Its client must then also have the right to write the data (`needs_grant`). The generated values are not known
+    yet, so each key has the value "".
+    """
     area, _, name = path.partition("/")
     request = ctx.request
     if request.operation not in (Operation.UPDATE, Operation.PATCH):
         return None
     with suppress(RequestError):  # The handler rejects the request for the same reason.
-        secret = load(ctx, name) or Secret(0, 0)
+        secret = load(ctx, name) or Secret(created_ns=0, updated_ns=0)
         if area == "rotate":
-            rotation = decode_fields(generating.Rotation, request)[0]
+            rotation, _ = decode_fields(generating.Rotation, request)
             data = dict.fromkeys(generating.keys_of(secret, rotation.keys), "")
             options = {"options": rotation.options} if rotation.options else {}
             return IncludedWrite("data/{path...}", {"data": data, **options}, needs_grant=False)

@@ -1,4 +1,10 @@
-"""What `sys/search` knows of both versions of the engine: where the secrets are, and which operations show what."""
+"""What `sys/search` knows of both versions of the engine: where the secrets are, and which operations show what.
+
+A search must show a token no more than the token's own requests would. So each `Disclosure` names an operation, the start of
+its path, and what its response reveals. `sdk/search.py` defines these types.
+
+Version 1 stores a secret's JSON in the directory `UNVERSIONED`. Version 2 stores a `Secret` in `meta/`.
+"""
 
 from typing import Final
 
@@ -17,14 +23,13 @@ def _succeeds(directory: str, record: bytes, other: bytes) -> bool | None:
     earlier = _decode_secret(other)
     if later.created_ns != earlier.created_ns or later.updated_ns <= earlier.updated_ns:
         return False
-    # After a restore, new writes use the numbers of lost versions again. So a version is recognized by its creation time.
-    shared = later.versions.get(earlier.current_version)
-    newest = earlier.versions.get(earlier.current_version)
-    return (
-        shared.created_ns == newest.created_ns
-        if shared and newest
-        else later.current_version >= earlier.current_version
-    )
+    # A later state continues the earlier one's current version. The number alone does not prove that, because after a
+    # restore, new writes use the numbers of lost versions again. So the version is recognized by its creation time.
+    in_later = later.versions.get(earlier.current_version)
+    in_earlier = earlier.versions.get(earlier.current_version)
+    if in_later and in_earlier:
+        return in_later.created_ns == in_earlier.created_ns
+    return later.current_version >= earlier.current_version
 
 
 UNVERSIONED_ONLY: Final = Searchable(
@@ -37,7 +42,7 @@ UNVERSIONED_ONLY: Final = Searchable(
     version=1,
 )
 VERSIONED: Final = Searchable(
-    directories=(UNVERSIONED, "meta/"),  # The first has secrets during an upgrade.
+    directories=(UNVERSIONED, "meta/"),  # During an upgrade from version 1, the first still has secrets.
     disclosures=(
         Disclosure(Operation.LIST, "metadata/", Detail.NAME),
         Disclosure(Operation.SCAN, "metadata/", Detail.NAME),
@@ -62,8 +67,9 @@ def summarize(storage: Storage, directory: str, path: str, record: bytes) -> Sum
     metadata = secret.custom_metadata or {}
     current = secret.versions.get(secret.current_version)
     if current is None:
-        return Summary((), metadata, has_data=False)
+        return Summary(keys=(), custom_metadata=metadata, has_data=False)
     if current.is_destroyed:
         # Any time in the past marks the data as unreadable; 0 would mean never.
-        return Summary((), metadata, keys_until_ns=1)
-    return Summary(keys_of(data_of(storage, path, secret, secret.current_version)), metadata, current.deletion_ns)
+        return Summary(keys=(), custom_metadata=metadata, keys_until_ns=1)
+    data = data_of(storage, path, secret, secret.current_version)
+    return Summary(keys=keys_of(data), custom_metadata=metadata, keys_until_ns=current.deletion_ns)

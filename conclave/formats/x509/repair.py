@@ -1,8 +1,10 @@
 """Rewrites certificates and signing requests that are not strict DER into a form that `cryptography` reads. Pure.
 
 Devices and older authorities spell out default values, leave sets unsorted, and put Latin-1 into names. Go's parser, and so
-Vault, accepts that. Lengths must still be definite and minimal, as there. The result is for reading: its signature covers
-the original bytes. `reader.py` is the interface. Every function raises `ValueError` for input beyond repair.
+Vault, accepts that. Lengths must still be definite and minimal, as in Go. The result is only for reading, because its
+signature covers the original bytes. `reader.py` is the interface. Every function raises `ValueError` for input beyond repair.
+
+An encoded ASN.1 value is a tag, a length and the content. The content of a sequence or set is further values, its *members*.
 
 Sources: RFC 5280, section 4; RFC 2986; X.690, sections 10 and 11 (the rules of DER).
 """
@@ -59,7 +61,7 @@ _DEFAULT_TRAILER: Final = bytes.fromhex("a303020101")
 _PKCS9_REQUEST: Final = bytes.fromhex("06092a864886f70d01090e")
 _MICROSOFT_REQUEST: Final = bytes.fromhex("060a2b06010401823702010e")
 _EXTENSION_REQUESTS: Final = (_PKCS9_REQUEST, _MICROSOFT_REQUEST)
-"""The ids of the attributes in which a signing request lists extensions. Microsoft's is older, and counts only alone."""
+"""The ids of the attributes in which a signing request lists extensions. Microsoft's counts only if the other is absent."""
 _NEARLY_PRINTABLE: Final = re.compile(rb"[A-Za-z0-9 '()+,./:=?*&-]*")
 
 
@@ -192,14 +194,16 @@ def _requested_extensions(attributes: Element) -> list[Extension]:
 
 
 def with_fields(signed: bytes, changed: dict[int, bytes], sign: Callable[[bytes], bytes]) -> bytes:
-    """Return a certificate with other bytes at some positions of its signed part, and a new signature."""
+    """Return the certificate `signed` with some fields of its signed part replaced (see `with_members`), and signed again."""
     old, algorithm, _ = _leading(read(signed), 3)
     new = with_members(old.encoded, changed)
-    return encode(SEQUENCE, new, algorithm.encoded, encode(BITS, b"\0", sign(new)))
+    return encode(
+        SEQUENCE, new, algorithm.encoded, encode(BITS, b"\0", sign(new))
+    )  # The 0 is the number of unused bits.
 
 
 def with_members(sequence: bytes, changed: dict[int, bytes]) -> bytes:
-    """Return a sequence with other bytes at some positions."""
+    """Return a sequence with some members replaced. `changed` has their new encodings, by position from 0."""
     return encode(SEQUENCE, *(changed.get(at) or each.encoded for at, each in enumerate(read(sequence).members())))
 
 
@@ -218,6 +222,7 @@ def _first(data: bytes) -> Element:
 
 
 def _leading(sequence: Element, count: int) -> list[Element]:
+    """Return the first members of a sequence; further ones are ignored."""
     members = sequence.members(most=FIELDS_MAX)
     if len(members) < count:
         raise ValueError("an ASN.1 sequence is incomplete")
@@ -272,6 +277,7 @@ def _attribute(oid: Element, value: Element) -> bytes:
 def _extensions(listed: Element) -> list[Extension]:
     found = []
     for extension in listed.members():
+        # An extension is an OID, the flag "critical" and a value. A spelled-out FALSE counts as an absent flag.
         match [each for each in extension.members(most=FIELDS_MAX) if each.encoded != _FALSE]:
             case [oid, flag, value] if oid.tag == OID and flag.encoded == _TRUE and value.tag == OCTETS:
                 found.append(Extension(oid.encoded, is_critical=True, value=value.content))
@@ -305,6 +311,7 @@ def _key_usage(value: Element) -> bytes:
     """Drop trailing zeros, and the two bits that have no meaning without keyAgreement."""
     if value.tag != BITS:
         raise ValueError("the key usage is not a bit string")
+    # The first byte counts the unused bits. The nine usages follow, from digitalSignature (0x8000) to decipherOnly (0x0080).
     bits = int.from_bytes(value.content[1:3].ljust(2, b"\0"))
     has_key_agreement = bits & 0x0800
     bits &= 0xFF80 if has_key_agreement else 0xFE00  # all nine bits, or those before encipherOnly and decipherOnly
@@ -348,6 +355,7 @@ def _subtree(subtree: Element) -> bytes:
     return encode(SEQUENCE, encode(_ADDRESS, bytes(a & m for a, m in zip(address, mask, strict=True)), mask))
 
 
+# The repair of each kind of extension, by its encoded OID.
 _REPAIRS: Final[dict[bytes, Callable[[Element], bytes]]] = {
     b"\x06\x03\x55\x1d" + bytes([number]): repair  # 2.5.29.number
     for number, repair in {

@@ -1,7 +1,16 @@
-"""Creates what the plugins need on the server: mounts, keys, a first rule, policies and roles.
+"""Creates what the plugins of kube-apiserver need on the server: mounts, keys, a first signing rule, policies and roles.
 
-Rules: Conflicts are found before the first write. Keys, rules and the signer's settings are never changed. A policy or role
-that differs is kept with a warning, unless the plan overwrites. An interrupted run is completed by the next one.
+The *signer* plugin has the tokens of service accounts signed by a mount of the engine `kubernetes-signer`. The *rules* of
+that mount say for which accounts it signs. The *kms* plugin has Secrets encrypted by a transit key. Each plugin logs in with
+its own role. A `Plan` holds the flags of `kubernetes setup`, and a `Report` collects the changes and warnings for the
+operator.
+
+The command can be repeated:
+
+* Conflicts are found before the first write.
+* Existing keys, rules and settings of the signer are never changed.
+* A policy or role that differs is kept with a warning, unless the plan has `overwrites`.
+* An interrupted run is completed by the next one.
 """
 
 from collections.abc import Mapping
@@ -82,7 +91,7 @@ class Vault:
         return bool(self._client.write(f"{self.role_path(plugin)}/secret-id/lookup", {"secret_id": secret_id}))
 
     def _missing_mounts(self) -> dict[str, str]:
-        """Return the type of each mount to create, by its path below sys/."""
+        """Return the type of each mount to create, by the path that enables it: {"sys/mounts/transit": "transit"}."""
         wanted = {
             "sys/mounts": {plugin.mount: _ENGINES[plugin.kind] for plugin in self._plan.plugins},
             "sys/auth": {self._plan.auth_mount: self._plan.auth},
@@ -117,7 +126,8 @@ class Vault:
         return config
 
     def _create_signer(self, mount: str) -> None:
-        """The configuration comes last, because it tells later runs that rules and keys are the operator's."""
+        # The configuration is written last, because it marks the signer as complete. A later run that finds it adds no rule
+        # and no old key: if those are missing, the operator may have removed them.
         plan = self._plan
         if not self._client.list_names(f"{mount}/rules"):
             everybody = {"namespaces": ["*"], "service_accounts": ["*"]}
@@ -171,6 +181,7 @@ class Vault:
         return role
 
     def _ensure(self, path: str, wanted: Mapping[str, Any], what: str) -> None:
+        """Create a record, or compare the wanted fields with the existing one. `what` names it in the report."""
         found = self._read(path)
         different = ", ".join(name for name in wanted if _trimmed(found.get(name)) != _trimmed(wanted[name]))
         if not found:

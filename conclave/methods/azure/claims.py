@@ -1,4 +1,11 @@
-"""The claims of a token, and the fields of a login. Pure."""
+"""The two inputs of a login with Azure: the claims of the client's access token, and the fields of its request. Pure.
+
+`Identity` is what Azure has signed. `TokenLogin` is only what the client says about its machine. Its names become parts of
+Azure's resource ids, which are paths, so `checked_login` must check them first.
+
+A machine gets its token from a *managed identity*. A *system-assigned* identity belongs to one resource, such as a virtual
+machine. A *user-assigned* identity is a resource of its own, which several machines can share.
+"""
 
 from typing import Annotated, Final
 
@@ -11,6 +18,7 @@ from conclave.sdk.formats import clean_value
 from conclave.sdk.jwt import BadToken, Claims
 
 USER_ASSIGNED: Final = "/providers/Microsoft.ManagedIdentity/userAssignedIdentities"
+# The fields of a login that describe the machine.
 _NAMES: Final = ("subscription_id", "resource_group_name", "vm_name", "vmss_name", "resource_id")
 
 

@@ -4,6 +4,11 @@ OpenSSL validates the path: signatures, validity periods, path lengths and name 
 anchor, even an intermediate one. A role with a client's certificate accepts exactly that certificate. Only CAs sign, and
 no certificate may have an unknown critical extension.
 
+A *chain* is the list of certificates that the client has sent. A *path* leads from the client's own certificate to a *trust
+anchor*: a certificate of the role, which is trusted without a check of its issuer.
+
+Each `Memo` caches the results of its first function. Its second function estimates the memory of an entry.
+
 Source: RFC 5280, section 6.
 """
 
@@ -39,6 +44,7 @@ from conclave.sdk.x509 import Certificate, unknown_critical
 CHAIN_MAX: Final = 10
 """Limit of the certificates that a client presents."""
 UNPROVEN_CHARACTERS_MAX: Final = 256
+"""Limit of each value in the metadata of a rejected certificate."""
 _WEAK_HASHES: Final = frozenset({"md5", "sha1"})
 _PARSED: Final = Memo[bytes, Certificate](lambda der: with_key(Certificate(der)), lambda _, each: parsed_bytes(each))
 
@@ -104,12 +110,13 @@ def _anchors(chain: Sequence[Certificate], trusted: Sequence[Certificate]) -> li
 def _verified_path(chain: Sequence[Certificate], anchors: Sequence[Certificate], now: datetime) -> list[Certificate]:
     """Let OpenSSL find and validate a path to one of the anchors; it raises if there is none."""
     store = crypto.X509Store()
-    store.set_flags(crypto.X509StoreFlags.PARTIAL_CHAIN)
+    store.set_flags(crypto.X509StoreFlags.PARTIAL_CHAIN)  # An anchor need not be a self-signed root.
     store.set_time(now)
     for anchor in anchors:
         store.add_cert(_FOR_OPENSSL[anchor])
     client, *intermediates = (_FOR_OPENSSL[each] for each in chain)
     verified = crypto.X509StoreContext(store, client, intermediates).get_verified_chain()
+    # OpenSSL returns its own objects. Their digests lead back to our certificates.
     given = {_FOR_OPENSSL[each].digest("sha256"): each for each in (*chain, *anchors)}
     return [given[each.digest("sha256")] for each in verified]
 
@@ -137,7 +144,8 @@ _FOR_OPENSSL: Final = Memo(_for_openssl, lambda certificate, _: 2 * parsed_bytes
 def constraint_steps(certificate: Certificate, role: Role) -> Generator[None, None, bool]:
     """Return whether each list of patterns in the role matches one value, and every required extension matches.
 
-    It yields after each step, because the work grows with the product of patterns and values.
+    The work grows with the product of patterns and values. So this is a generator, which yields after each comparison to let
+    its caller pause. The result is the generator's return value.
     """
     client = _DESCRIPTIONS[certificate]
     constraints = (
@@ -167,6 +175,7 @@ def _any(steps: Iterable[bool]) -> Generator[None, None, bool]:
 
 
 def _has_extension(certificate: Certificate, required: str) -> bool:
+    # `required` is "OID:PATTERN" for the extension's text, or "hex:OID:PATTERN" for its bytes in hexadecimal.
     oid, _, pattern = required.removeprefix("hex:").partition(":")
     value = extension_bytes(certificate, oid)
     if value is None:
@@ -215,14 +224,16 @@ def _describe(certificate: Certificate) -> _Description:
     hosts, emails, uris = ([name.value for name in names if isinstance(name, kind)] for kind in kinds)
     key = certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return _Description(
-        _common_name(certificate),
-        hosts,
-        emails,
-        uris,
-        _subject(certificate, NameOID.ORGANIZATIONAL_UNIT_NAME),
-        _subject(certificate, NameOID.ORGANIZATION_NAME),
-        _metadata_of(certificate),
-        hashlib.sha256(key + certificate.subject.public_bytes() + certificate.issuer.public_bytes()).hexdigest(),
+        common_name=_common_name(certificate),
+        hosts=hosts,
+        emails=emails,
+        uris=uris,
+        units=_subject(certificate, NameOID.ORGANIZATIONAL_UNIT_NAME),
+        organizations=_subject(certificate, NameOID.ORGANIZATION_NAME),
+        metadata=_metadata_of(certificate),
+        identity=hashlib.sha256(
+            key + certificate.subject.public_bytes() + certificate.issuer.public_bytes()
+        ).hexdigest(),
     )
 
 

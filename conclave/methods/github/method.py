@@ -1,4 +1,11 @@
-"""The operations of the github auth method."""
+"""The operations of the github auth method.
+
+A user logs in with a personal access token. With it, the method asks GitHub whether the user is a member of the configured
+organization, and of which teams. `maps.py` maps teams and users to policies. The access token is kept with the issued token
+as its *evidence*, so that a renewal can ask GitHub again.
+
+An organization can be renamed, and its old name can go to somebody else. So the configuration also stores its id.
+"""
 
 import os
 import re
@@ -97,13 +104,14 @@ class GitHub(MapOperations):
     async def login(self, ctx: MountContext, body: Credentials) -> Response:
         """Log in with a personal access token."""
         config = _configured(ctx)
-        token = body.token.removeprefix("\ufeff").strip()
+        token = body.token.removeprefix("\ufeff").strip()  # U+FEFF is a byte order mark.
         check_origin(ctx, config.parameters)
         member = await _member(ctx, config, token)
         if not config.organization_id:
             config = await _pin_organization(ctx, config, member.organization.id)
         policies = mapped_policies(ctx.storage, member)
 
+        # Other requests run while the login waits. So this runs in the step that creates the token.
         def confirm(storage: Storage) -> None:
             check_unchanged(storage, "config", config)
             check_current(policies, mapped_policies(storage, member))
@@ -134,13 +142,15 @@ class GitHub(MapOperations):
         wanted = changed(ctx.storage.get("config", Config) or Config(), body)
         organization_id = wanted.organization_id or await _look_up_id(ctx, wanted)
 
+        # Another write may have come during the lookup. So this last step applies the fields again, to the current
+        # configuration, and checks that the id was looked up for the same organization and server.
         def store(step: MountContext) -> Response:
             config = changed(step.storage.get("config", Config) or Config(), body)
             check_current((wanted.organization, wanted.base_url), (config.organization, config.base_url))
             step.storage.put(
                 "config", structs.replace(config, organization_id=config.organization_id or organization_id)
             )
-            health_of(step, self.type).forget(_PROVIDER)
+            health_of(step, self.type).forget(_PROVIDER)  # Earlier failures were those of the old configuration.
             return Response()
 
         return store
@@ -153,7 +163,10 @@ class GitHub(MapOperations):
 
 
 def changed(before: Config, sent: WriteConfig) -> Config:
-    """Return the configuration after a write, or raise `InvalidRequest`. Another organization loses the stored id."""
+    """Return the configuration after a write, or raise `InvalidRequest`.
+
+    If the write names another organization and gives no id, the id becomes 0, so that the caller looks it up.
+    """
     config = overwritten(before, sent)
     organization = config.organization.strip()
     address = config.base_url.strip()
@@ -167,16 +180,18 @@ def changed(before: Config, sent: WriteConfig) -> Config:
         raise InvalidRequest("base_url cannot have a login, a query or a fragment")
     is_other = sent.organization_id is None and organization.lower() != before.organization.lower()
     return Config(
-        organization,
-        0 if is_other else config.organization_id,
-        address and check_address(address, "base_url") + "/",
-        token_fields.merged(before.parameters, sent),
+        organization=organization,
+        organization_id=0 if is_other else config.organization_id,
+        base_url=check_address(address, "base_url") + "/" if address else "",
+        parameters=token_fields.merged(before.parameters, sent),
     )
 
 
 async def _look_up_id(ctx: MountContext, config: Config) -> int:
-    """Use a connection of its own, because logins go on with the stored configuration."""
+    """Ask GitHub for the id of the organization in a configuration that is not stored yet."""
+    # The token is sent to `base_url`, and belongs to the server's operator. So only the root namespace may use it.
     token = "" if ctx.request.namespace else os.environ.get(LOOKUP_TOKEN_VARIABLE, "").strip()
+    # The mount's own client stays as it is, because logins go on with the stored configuration.
     client = HttpClient(_settings(config))
     try:
         return await GitHubApi(client, token).organization_id(config.organization)
@@ -202,6 +217,7 @@ async def _member(ctx: MountContext, config: Config, token: str) -> Member:
 
 
 async def _pin_organization(ctx: MountContext, config: Config, organization_id: int) -> Config:
+    """Store the id that an imported configuration lacks, unless the configuration has changed meanwhile."""
     pinned = structs.replace(config, organization_id=organization_id)
 
     def store(step: MountContext) -> None:

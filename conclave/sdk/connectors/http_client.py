@@ -83,9 +83,10 @@ _USUAL_HEADERS: Final = {
     "User-Agent": f"conclave/{conclave.__version__}",
 }
 _HEADER_NAME: Final = re.compile(r"[-!#$%&'*+.^_`|~0-9A-Za-z]+")
+# The errors of a connection that the other side has closed or reset.
 _CUT: Final = (ConnectionResetError, ssl.SSLEOFError, ssl.SSLZeroReturnError)
 _COMPRESSED: Final = frozenset({"gzip", "x-gzip", "deflate"})
-_GZIP_OR_ZLIB: Final = zlib.MAX_WBITS | 32
+_GZIP_OR_ZLIB: Final = zlib.MAX_WBITS | 32  # With 32, zlib detects the format by its header.
 
 
 class NotSent(Unavailable):
@@ -167,6 +168,7 @@ class Reply(Struct, frozen=True):
             raise Unavailable(f"the external system returned {self.status} with an unexpected body") from None
 
     def _check_size(self) -> None:
+        # Each member of a list or object follows one of these characters, so their count bounds the values without decoding.
         if sum(map(self.body.count, (b",", b"[", b"{"))) > JSON_VALUES_MAX:
             raise Unavailable(f"the external system returned {self.status} with more than {JSON_VALUES_MAX} values")
         if is_too_deep(self.body):
@@ -191,11 +193,11 @@ class HttpClient:
     def __init__(self, settings: HttpSettings) -> None:
         self._settings = settings
         self._address = settings.address.rstrip("/")
-        self._shown = shown_address(self._address)
+        self._shown = shown_address(self._address)  # for messages: without the login and the query
         self._pool: ConnectionPool | None = None
         self._last_destination: _Destination | None = None
         self._opening = asyncio.Lock()
-        self._places = asyncio.Semaphore(CONNECTIONS_MAX)
+        self._places = asyncio.Semaphore(CONNECTIONS_MAX)  # Each running call holds one; further calls wait.
 
     def check(self) -> None:
         """Check that the certificates can be read; nothing is sent.
@@ -208,7 +210,8 @@ class HttpClient:
     async def _opened(self) -> ConnectionPool:
         async with self._opening:
             if self._pool is None:
-                self._pool = (await asyncio.to_thread(_pool_maker, self._settings))()
+                make_pool = await asyncio.to_thread(_pool_maker, self._settings)
+                self._pool = make_pool()
                 if self._pool.shown_proxy:  # Any failure may be the proxy's.
                     self._shown += f" (through the proxy {self._pool.shown_proxy})"
             return self._pool
@@ -271,7 +274,10 @@ class HttpClient:
             raise self._named(error) from None
 
     def _named(self, error: Exception) -> Exception:
-        """Return the error for a caller. The library's own messages quote addresses and responses."""
+        """Translate an error of aiohttp or of the pool, because aiohttp's messages quote addresses and responses.
+
+        A timeout, and an error that is not about the transport, are returned unchanged.
+        """
         if isinstance(error, PoolClosed):
             return Unavailable(f"the settings of {self._shown} have just been changed; try again")
         if isinstance(error, aiohttp.InvalidURL | aiohttp.NonHttpUrlClientError):
@@ -282,6 +288,8 @@ class HttpClient:
         causes = list(_chain(error))
         if isinstance(error, NotConnected):
             return self._connecting_error(causes)
+        # Callers may repeat a call after `ConnectionLost`. That is of no use after an error of TLS or of decompression,
+        # unless the error only means that the connection was closed.
         is_lasting = not _has_cause(causes, _CUT) and _has_cause(causes, (ssl.SSLError, zlib.error))
         kind = Unavailable if is_lasting else ConnectionLost
         return kind(f"{self._shown}: {_reason(causes)}")
@@ -372,10 +380,11 @@ class HttpClients:
         origin = _ORIGIN.match(address)
         if origin is None:
             raise Unavailable(f"{shown_address(address)[:200]!r} is not an HTTP address")
+        # In "https://ada:pa/ss@host", the origin seems to be "https://ada:pa". Messages would show a part of the password.
         if "@" in address[origin.end() :] and _CUT_LOGIN.search(origin[0]):
             raise Unavailable(f"{shown_address(address)[:200]}: {_INVALID_ADDRESS}")
         client = self._clients.pop(origin[0], None) or HttpClient(structs.replace(self._settings, address=origin[0]))
-        self._clients[origin[0]] = client  # The least recently used one comes first.
+        self._clients[origin[0]] = client  # It moves to the end, so the least recently used client comes first.
         if len(self._clients) > ORIGINS_MAX:
             await self._clients.pop(next(iter(self._clients))).aclose()
         return await client.call(method, address[origin.end() :], **more)
@@ -415,9 +424,9 @@ async def _drop_body(reply: ClientResponse) -> bytes:
 
 
 def _pool_maker(settings: HttpSettings) -> Callable[[], ConnectionPool]:
-    """Do the slow part of making a pool. The first time, it takes a second of a busy machine: not on the event loop."""
+    """Do the slow part of making a pool. Call it in a thread: the first call takes a second on a busy machine."""
     is_secure = settings.address.lower().startswith("https:")
-    # Reading the authorities takes long. A context without any trusts nobody.
+    # Reading the authorities takes long, so plain HTTP gets a context without any. That is safe, because it trusts nobody.
     tls = _tls_context(settings) if is_secure else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     proxy = _proxy(settings.address) if settings.uses_proxy else None
     proxy_tls = https_context(Tls()) if proxy and proxy.scheme == "https" else None
@@ -425,7 +434,8 @@ def _pool_maker(settings: HttpSettings) -> Callable[[], ConnectionPool]:
 
 
 def _proxy(address: str) -> URL | None:
-    fallback = getproxies_environment().get("all", "")  # Go ignores ALL_PROXY, but releases use it.
+    # Go ignores ALL_PROXY, but released versions of Conclave use it. It applies if the scheme's own variable is not set.
+    fallback = getproxies_environment().get("all", "")
     if not (text := proxy_for(address, {"http_proxy": fallback, "https_proxy": fallback, **os.environ})):
         return None
     with contextlib.suppress(ValueError):
@@ -523,6 +533,7 @@ def _has_cause(causes: Sequence[BaseException], kinds: tuple[type[BaseException]
 
 
 def _chain(error: BaseException | None) -> Iterator[BaseException]:
+    """Yield an error and its causes, the outermost first. Of an exception group, only the first member counts."""
     for _ in range(16):
         if error is None:
             return

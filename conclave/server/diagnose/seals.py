@@ -1,4 +1,8 @@
-"""Checks that a node's key services work, that they decrypt its unseal key, and that it can initialise itself with them."""
+"""The checks of `operator diagnose` about automatic seals, with which a key service such as a KMS encrypts the unseal key.
+
+They test that the services work, that they decrypt this node's unseal key, and that a new node can initialise itself from the
+`initialize` blocks of its configuration (`server/self_init/`). Each check gets the `name` under which its results are shown.
+"""
 
 import asyncio
 import os
@@ -25,8 +29,9 @@ def encryption(config: ServerConfig, name: str) -> Iterator[Result]:
 
 def initialization(config: ServerConfig, name: str) -> Iterator[Result]:
     """Check the `initialize` blocks of a new node, or that they have run to their end."""
-    marker = incomplete_marker(config)
-    if known_state(config).membership.members:
+    marker = incomplete_marker(config)  # This file exists from the start of the blocks until their end.
+    is_initialized = bool(known_state(config).membership.members)
+    if is_initialized:
         if marker is not None and exists(marker):
             yield Result(name, Status.FAIL, "they have not run to their end", f"Wipe the data, or remove {marker}.")
     elif config.initialize and all(seal.disabled or seal.type == SHAMIR for seal in config.seal):
@@ -41,11 +46,12 @@ def initialization(config: ServerConfig, name: str) -> Iterator[Result]:
 
 
 async def _results(config: ServerConfig, stored: SealConfig | None, name: str) -> list[Result]:
+    # `stored` is the seal that the node's data has; `seals.current` is the automatic seal that the configuration enables.
     results = []
     try:
         seals = load_seals(config.seal)
         if seals.current is not None:
-            await seals.current.store(os.urandom(KEY_BYTES))
+            await seals.current.store(os.urandom(KEY_BYTES))  # It encrypts and decrypts the value, and writes nothing.
             results.append(Result(name, Status.OK, f'seal "{seals.type}" encrypts and decrypts'))
         if stored is not None and stored.is_automatic:
             await seals.unseal_key(stored)

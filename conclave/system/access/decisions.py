@@ -3,6 +3,11 @@
 A *holder* is a set of policies and grants that apply together, such as those of one login (`holders.py`). Compiling a whole
 ACL for each of thousands of holders would be slow. So each policy is first *narrowed* to the rules that can cover the
 request. Most holders then have the same few rules, and share one cached decision.
+
+A *grant* gives a level of access to one object, and comes here as a `Policy` whose field `grant` is set. A *guard* is a
+`deny`, a parameter rule or a control group in a written policy. A guard on the data of a secret also holds for what a grant
+permits at the secret's other routes, such as `rotate/` (`core/policy/grants.py`). So narrowing keeps the rules for these
+*data targets*.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -39,23 +44,24 @@ class Judge:
         self._reader = reader
         self._replaced = replaced or {}
         self.query = partial(query_for, reader.ctx, request)
+        # Three caches, for the results of `narrowed`, `data_targets` and `decide`.
         self._narrowed: dict[object, Policy] = {}
         self._data: dict[Policy, list[Target]] = {}
         self._decided: dict[object, Explanation] = {}
 
     def narrowed(self, policy: Policy, data: Sequence[Target] = ()) -> Policy:
-        """Return a policy with only the rules that can cover the request, or the `data` of its secret."""
+        """Return a policy with only the rules that can cover the request, or one of the data targets in `data`."""
         key = (policy, *(each.path for each in data))
         if key not in self._narrowed:
             self._narrowed[key] = narrowed(policy, self.query([policy]), data)
         return self._narrowed[key]
 
     def _data_targets(self, policies: Sequence[Policy]) -> list[Target]:
-        """Return the places whose guards hold for what the grants among some policies add."""
+        """Return the data targets of the request, for the grants among these policies."""
         narrowed_grants = [self.narrowed(policy) for policy in policies if policy.grant]
         by_path: dict[str, Target] = {}
         for policy in narrowed_grants:
-            if not policy.grant:
+            if not policy.grant:  # Narrowing has removed the grant, because it does not cover the request.
                 continue
             if policy not in self._data:
                 self._data[policy] = data_targets(policy, self.query([policy]))
@@ -79,6 +85,7 @@ class Judge:
             return denial(f"every request is denied: {error}")
         data = self._data_targets(whole)
         narrowed_policies = (self.narrowed(each, data) for each in whole)
+        # A policy without a remaining rule decides nothing, except the root policy, which needs none.
         policies = [each for each in narrowed_policies if each.all_rules or each.name == ROOT]
         # Holders share a decision if they have the same policies, and the same values for the templates in these.
         key = tuple((each, *map(filled.get, each.templates)) for each in policies)
@@ -114,13 +121,31 @@ def query_for(
     fill: Callable[[str], str | None] | None = None,
     fields: Mapping[str, Any] | None = None,
 ) -> Query:
-    """Return the query for policies of the context's namespace. It can go to a thread."""
-    times = (ctx.now_ns, rules_ahead_ns(ctx.view))
+    """Return the query for policies of the context's namespace. It reads no storage later, so it can go to a thread.
+
+    Args:
+        fill: returns the value of a template in a rule's path; None if it has none.
+        fields: replace those of `request`, unless they are empty.
+    """
+    now_ns = ctx.now_ns
+    ahead_ns = rules_ahead_ns(ctx.view)  # the cluster's time minus the wall clock, because a rule expires at a date
     declared = request.declaration
     path = request.whole_path.removeprefix(ctx.view.namespace.path)
-    acl = partial(Acl.compile, policies, fill, *times)
+    acl = partial(Acl.compile, policies, fill, now_ns, ahead_ns)
     target, parameters, _ = judged(ctx, path, request.operation, fields or request.fields, acl)
+    # `target.others` finds the same request at other routes, and may read the storage. So it runs now, and is replaced by
+    # a function that returns its result.
     others = list(target.others()) if target.others else []
     target = structs.replace(target, others=others.copy if others else None)
     needs_sudo, is_granted = (declared.sudo, declared.is_granted) if declared else (False, False)
-    return Query(policies, target, request.operation, fill, *times, needs_sudo, parameters, is_granted)
+    return Query(
+        policies=policies,
+        target=target,
+        operation=request.operation,
+        fill=fill,
+        now_ns=now_ns,
+        ahead_ns=ahead_ns,
+        sudo_needed=needs_sudo,
+        parameters=parameters,
+        is_granted=is_granted,
+    )

@@ -1,8 +1,14 @@
 """Gives namespaces with their own seal a new key, and encrypts their values again.
 
-A key is *due* if it is older than the last full rotation, which starts the key term `Keyring.full_term`. Two jobs do the
-work: `replace_keys` gives such a namespace a new key, and `encrypt_again` then rewrites the values that have an earlier
-one. Both find their work in the namespaces' seals, and need the namespace unsealed. Earlier keys stay
+The values of such a namespace are encrypted with its own key, in addition to the barrier's. Its *seal* is the record that has
+this key, wrapped so that only the namespace's key shares open it. The seal also has a public key, with which a new key can be
+wrapped without the shares. While the namespace is unsealed, the members of the cluster hold its keys in memory.
+
+A *key term* numbers the keys of the barrier. A *full rotation* replaces all keys, and starts the term `Keyring.full_term`.
+The key of a namespace is *due* if it was generated in an earlier term.
+
+Two jobs do the work: `replace_keys` gives such a namespace a new key, and `encrypt_again` then rewrites the values that have
+an earlier one. Both find their work in the namespaces' seals, and need the namespace unsealed. Earlier keys stay
 (`core/state/namespace_view.py`), so a job can stop at any step.
 """
 
@@ -76,13 +82,15 @@ class NewKey:
     term: int
 
     def store(self, view: StateView, seal: NamespaceSeal) -> None:
-        """Put it into effect with a seal. The step must write no value of the namespace."""
+        """Add the key to a seal, and store that as the namespace's. The same step must write no value of the namespace."""
         namespace = view.namespace
         keys = _cipher_of(view).require_key()
+        # The seal must still have the earlier keys, and this node must still hold those and the new one.
         if keys != self.earlier or view.namespace_keys[namespace.id] != keys + self.key:
             raise Unavailable("the namespace was sealed or restored meanwhile; try again")
         seal = with_new_key(seal, keys, self.key, term=self.term, now_ns=view.now_ns)
         view.namespaces.put(structs.replace(namespace, seal=seal))
+        # This fingerprint tells each node which of the keys that it holds are in effect.
         view.root.area(AREA_UNSEALED).put(namespace.id, seal.fingerprint)
 
 
@@ -100,7 +108,8 @@ class NamespaceRotation:
         vault = self._vault
         async with self._offering:
             term = vault.reading().barrier.keyring.active
-            await self._commit(scope, lambda _: None)  # That key term may only have been proposed.
+            # That key term may only have been proposed. An empty step waits until it is committed.
+            await self._commit(scope, lambda _: None)
             view = _unsealed(vault.writing(scope), namespace_id)
             new_key = NewKey(_cipher_of(view).require_key(), view.random(KEY_BYTES), term)
             await vault.namespace_keys.offer(namespace_id, new_key.earlier + new_key.key)
@@ -120,9 +129,11 @@ class NamespaceRotation:
         is_wanted: Callable[[NamespaceSeal], bool],
         work: Callable[[Scope, StateView], Awaitable[None]],
     ) -> None:
+        """Run `work` for each unsealed namespace whose seal `is_wanted`, and look again whenever keys have changed."""
         vault = self._vault
         changed = asyncio.Event()
-        watching = scope.child()  # After a failure, the job starts again in the same scope.
+        # After a failure, the job starts again in the same scope. A child scope ends the subscriptions of this run.
+        watching = scope.child()
         try:
             vault.subscribe(watching, Event.RULES_CHANGED, changed.set)  # another keyring, or the keys of a namespace
             unsealed = vault.reading().barrier.area_ids[AREA_UNSEALED]
@@ -130,7 +141,7 @@ class NamespaceRotation:
             while True:
                 changed.clear()
                 async for namespace_id in cooperatively(tuple(vault.pipeline.namespace_keys), NAMESPACES_AT_ONCE):
-                    with suppress(Sealed):
+                    with suppress(Sealed):  # The work waits for the next unsealing, which sets `changed`.
                         if is_wanted(seal_of(self._committed(namespace_id))):
                             await work(scope, self._committed(namespace_id))
                 await changed.wait()
@@ -151,6 +162,7 @@ class NamespaceRotation:
                 await self._commit(scope, store)
             except WrongKey:
                 log.exception("the seal of a namespace was altered", extra={"namespace": owner.namespace.path})
+                # The stored public key cannot be unwrapped. Without one, `_is_due` is false until the next unsealing adds it.
                 await self._commit(scope, partial(_change_seal, owner.namespace, public_key=b""))
 
     async def _encrypt_again(self, scope: Scope, owner: StateView) -> None:
@@ -161,10 +173,11 @@ class NamespaceRotation:
         recovering = unfinished.list()
         while any(map(unfinished.exists, recovering)):  # noqa: ASYNC110  (rare: they are in no namespace yet)
             await asyncio.sleep(LOOK_SECONDS)
-        # A mount can move between the namespaces during a round.
+        # During a round, a mount can move between the namespaces that share this key, and so be missed by the listing.
+        # So rounds repeat until one finds no new directory.
         while found := {each async for each in cooperatively(_directories(owner), NAMESPACES_AT_ONCE)} - visited:
             visited |= found
-            places = [(directory_id, b"") for directory_id in sorted(found)]
+            places = [(directory_id, b"") for directory_id in sorted(found)]  # b"": from its first key
             while places:
                 await pace.commit(partial(_encrypt_some, owner.namespace.id, places))
         await pace.commit(partial(_change_seal, owner.namespace, has_old_values=False))
@@ -188,7 +201,7 @@ def seal_of(view: StateView) -> NamespaceSeal:
 def _directories(owner: StateView) -> Iterator[bytes]:
     """Yield the ids of all areas and mounts that a namespace's key encrypts."""
     for namespace in chain([owner.namespace], owner.namespaces.descendants(owner.namespace)):
-        if namespace.seal_ids == owner.namespace.seal_ids:
+        if namespace.seal_ids == owner.namespace.seal_ids:  # Otherwise, a seal further down has its own key.
             view = owner.within(namespace)
             yield from (view.area(name).directory.id for name in SEALABLE_AREAS)
             for mount in (*view.router.mounts, *disabled_mounts(view)):
@@ -218,7 +231,7 @@ def _encrypt_some(namespace_id: str, places: list[tuple[bytes, bytes]], root: St
 
 
 def _change_seal(seen: Namespace, root: StateView, **fields: object) -> None:
-    """Change fields of a seal, unless it has got another key since it was seen."""
+    """Change fields of a namespace's seal, unless the seal has changed since `seen` was read, such as by another key."""
     view = _unsealed(root, seen.id)
     if seal_of(view) == seen.seal:
         root.namespaces.put(structs.replace(view.namespace, seal=structs.replace(seal_of(view), **fields)))

@@ -1,6 +1,8 @@
 """The server of the test of decisions: it observes the effect of a request, and then undoes it.
 
-So all requests of a comparison meet the same state. They also get the same random bytes from `ctx.random`.
+That test (`decisions.py`) checks that policies treat two requests alike if they have the same effect, such as writes to
+`roles/kate` and `roles/KATE`. To compare their effects, all requests must meet the same state, so each one is undone. They
+also get the same random bytes from `ctx.random`.
 
 To undo a request, the server keeps a copy of all committed records (`_records`), and the earlier value of each record that
 the request changes (`_replaced`; None if the record did not exist). It then commits those earlier values. Events are not
@@ -30,10 +32,11 @@ from conclave.testing.contract.server import ContractServer
 from conclave.testing.vault import FakeVault
 
 WAIT_SECONDS_MAX: Final = 30
+# The methods of `Directory`, besides `put`, whose paths count as used.
 _ACCESSES: Final = ("get", "derived", "exists", "delete", "listing", "list_piece")
 
 type Where = tuple[Any, ...]
-"""A place in the storage or in the response, down to a single value."""
+"""A place: a directory's id and a path in it, or "response". For a single value, its keys and indexes follow."""
 
 
 class Effect(NamedTuple):
@@ -50,7 +53,7 @@ class Effect(NamedTuple):
 
 
 _observed: ContextVar[tuple[set[Where], dict[Where, Any]] | None] = ContextVar("observed", default=None)
-"""Only the request and its own tasks have a value, not the background."""
+"""The `places` and `values` of the observed request so far. Only its own tasks see them; background work sees None."""
 
 
 class ObservingServer(ContractServer):
@@ -144,27 +147,30 @@ class ObservingServer(ContractServer):
             async with asyncio.timeout(WAIT_SECONDS_MAX):
                 outcomes = [await fake.start(request) for request in requests]
                 self._random = None
-                _observed.set(None)
+                _observed.set(None)  # The undoing is no part of the effect.
                 if self._replaced:
                     await fake.commit(self._with_old_records(fake.view()))
         finally:
             self._random = None
-            self._failures.clear()
+            self._failures.clear()  # `Server` would raise an internal error later; here, it is only an outcome.
         for earlier in outcomes[:-1]:
             if isinstance(earlier, RequestError):
                 raise earlier
         return outcomes[-1]
 
     def _with_old_records(self, view: StateView) -> StateView:
+        """Put the earlier values into the view's transaction, and delete the records that did not exist."""
         old = self._replaced.items()
         puts = [(key, value) for key, value in old if value is not None]
-        view.transaction.adopt(puts, [key for key, value in old if value is None], ())
+        deletes = [key for key, value in old if value is None]
+        view.transaction.adopt(puts, deletes, ())
         return view
 
     def _note_commit(self, _index: int, changes: WriteSet) -> None:
         for key, value in (*changes.puts, *((key, None) for key in changes.deletes)):
             if not key.startswith(EVENT_TABLE):
-                self._replaced.setdefault(key, self._records.pop(key, None))
+                earlier = self._records.pop(key, None)
+                self._replaced.setdefault(key, earlier)  # Of several changes, the first has the value to restore.
                 if value is not None:
                     self._records[key] = value
 
@@ -209,6 +215,7 @@ def _note_write(directory: Directory, path: str, record: bytes) -> None:
 
 
 def _single_values(where: Where, value: Any) -> Iterator[tuple[Where, Any]]:
+    """Flatten nested data: `{"a": [7]}` yields `((*where, "a", 0), 7)`."""
     if value and isinstance(value, dict | list | tuple):
         for key, each in value.items() if isinstance(value, dict) else enumerate(value):
             yield from _single_values((*where, key), each)

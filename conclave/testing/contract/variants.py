@@ -1,4 +1,10 @@
-"""Values to try in the test of decisions, and the other spellings that a handler might take for them. Pure."""
+"""Values to try in the test of decisions, and the other spellings that a handler might take for them. Pure.
+
+That test (`decisions.py`) looks for ways around a policy. It sends a value such as "kate", its other *spellings* such as
+"KATE", and a *control* with another meaning (`other_than`). If a spelling has the effect of the value and the control has
+not, a rule for the value must also hold for that spelling. An *example* is a request that the test's author has given; for
+fields without one, the test guesses values.
+"""
 
 import re
 from contextlib import suppress
@@ -61,13 +67,14 @@ def spellings_of_name(name: str) -> list[str]:
         f"{name}/",
         name.replace(":", "-"),
     ]
+    # For a serial number or a version, `decisions.py` uses only the last two spellings of the result.
     if name[:1].isdigit():
         found.append(f"0{name}")
     return [each for each in dict.fromkeys(found) if each != name]
 
 
 def spellings_of_value(value: Any) -> list[Any]:
-    """Return the spellings of a field's value that only a handler can take for it."""
+    """Return the spellings of a value that only a handler's own code can treat as equal, so each field needs a test."""
     found: list[Any] = []
     if isinstance(value, list) and all(isinstance(each, str) for each in value):
         found = [[f"{each}," for each in value], [each.swapcase() for each in value]]
@@ -82,7 +89,7 @@ def spellings_of_value(value: Any) -> list[Any]:
 
 
 def spellings_of_type(value: Any) -> list[Any]:
-    """Return the spellings of a value that the server treats alike in all fields of its type."""
+    """Return the spellings of a value that the server decodes alike in all fields of its type, so one field is enough."""
     if isinstance(value, bool):
         return [int(value), str(value)]
     if isinstance(value, int):

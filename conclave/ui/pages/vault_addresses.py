@@ -31,7 +31,7 @@ _PAGES: Final = (
     (r"tools/unwrap", "sys/wrapping/unwrap", ""),
     (r"tools(?:/\w+)?", "sys/tools", ""),
 )
-"""Vault's path below /ui/vault/, and our path and view."""
+"""Each row has a pattern for Vault's path below /ui/vault/, our path, and our view, such as the form "edit" of that path."""
 
 _SECRET_PAGES: Final = (
     (r"(?:kv/)?list/(.+)", "metadata", "/", ""),
@@ -46,7 +46,13 @@ _SECRET_PAGES: Final = (
     (r"kv/(.+)/metadata", "metadata", "", ""),
     (r"kv/(?!(?:list|configuration)\Z)(.+?)(?:/details|/paths)?", "data", "", ""),
 )
-"""Vault's path below a kv mount, still encoded; our area in version 2, the ending of the name, and our view."""
+"""The pages of secrets and folders. The first row that matches applies. Each row has:
+
+* a pattern for Vault's path below a kv mount, still percent-encoded; its group is the name of the secret or folder;
+* the *area*: the segment that our path has between the mount and the name, in version 2 of the engine;
+* the ending of our path: a slash for a folder;
+* our view.
+"""
 
 
 @page(VAULT_PREFIX.removesuffix("/"), engine=NO_MOUNT)
@@ -65,12 +71,17 @@ async def vault_page(ctx: PageContext, path: str = "") -> Response:
 def _address_in(ctx: PageContext, mount: Mount) -> str:
     """Return the page of a secret or folder; for anything else, that of the mount."""
     # Vault encodes the slashes within a name, so "a%2Fmetadata" is a secret, and "a/metadata" a page about one.
+    # Only the raw path keeps that difference. This cuts its segments up to the end of the mount, whose own slashes may be
+    # encoded, too: "/ui/vault/secrets/team%2Fkv/show/a%2Fb" leaves "show/a%2Fb".
+    raw_path = ctx.request.scope["raw_path"].decode()
     depth = f"/ui/vault/secrets/{mount.path}".count("/")
-    below = re.split(r"/|%2[Ff]", ctx.request.scope["raw_path"].decode() + "/", maxsplit=depth)[-1].rstrip("/")
-    for pattern, area, ending, view in _SECRET_PAGES if mount.kind in ("kv", "kv-v2", "cubbyhole") else ():
+    below = re.split(r"/|%2[Ff]", raw_path + "/", maxsplit=depth)[-1].rstrip("/")
+    if mount.kind not in ("kv", "kv-v2", "cubbyhole"):
+        return ctx.url(mount.path)
+    for pattern, area, ending, view in _SECRET_PAGES:
         if match := re.fullmatch(pattern, below):
             name = unquote(match[1]).removesuffix(ending) + ending
-            if view == "new":
+            if view == "new":  # Vault passes the start of a new secret's name in the query.
                 name = ctx.query.get("initialKey", name)
             path = f"{mount.path}{area}/{name}" if mount.kind == "kv-v2" else mount.path + name
             return ctx.url(path, view=view, version=None if view else ctx.query.get("version"))

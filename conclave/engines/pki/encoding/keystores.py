@@ -37,6 +37,7 @@ _ENCRYPTED_CONTENT_TAG: Final = 0x80  # [0], implicit
 _SHA256_BLOCK_BYTES: Final = 64
 _MAC_KEY_PURPOSE: Final = b"\x03"  # RFC 7292, appendix B.3
 _NULL: Final = b"\x05\x00"
+# Object identifiers (OIDs).
 _DATA = "1.2.840.113549.1.7.1"
 _ENCRYPTED_DATA = "1.2.840.113549.1.7.6"
 _PBKDF2 = "1.2.840.113549.1.5.12"
@@ -52,10 +53,11 @@ _LOCAL_KEY_ID = "1.2.840.113549.1.9.21"
 _JAVA_TRUSTED = "2.16.840.1.113894.746875.1.1"
 _ANY_PURPOSE = "2.5.29.37.0"
 _JKS_PROTECTOR: Final = "1.3.6.1.4.1.42.2.17.1.1"
-_JKS_START: Final = bytes.fromhex("feedfeed00000002")
+
+_JKS_START: Final = bytes.fromhex("feedfeed00000002")  # the magic number, and version 2
 _JKS_KEY_ENTRY: Final = 1
 _JKS_TRUSTED_ENTRY: Final = 2
-_JKS_DIGEST_TEXT: Final = b"Mighty Aphrodite"
+_JKS_DIGEST_TEXT: Final = b"Mighty Aphrodite"  # a fixed text that the format puts into the digest
 
 
 class _Encrypted(NamedTuple):
@@ -79,6 +81,7 @@ def pkcs12(certificates: Sequence[bytes], key: bytes, password: str, random: Ran
         bags = [_certificate_bag(leaf, link), *map(_certificate_bag, chain)]
         content = _sequence(_certificates_part(bags, password, random), _key_part(key, link, password, random))
     else:
+        # Java takes a certificate without a key as trusted only if its bag has this attribute.
         trusted = _attribute(_JAVA_TRUSTED, _oid(_ANY_PURPOSE))
         bags = [_certificate_bag(der, trusted) for der in certificates]
         content = _sequence(_certificates_part(bags, password, random))
@@ -130,8 +133,8 @@ def _encrypted(content: bytes, password: str, random: Random) -> _Encrypted:
 
 def _derived(password: str, salt: bytes) -> tuple[bytes, bytes]:
     """Return a key of 32 bytes, and the identifier of its derivation."""
-    numbers = asn1.encode_der(ITERATIONS) + asn1.encode_der(32)
-    parameters = _sequence(encode(OCTETS, salt), numbers, _sequence(_oid(_HMAC_SHA256), _NULL))
+    iterations_and_key_length = asn1.encode_der(ITERATIONS) + asn1.encode_der(32)
+    parameters = _sequence(encode(OCTETS, salt), iterations_and_key_length, _sequence(_oid(_HMAC_SHA256), _NULL))
     return hashlib.pbkdf2_hmac("sha256", password.encode(), salt, ITERATIONS), _sequence(_oid(_PBKDF2), parameters)
 
 

@@ -1,8 +1,8 @@
 """Decides whether the name constraints of an authority allow the names of a certificate. Pure.
 
-As in Vault, a domain includes its subdomains, also in email addresses and URIs; with a leading dot, it has only those. As in
-OpenSSL, a common name counts as a host name if it looks like one and the certificate has no other. A name with a final dot
-matches nothing, and is rejected.
+As in Vault, a domain includes its subdomains, also in email addresses and URIs; with a leading dot, it has only the
+subdomains. As in OpenSSL, a common name counts as a host name if it looks like one and the certificate has no other host
+name. A name with a final dot matches nothing, and is rejected.
 
 A constraint names a *subtree*: a domain, a mailbox, an address range, or the start of a directory name. Comparing each name
 with each subtree would be slow if there are many of both. So each subtree has one *key* (`_key`), and a name yields the keys
@@ -49,9 +49,9 @@ _USER_PRINCIPAL_NAME: Final = x509.ObjectIdentifier("1.3.6.1.4.1.311.20.2.3")
 class _Subtrees(NamedTuple):
     """The permitted or the excluded subtrees."""
 
-    by_kind: dict[str, set[Hashable]]
+    by_kind: dict[str, set[Hashable]]  # their keys, by the kind of name, such as `DNS`
     prefix_lengths: set[int]  # of its address ranges
-    host_parents: set[str]  # a wildcard below one of these covers one of its hosts
+    host_parents: set[str]  # "example.com" for the subtree "admin.example.com"; see `_covers_excluded_host`
 
     @classmethod
     def of(cls, bases: Iterable[x509.GeneralName] | None) -> _Subtrees:
@@ -166,6 +166,7 @@ def _without_final_dot(base: x509.GeneralName) -> x509.GeneralName:
 
 
 def _value(name: x509.GeneralName) -> object:
+    """Return the value of a name. A user principal name, "ada@example.com", is decoded, and matched as an email address."""
     if isinstance(name, x509.OtherName) and name.type_id == _USER_PRINCIPAL_NAME:
         with suppress(InvalidRequest):
             return der.read_text(name.value)
@@ -179,8 +180,11 @@ def _key(base: x509.GeneralName) -> Hashable:
         mailbox, _, host = value.rpartition("@")
         return (mailbox, folded(host)) if mailbox else folded(host)
     if isinstance(value, IPv4Network | IPv6Network):
-        return value.version, value.prefixlen, int(value.network_address) >> (value.max_prefixlen - value.prefixlen)
-    return _directory_keys(value)[-1] if isinstance(value, x509.Name) else value
+        prefix = int(value.network_address) >> (value.max_prefixlen - value.prefixlen)
+        return value.version, value.prefixlen, prefix
+    if isinstance(value, x509.Name):
+        return _directory_keys(value)[-1]  # The last key stands for the whole name.
+    return value
 
 
 def _enclosing(name: x509.GeneralName, prefix_lengths: Iterable[int]) -> Sequence[Hashable]:
@@ -192,13 +196,13 @@ def _enclosing(name: x509.GeneralName, prefix_lengths: Iterable[int]) -> Sequenc
         if isinstance(name.value, IPv4Network | IPv6Network):
             return []
         return _networks(name.value, prefix_lengths)
-    if not isinstance(value, str):
+    if not isinstance(value, str):  # A name of an unknown form matches only a subtree with the same value.
         return [value]
     if isinstance(name, x509.DNSName):
         return list(_domains(value))
     if isinstance(name, x509.UniformResourceIdentifier):
         return list(_domains(_host_of(value)))
-    mailbox, _, host = value.rpartition("@")
+    mailbox, _, host = value.rpartition("@")  # an email address, or a user principal name
     domains = list(_domains(host))
     if not mailbox or not domains:
         return []

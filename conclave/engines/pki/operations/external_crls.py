@@ -36,6 +36,7 @@ CRL_CHARACTERS_MAX: Final = 1 << 20
 """One CRL to merge, about 20,000 entries; it is parsed in one step."""
 EXTENSIONS_MAX: Final = 32
 _AT_ONCE: Final = 128
+"""Entries that are handled before other requests get a turn."""
 
 
 class CrlFields(Struct):
@@ -99,12 +100,12 @@ class ExternalCrlOperations(Engine):
         if not body.crls:
             raise InvalidRequest("crls must contain at least one CRL")
         earliest: dict[int, _Entry] = {}
-        async for text in cooperatively(body.crls, 1):
+        async for text in cooperatively(body.crls, at_once=1):
             async for entry in cooperatively(_entries_of(text, issuer), _AT_ONCE):
                 known = earliest.get(entry.serial)
                 if known is None or entry < known:
                     earliest[entry.serial] = entry
-        return await _signed(ctx, issuer, body, [entry.encoded for entry in earliest.values()], [])
+        return await _signed(ctx, issuer, body, [entry.encoded for entry in earliest.values()], given_extensions=[])
 
     @operation("issuer/{issuer_ref}/sign-revocation-list", update=SignRevocationList)
     async def sign_revocation_list(self, ctx: MountContext, issuer_ref: str, body: SignRevocationList) -> Response:
@@ -118,18 +119,21 @@ class ExternalCrlOperations(Engine):
 
 
 async def _signed(
-    ctx: MountContext, issuer: Issuer, body: CrlFields, entries: list[bytes], more: Sequence[dict[str, Any]]
+    ctx: MountContext, issuer: Issuer, body: CrlFields, entries: list[bytes], given_extensions: Sequence[dict[str, Any]]
 ) -> Response:
+    """Return the response with a signed CRL. It has the server's own extensions, and then the client's."""
     form = body.format.lower()
     now = ctx.wall_ns // NANOSECONDS
     if form not in ("pem", "der"):
         raise InvalidRequest('format must be "pem" or "der"')
-    listed = _extensions(more, crl_extensions(issuer, body.crl_number, body.delta_crl_base_number))
+    listed = _extensions(given_extensions, crl_extensions(issuer, body.crl_number, body.delta_crl_base_number))
+    # Other requests may have run since the handler read the issuer. So this checks again that it may sign CRLs.
     key = signing_key_of(ctx.storage, catalog_of(ctx.storage).signer(issuer.id, CRL_SIGNING).key_id)
     name = issuer.certificate.subject_der
     scheme = issuer.revocation_scheme
     validity = (now, now + body.next_update)
     unsigned = await ctx.in_thread(lambda: der.unsigned_crl(name, scheme, validity, entries, listed))
+    # The signed CRL is `before`, the entries, and `after`. It can be large, so it is joined and encoded in a thread.
     before, after = unsigned.frame(await signature(ctx, key, scheme, unsigned.content))
 
     def write() -> bytes:
@@ -143,7 +147,9 @@ def _entries_of(text: str, issuer: Issuer) -> Iterator[_Entry]:
     """Yield the entries of a CRL that this issuer has signed."""
     try:
         crl = x509.load_pem_x509_crl(first_object(text, "crls", "X509 CRL", CRL_CHARACTERS_MAX))
-        has_other_name = issuer.certificate.is_strict and crl.issuer != issuer.subject  # The library reads no others.
+        # If the issuer's certificate is not strict DER, `cryptography` cannot read its name as it is, so only the signature
+        # is checked.
+        has_other_name = issuer.certificate.is_strict and crl.issuer != issuer.subject
         if has_other_name or not crl.is_signature_valid(supported(issuer.certificate.public_key())):
             raise InvalidRequest("a CRL was not signed by requested issuer")
         for entry in crl:

@@ -1,7 +1,14 @@
-"""A bucket as an object store. Where a server lacks a feature of S3, it takes another way.
+"""A bucket as the object store of a backup archive. `ObjectStore` documents the methods.
 
-* Each upload asks that its name is free, because a bucket's policy may require that. Only `create` depends on it.
-* A server may deny access to a missing object, or to a taken name. A listing then decides.
+An archive has *bases*, which are snapshots of any size, and small *segments* of the log. An object of `PART_BYTES` or more
+is written as a multipart upload: one request begins it, one sends each part, and one completes it.
+
+Many servers implement only a part of S3, so this store works around their differences:
+
+* Each upload has the condition that its name is free (`IF_FREE`), because a bucket's policy may require that. Only `create`
+  depends on the condition. Other uploads are repeated without it if the server does not support it.
+* A server may respond with 403 to the read of a missing object, or to the creation of an existing one. A listing then shows
+  whether the object exists (`_size`).
 * Without DeleteObjects, objects are deleted one by one.
 
 Source: the API reference of Amazon S3.
@@ -54,7 +61,7 @@ class S3Store(ObjectStore):
     """The objects below a prefix. The constructor reads files, and sends nothing.
 
     Raises:
-        ObjectStoreError: a setting is invalid, or its credentials need the extra.
+        ObjectStoreError: a setting is invalid, or its credentials need an optional library that is not installed.
     """
 
     def __init__(self, settings: S3Settings, path_prefix: str, environment: Mapping[str, str] = os.environ) -> None:
@@ -75,7 +82,9 @@ class S3Store(ObjectStore):
         return f"{self._url}/{name}".rstrip("/")
 
     def _call(self, verb: str, method: str, name: str = "") -> Call:
-        return Call(f"cannot {verb} {self.url(name)}", method, name and self._prefix + name)
+        """Return a request for an object, or without a name for the bucket. `verb` is for the messages of its errors."""
+        key = self._prefix + name if name else ""
+        return Call(failure=f"cannot {verb} {self.url(name)}", method=method, key=key)
 
     # -- writing --
 
@@ -87,7 +96,9 @@ class S3Store(ObjectStore):
         reply = await self._client.send(call)
         if reply.is_success:
             return True
-        if reply.status in {304, 409, 412} or (reply.status == 403 and await self._size(call, reply) is not None):
+        if reply.status in {304, 409, 412}:  # Servers report a taken name with any of these.
+            return False
+        if reply.status == 403 and await self._size(call, reply) is not None:
             return False
         raise (ConditionUnsupported if is_unsupported(reply) else ObjectStoreError)(call.rejection(reply))
 
@@ -100,19 +111,25 @@ class S3Store(ObjectStore):
                 await self._upload_parts(call, first, parts)
                 return
         reply = await self._send_if_free(call._replace(body=first, headers=self._encryption))
-        if not (reply.is_success or (reply.status == 412 and await self.read(name) == first)):
+        if reply.is_success:
+            return
+        # If a response was lost, the repeated request finds the name taken by its own first attempt.
+        is_already_stored = reply.status == 412 and await self.read(name) == first
+        if not is_already_stored:
             raise ObjectStoreError(call.rejection(reply))
 
     @override
     async def upload_sample(self, name: str, data: bytes) -> Sequence[str]:
-        stored = await self._upload_parts(self._call("write", "PUT", name), data, _parts(one_piece(b"")))
+        no_further_parts = _parts(one_piece(b""))
+        stored = await self._upload_parts(self._call("write", "PUT", name), data, no_further_parts)
+        # A server that ignores ranges returns more than the one byte.
         piece = await self._get(self._call("read", "GET", name)._replace(headers={"range": "bytes=0-0"}))
         found = {VERSIONED: await self._is_versioned(stored), NO_RANGES: piece is not None and len(piece.body) > 1}
         return [warning for warning, applies in found.items() if applies]
 
     async def _is_versioned(self, stored: Reply) -> bool:
         reply = await self._client.send(self._call("examine", "GET")._replace(query={"versioning": ""}))
-        if reply.status == 403:  # That request needs a right of its own.
+        if reply.status == 403:  # That request needs a right of its own. Without it, the upload's version id tells.
             return stored.headers.get("x-amz-version-id", "null") != "null"
         return b">Enabled</Status>" in reply.body
 
@@ -137,14 +154,15 @@ class S3Store(ObjectStore):
             raise
 
     async def _send_parts(self, call: Call, first: bytes, others: AsyncIterable[bytes]) -> tuple[Sequence[str], int]:
-        """Return their ETags, and their total size."""
-        call = call._replace(work_bytes=PARTS_IN_FLIGHT * len(first))  # They share the link, also with segments.
+        """Upload the parts, and return their ETags and their total size."""
+        # `work_bytes` extends a request's deadline. A part shares the network with the other parts, and with segments.
+        call = call._replace(work_bytes=PARTS_IN_FLIGHT * len(first))
 
         async def send(number: int, part: bytes) -> str:
             query = {**call.query, "partNumber": str(number)}
             return (await self._client.require(call._replace(query=query, body=part))).headers["etag"]
 
-        # A failure ends the other parts below. A task group would also cancel the source in the middle of a read.
+        # After a failure, `finally` cancels the other parts. A task group would also cancel `others` in the middle of a read.
         tasks = [asyncio.create_task(send(1, first))]
         size_bytes = len(first)
         try:
@@ -160,12 +178,14 @@ class S3Store(ObjectStore):
             await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _complete(self, call: Call, tags: Sequence[str], size_bytes: int) -> Reply:
-        work_bytes = min(size_bytes, 3 * PART_BYTES)
+        work_bytes = min(size_bytes, 3 * PART_BYTES)  # more time, in which the server joins the parts
         reply = await self._send_if_free(
             call._replace(method="POST", body=completion(tags), headers=_XML, work_bytes=work_bytes)
         )
+        # S3 can report a failure of this request with the status 200, so the body decides.
         is_confirmed = reply.is_success and b"</CompleteMultipartUpload" in reply.body
-        # The repetition of a request whose response was lost finds the upload gone, or its name taken.
+        # The repetition of a request whose response was lost finds the upload gone, or its name taken. So an object of
+        # the right size counts as success, too.
         if not is_confirmed and await self._size(call, reply) != size_bytes:
             raise ObjectStoreError(call.rejection(reply))
         return reply
@@ -185,7 +205,7 @@ class S3Store(ObjectStore):
     async def stream(self, name: str) -> AsyncGenerator[bytes]:
         call = self._call("read", "GET", name)
         offset = 0
-        size_bytes = 1
+        size_bytes = 1  # unknown until the first response; this value starts the loop
         while offset < size_bytes:  # In ranges, so that a broken connection repeats only one of them.
             reply = await self._get(call._replace(headers={"range": f"bytes={offset}-{offset + PART_BYTES - 1}"}))
             if reply is None:
@@ -200,11 +220,13 @@ class S3Store(ObjectStore):
             offset += len(reply.body)
 
     async def _get(self, call: Call) -> Reply | None:
+        """Read an object; None if it is missing. The status 416 is returned, too: an empty object has no range."""
         reply = await self._client.send(call)
         codes = [] if reply.is_success else error_codes(reply.body)
         if "InvalidObjectState" in codes:
             raise InColdStorage(f"{call.failure}: {RESTORE_FIRST}")
-        if reply.status == 403 or (reply.status == 404 and "NoSuchKey" not in codes):  # A gateway has its own 404.
+        # Neither 403 nor a 404 without S3's code, which may be a gateway's own, tells whether the object exists.
+        if reply.status == 403 or (reply.status == 404 and "NoSuchKey" not in codes):
             if await self._size(call, reply) is None:
                 return None
             reply = await self._client.send(call)  # It may have been created just now.
@@ -215,7 +237,10 @@ class S3Store(ObjectStore):
         raise (ReadDenied if _is_denial(reply) else ObjectStoreError)(call.rejection(reply))
 
     async def _size(self, rejected: Call, reply: Reply) -> int | None:
-        """Return the listed size of a call's object, or None if it is missing. Without a listing, the rejection stands."""
+        """Return the listed size of a call's object, or None if it is missing.
+
+        If the listing fails, too, the error is about the call and its `reply`.
+        """
         name = rejected.key.removeprefix(self._prefix)
         try:
             return max([page[name].size_bytes async for page in self._pages(name, "") if name in page], default=None)
@@ -307,6 +332,7 @@ class S3Store(ObjectStore):
 
 
 def _is_denial(reply: Reply) -> bool:
+    # A reader that cannot use the object's KMS key gets the status 400 with a code such as "KMS.DisabledException".
     lacks_key = any(it.startswith("KMS.") and "Throttling" not in it for it in error_codes(reply.body))
     return reply.status == 403 or (reply.status == 400 and lacks_key)
 
@@ -356,8 +382,11 @@ def _encryption_headers(settings: S3Settings) -> dict[str, str]:
         kind = "AES256"
     else:
         kind = ""
-    values = {"": kind, "-aws-kms-key-id": settings.aws_s3_kms_key}
-    return {f"x-amz-server-side-encryption{ending}": value for ending, value in values.items() if value}
+    headers = {
+        "x-amz-server-side-encryption": kind,
+        "x-amz-server-side-encryption-aws-kms-key-id": settings.aws_s3_kms_key,
+    }
+    return {name: value for name, value in headers.items() if value}
 
 
 @contextlib.contextmanager

@@ -1,6 +1,13 @@
 """The end of an archive as its writer knows it: the last stored segment, and those that wait for their upload.
 
-* The conditional creation of the next segment is the only lock. After a conflict or an error, the archive is listed again.
+An archive has *bases*, which are snapshots, and numbered *segments*, each with the log entries since the previous one. A
+segment has the checksum of the previous one, and a *tag*, which is a MAC. A *reset* is a segment that starts again from a new
+base (`storage/archive/segment.py`). A *claim* is a segment by which a cluster takes the archive over (`claims.py`).
+
+Other writers can append, too: the previous leader, or another cluster.
+
+* The only lock is that a segment is created on the condition that its number is free. After a conflict or an error, the
+  archive is listed again (`refresh`).
 * An upload that has failed can land later. It is repeated with the same bytes, so either attempt may win.
 * The previous leader's last uploads can come before this writer's first one. Their entries are in this node's log.
 """
@@ -38,9 +45,10 @@ class Chain:
     Attributes:
         head: the last stored segment.
         unsent: the segments after it.
-        unverified: a head that may be forged. Only a reset may follow it, because another tag would vouch for it.
+        unverified: a head that may be forged. Only a reset may follow it. An ordinary segment would have the head's checksum
+            under its own valid tag, and so would make the head look authentic.
         is_broken: whether objects are lost or damaged, so that only a new base helps.
-        on_reached: see `Archive.head`.
+        on_reached: called as soon as the store has responded during a `refresh`.
         written_sizes: the numbers and sizes of the last consecutive segments that it has stored.
     """
 
@@ -71,13 +79,17 @@ class Chain:
         return self.unsent[-1] if self.unsent else self.head
 
     async def check(self) -> None:
-        """Make `refresh` due if the archive ends with a stranger's segment. After a loss, that can have any number."""
+        """Make `refresh` due if the archive has lost the head, and now ends with another cluster's segment.
+
+        While the head is stored, another cluster's claim takes the next number, so this writer's next upload meets it. But
+        an emptied archive starts again at 1, and a claim there would conflict with no upload.
+        """
         head = self.head
         if head is None or not self._is_current:
             return
         self._is_current = False
         if await self.archive.store.read(self.archive.segment_name(head.header.number)) == head.encoded:
-            self._is_current = True  # A claim would take the next number.
+            self._is_current = True
         else:
             last = await self.archive.head()
             self._is_current = last is None or last.header.owner == self._settings.owner
@@ -94,6 +106,7 @@ class Chain:
         try:
             found = await self.archive.head(self.on_reached)
             if found and self.head is None:
+                # If old objects were copied back into an emptied archive, its owner's segments are not the last ones.
                 self._require_ownership(await self.archive.newest(found.header))
             self._adopt(found)
         except Corrupt as error:
@@ -111,6 +124,7 @@ class Chain:
         head_checksum = self.head.checksum if self.head else None
         if found_checksum == head_checksum:
             return
+        # Another writer has appended, or segments are lost. The unsent segments do not follow the new end.
         self.unsent.clear()
         if found:
             self._require_ownership(found.header)
@@ -138,6 +152,7 @@ class Chain:
         return True
 
     def _advance(self) -> None:
+        """Note that the first unsent segment is stored."""
         self.head = self.unsent.popleft()
         self._has_written = True
         self.written_sizes.append((self.head.header.number, len(self.head.encoded)))

@@ -1,8 +1,16 @@
 """Decides which cluster may write to an archive. Pure. See docs/internals/adr/0046-generations.md.
 
+Several clusters can have the settings of one archive: a primary, its secondaries, and a copy that was restored from a backup.
+Only one, the *owner*, may append *segments*, the numbered objects with log entries. A cluster takes the archive over with a
+*claim*: a segment that names it as the new owner.
+
 * Each claim has a higher *generation* than the one that it replaces. Segments carry it, and so do their owner's settings.
 * A cluster replaces only a lower generation. So the order of the owners outlives the objects of the archive.
 * Of two claims with one generation, the one in the archive wins.
+
+For example, primary A writes with generation 1, and its secondary B is promoted with generation 2. If A comes back, it finds
+B's segments and stops writing. If the bucket is emptied and A fills it again, B may replace A's segments, but never the
+reverse.
 
 A *place* is the bucket or directory of an archive. `head` is the segment with the highest number there. `newest` differs from
 it only if an emptied archive has begun again at 1, and its old objects were then copied back (`Archive.newest`).
@@ -26,12 +34,23 @@ def is_superseded(settings: ArchiveSettings, header: Header) -> bool:
     """Tell whether a segment belongs to another cluster's claim, which these settings may not replace."""
     if header.owner == settings.owner or header.generation < settings.generation:
         return False
+    if header.stored_generation:
+        return True
     # A segment of release 0.3.0 stores no generation. Its claim may be replaced only if the settings name that claim.
-    return bool(header.stored_generation) or settings.replaced_claim not in header.claims[-1:]
+    # `claims` has the segment numbers of all claims so far; the last one is that of the segment's owner.
+    return settings.replaced_claim not in header.claims[-1:]
 
 
 class Claim(Struct, frozen=True, kw_only=True):
-    """A cluster's wish to write to a place, with the last segment there. `is_known`: the settings had this place before."""
+    """A cluster's wish to write to a place, with the facts that decide it. `ownership.py` gathers them.
+
+    Attributes:
+        settings: the cluster's settings of the archive; `granted` returns them with their new owner and generation.
+        head: of the last segment in the place; None if the place is empty.
+        is_known: whether the settings had this place before.
+        is_paused: whether this node has `pause_jobs`, as a copy of a cluster should.
+        takes_over: whether it wants to replace another owner, as with `take_over=true`.
+    """
 
     settings: ArchiveSettings
     cluster_id: str
@@ -43,7 +62,7 @@ class Claim(Struct, frozen=True, kw_only=True):
 
     def may_write(self) -> bool:
         """Return False if it may only read; raise `InvalidRequest` if it must not use the place, or not take it over."""
-        is_own = self._is_own(None)
+        is_own = self._is_own(newest=None)
         may_be_a_copy = self._may_be_a_copy()
         if self.takes_over:
             if may_be_a_copy or (self.is_paused and not is_own):
@@ -56,7 +75,11 @@ class Claim(Struct, frozen=True, kw_only=True):
         return False
 
     def displaces(self, newest: Header) -> bool:
-        """Tell whether it would stop the writer of the newest segment."""
+        """Tell whether it would stop the writer of the newest segment.
+
+        That writer is another cluster, or it has this cluster's id and has archived writes that this cluster's state lacks
+        (`is_behind`).
+        """
         return self.takes_over and (self.settings.is_behind or not self._is_own(newest))
 
     def granted(self, newest: Header | None) -> ArchiveSettings:
@@ -65,8 +88,9 @@ class Claim(Struct, frozen=True, kw_only=True):
         generation = max(settings.generation, newest.generation if newest else 0, 1)
         if not self._is_own(newest):  # A claim needs a higher generation than the one that it replaces.
             settings = structs.replace(settings, generation=generation + 1, replaced_claim=0)
-        elif not settings.replaced_claim:
+        elif not settings.replaced_claim:  # The owner stays, and so does the highest generation.
             settings = structs.replace(settings, generation=generation)
+        # A cluster that lacks some of its archived writes may go on if it gives them up, or if it moves to another place.
         if settings.is_behind and (self.takes_over or not self.is_known):
             settings = structs.replace(settings, is_behind=False, abandoned_ns=self._abandoned_ns(newest))
         return structs.replace(settings, owner=self.cluster_id, ignores_pause=self.is_paused, may_be_empty=not newest)
@@ -89,6 +113,7 @@ class Claim(Struct, frozen=True, kw_only=True):
         return 0
 
     def _is_own(self, newest: Header | None) -> bool:
+        """Tell whether this cluster may write to the place without a new claim. With None, only `head` is judged."""
         settings = self.settings
         head = self.head
         for header in (head, newest):

@@ -1,5 +1,10 @@
 """sys/events: subscriptions, and the settings of the event log.
 
+This file checks a request for a subscription, and turns it into a `Wish`. The node's `Hub` then streams the events
+(`system/events/hub.py`). A *cursor* is a position in the event log, from which a client can resume after a disconnect.
+
+The hub's modules are imported lazily. The first subscription imports them in a thread, so that the event loop does not wait.
+
 Source: Vault's page "Event notifications". Vault has no paths, cursors, server-sent events or settings.
 """
 
@@ -32,7 +37,8 @@ NO_STREAM: Final = 'a subscription needs a WebSocket, or the header "Accept: tex
 LAST_USE: Final = "this was the last use of the token, and a subscription needs one that stays valid"
 OPERATOR_GAP_NS: Final = 300 * 10**9
 """Vault Secrets Operator pauses before each of four attempts to reconnect, for up to 190 seconds in all. It would miss the
-changes of that time, so its streams start this much earlier. It reads all its secrets after a login."""
+changes of that time, so its streams start this much earlier. They never start before its token was created, because it reads
+all its secrets after a login."""
 _MISSPELLED: Final = {"paths": "path", "namespace": "namespaces", "filters": "filter", "last_event_id": "cursor"}
 """These are rejected: a stream cannot warn of unknown parameters, and ignoring one would select unexpected events."""
 
@@ -67,7 +73,7 @@ class ConfigFields(Struct):
 
 
 type _StartedHub = Hub | None
-"""Without an alias, the dataclass would import it."""
+"""The dataclass evaluates its annotations, which would import `Hub`. An alias is not evaluated."""
 
 
 @dataclass
@@ -94,7 +100,9 @@ class EventOperations:
             await _load("hub")
             await _load("advice")
         wish = _wish_of(ctx, stream, event_type, body)
-        if ctx.attempt is not None:  # The leader only counts the token's use; see `LocalOperations`.
+        # If the token has a use limit, this handler first runs on the leader as a write, only to count the use. It then runs
+        # again on the node that the client is connected to, which streams the events (`core/node/local.py`).
+        if ctx.attempt is not None:
             return Response()
         if wish.is_binary:
             await _load("binary")
@@ -115,9 +123,11 @@ class EventOperations:
             raise InvalidRequest(f'unknown parameter "{name}"; use "{_MISSPELLED[name]}"')
         if ctx.request.wrap_ttl_seconds:
             raise InvalidRequest("a subscription cannot be wrapped")
-        if stream.is_cross_origin and self.http_rules.cors is None:  # otherwise, the listener has checked
+        # Browsers apply no CORS to a WebSocket, so the server must reject the pages of other sites. If CORS is configured,
+        # the listener has already checked the origin.
+        if stream.is_cross_origin and self.http_rules.cors is None:
             raise PermissionDenied("origin not allowed")
-        if ctx.token_record is not None and ctx.token_record.num_uses < 0:
+        if ctx.token_record is not None and ctx.token_record.num_uses < 0:  # `USES_SPENT`: this is its last use
             raise PermissionDenied(LAST_USE)
         return stream
 
@@ -161,4 +171,13 @@ def _wish_of(ctx: RequestContext, stream: Stream, event_type: str, body: Subscri
     since_ns = 0
     if stream.is_operator and token:
         since_ns = max(token.created_ns, ctx.now_ns - OPERATOR_GAP_NS)
-    return Wish(ctx.plan, ctx.request, selection, cursor, stream.is_websocket, is_binary, stream.is_operator, since_ns)
+    return Wish(
+        plan=ctx.plan,
+        request=ctx.request,
+        selection=selection,
+        cursor=cursor,
+        is_websocket=stream.is_websocket,
+        is_binary=is_binary,
+        is_operator=stream.is_operator,
+        since_ns=since_ns,
+    )

@@ -1,4 +1,11 @@
-"""The fields of configurations and keys, and their checks. Pure. Source: OpenBao's API page "sys/external-keys"."""
+"""The fields of the configurations and keys of `sys/external-keys`, and their checks. Pure.
+
+An external key stays in its *holder*: an HSM (the plugin `pkcs11`), or the transit engine of another server (`transit`). A
+*configuration* (`Settings`) says how to reach a holder, and `KeySettings` names one key there. Each type has the fields of
+both plugins, so the checks reject those of the other plugin.
+
+Source: OpenBao's API page "sys/external-keys".
+"""
 
 import re
 from collections.abc import Collection
@@ -20,7 +27,8 @@ _RECEIVERS: Final = {
     "token": ("address", "tls_server_name", "tls_skip_verify", "tls_ca_cert_bytes"),
     "pin": ("lib", "slot", "serial", "token_label"),
 }
-"""The fields that decide who gets a secret."""
+"""For each secret that is sent to the holder, the fields that decide who receives it."""
+# By plugin, the fields of a configuration; `_KEY_FIELDS` has those of a key.
 _FIELDS: Final = {
     "transit": {
         "token",
@@ -122,7 +130,14 @@ def check_settings(settings: Settings) -> None:
 
 
 def check_kept_secrets(old: Settings, new: Settings, sent: Settings) -> None:
-    """Reject a change that would send a stored secret to another receiver."""
+    """Reject a change that would send a stored secret to another receiver.
+
+    Otherwise, a client that cannot read the token could point `address` at its own server, and receive the token there.
+
+    Args:
+        new: the settings after the write, with the secrets that it keeps from `old`.
+        sent: only the fields that the client has sent.
+    """
     for secret, names in _RECEIVERS.items():
         changed = changed_fields(old, new, names)
         keeps_stored_secret = getattr(new, secret) and not getattr(sent, secret)
@@ -147,7 +162,7 @@ def check_key_settings(key: KeySettings, plugin: str) -> None:
     try:
         if not (key.id_bytes or key.label):
             raise InvalidRequest('missing required field "label" or "id"')
-    except ValueError:
+    except ValueError:  # from `id_bytes`, which decodes the field `id`
         raise InvalidRequest("id must be bytes in hex, such as 0x01ab") from None
     if key.mechanism and key.mechanism_number is None:
         raise InvalidRequest("mechanism must be AES_GCM, ECDSA, EDDSA, ML_DSA, RSA_PKCS, RSA_PKCS_OAEP or RSA_PKCS_PSS")
@@ -156,6 +171,7 @@ def check_key_settings(key: KeySettings, plugin: str) -> None:
 
 
 def _require(fields: Struct, *names: str) -> None:
+    """Require at least one of the named fields."""
     if not any(getattr(fields, name) for name in names):
         raise InvalidRequest("missing required field " + " or ".join(f'"{name}"' for name in names))
 

@@ -2,6 +2,9 @@
 
 They never write a group's list of people. They call the routes of `group add-member` and `group remove-member`, which also
 take a user that has never logged in, and tell what a change does.
+
+An `Answer` holds the response of such a route. Its data has `changed`, the rows of `changes`, and sentences in `notes`,
+`incomplete` and `caveats`. The *gaps* are those sentences of `incomplete` that the reader can do something about.
 """
 
 from typing import Any, Final
@@ -38,8 +41,10 @@ async def member_in(ctx: PageContext, text: str) -> Member:
     Raises:
         InvalidRequest: several entities are shown with this text.
     """
+    # A chosen option, "alice (ldap) <entity_1>", contains a unique name. A typed "alice (ldap)" has to be looked up.
     name = references.name_in(text)
-    if name == text and text.endswith(")"):
+    is_typed = name == text
+    if is_typed and text.endswith(")"):
         options = await references.options_for(ctx, ctx.path, references.ANYBODY, [text])
         if found := references.Index(options or ()).find(text):
             name = found.id
@@ -57,7 +62,7 @@ async def preview(ctx: PageContext, group: str, member: Member, *, creates: bool
 
 
 def needs_review(answer: answers.Answer) -> bool:
-    """Tell whether `group add-member` would ask before this change."""
+    """Tell whether `group add-member` would ask for a confirmation before this change."""
     return bool(answer.data["changed"] and (answer.data["notes"] or answer.gaps))
 
 

@@ -58,7 +58,10 @@ async def look_up_all(ctx: PageContext, path: str, field: str, names: Iterable[s
 
 
 def page_of(ctx: PageContext, names: Iterable[str], size: int = ROWS_MAX) -> tuple[list[str], str]:
-    """Return the requested page of a list that the API does not page, and the `after` of the next one."""
+    """Return the requested page of a list that the API does not page, and the `after` of the next page; "" if there is none.
+
+    A page starts after the name in the query parameter `after`.
+    """
     ordered = sorted(names)
     start = bisect_right(ordered, ctx.query.get("after", ""))
     end = start + size
@@ -75,6 +78,7 @@ async def policy_links(ctx: PageContext, permissions: Permissions, names: Sequen
     """Return policies with links. A record can name a policy that does not exist, so each one is read."""
     readable = {path for path in policy_paths(names) if permissions.allows(path, "read")}
     found = await details_of(readable, ctx.api.read)
+    # If the token may not query its capabilities, all paths count as readable. A failed read may then be a denial.
     missing = readable - found.keys() if permissions.is_known else set()
     links = []
     for name in dict.fromkeys(names):

@@ -1,4 +1,9 @@
-"""The values of a response as rows for people: labels, durations and times, with the secrets told apart. Pure."""
+"""The values of a response as rows for people: labels, durations and times, with the secrets told apart. Pure.
+
+A response declares no types. So a value is described by the `Field` of the same name in the route's write, if there is one.
+Its name and its form count, too: a number named `max_ttl` is a duration, and one named `expiration` is a
+time.
+"""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -16,6 +21,7 @@ UNFOLDED_ROWS_MAX: Final = 10
 
 _TIMESTAMP_SECONDS_MIN: Final = 10**9
 """Only a number above this one, which is in September 2001, is taken for seconds since 1970."""
+# The fields whose values are lists of sentences. Each sentence gets a paragraph.
 _SENTENCES: Final = ("effects", "warnings")
 _DURATION_NAME: Final = re.compile(r"(?:\A|_)(?:ttl|period|duration)\Z")
 _TIME_NAME: Final = re.compile(r"(?:\A|_)(?:time|expiration|at)\Z")
@@ -23,7 +29,7 @@ _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[-+]\d\
 
 
 class Row(NamedTuple):
-    """One value; `shown` is data or markup, and for a secret its text."""
+    """One value; `shown` is data or markup, and for a secret its text. A row with `is_minor` is folded away at first."""
 
     name: str
     label: str
@@ -33,19 +39,20 @@ class Row(NamedTuple):
 
 
 def rows_of(record: Mapping[str, Any], fields: Sequence[Field] = ()) -> list[Row]:
-    """Return the rows of a record, with the common fields of its write first."""
+    """Return the rows of a record. `fields` are those of its write; the ones that are marked as common come first."""
     declared = {field.read_name or field.name: field for field in fields}
     values = flattened(record, fields)
     visible_fields = [field for field in fields if not field.is_hidden]
     first = [name for name in common_names(visible_fields) if name in values]
-    keys_are_data = not all(name.isidentifier() for name in values)  # such as the names of loggers
+    # Keys that are not the names of fields, such as the names of loggers, are shown as they are instead of as labels.
+    keys_are_data = not all(name.isidentifier() for name in values)
     is_long = len(values) > UNFOLDED_ROWS_MAX
     rows = []
     for name in dict.fromkeys((*first, *values)):
         field = declared.get(name, Field(name))
         value = values[name]
-        is_plain = not value or value == field.default or field.is_hidden or field.is_ignored
-        is_minor = is_long and name not in first and is_plain
+        is_unremarkable = not value or value == field.default or field.is_hidden or field.is_ignored
+        is_minor = is_long and name not in first and is_unremarkable
         row = row_of(field, value)
         label = name if keys_are_data else row.label
         rows.append(row._replace(name=name, label=label, is_minor=is_minor))

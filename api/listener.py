@@ -5,6 +5,12 @@ appear before the node starts; `start` accepts clients. This module handles no s
 connections close at once, those with a pending response within `DRAIN_SECONDS_MAX`; then the response is 503.
 
 Connections come through `acceptor.py`. Reloaded TLS files apply to new connections, and only if all of them are valid.
+
+Only the main process binds addresses and reads TLS files. A worker has its own `Listeners`, which gets the sockets
+(`start_as_worker`) and the settings and files (`use`) from the main process.
+
+There are two kinds of rules. `Rules` are the restrictions of one listener (`restrictions.py`). `HttpRules` are the cluster's
+HTTP settings, such as CORS, which all listeners share.
 """
 
 import asyncio
@@ -50,6 +56,7 @@ log = logging.getLogger(__name__)
 DRAIN_SECONDS_MAX: Final = 5.0
 """How long to wait for pending responses when the server stops."""
 SWEEP_SECONDS: Final = 1.0
+"""The interval of the *sweep*, which enforces the connections' time limits and updates the Date header."""
 STOPPED: Final = "this node is stopping, and has no response yet; read before you repeat a write"
 _POLL_SECONDS: Final = 0.01
 
@@ -67,7 +74,7 @@ class ListenerSettings(Struct, frozen=True):
     max_request_size: int = REQUEST_BYTES_MAX  # bytes; 0: the default; below 0: no limit
     max_request_duration_seconds: float = REQUEST_SECONDS_MAX
     head_seconds_max: float = HEAD_SECONDS_MAX
-    read_seconds_max: float = 0.0
+    read_seconds_max: float = 0.0  # for a whole request; 0: only the minimum speed applies
     write_seconds_max: float = WRITE_SECONDS_MAX
     idle_seconds_max: float = IDLE_SECONDS_MAX
     has_open_metrics: bool = False  # telemetry { unauthenticated_metrics_access }
@@ -104,8 +111,10 @@ class Listeners:
         self.metrics = metrics or Metrics()
         unfinished = Unfinished()
         self.capacity = Capacity(len(settings), health)
-        reads = () if rules is None else rules.waiting_reads
-        admission = Admission(handler, self.capacity.occupants, self.metrics.requests_shed, reads)
+        waiting_reads = () if rules is None else rules.waiting_reads
+        admission = Admission(
+            handler, connections=self.capacity.occupants, shed=self.metrics.requests_shed, reads=waiting_reads
+        )
         self._listeners = [
             _Listener(admission, each, self.metrics, rules, unfinished=unfinished, capacity=self.capacity)
             for each in settings
@@ -146,7 +155,7 @@ class Listeners:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        self.capacity.descriptors.release()
+        self.capacity.descriptors.release()  # closes its spare files
         # Each listener must send its pending responses, even if another one fails to stop.
         await each_to_its_end(listener.stop() for listener in self._listeners)
 
@@ -160,7 +169,8 @@ class Listeners:
             ValueError: a file cannot be used; that listener's certificates stay in use.
         """
         by_name = {each.name: each for each in settings}
-        waiting = by_name.keys() ^ {listener.settings.name for listener in self._listeners}
+        running_names = {listener.settings.name for listener in self._listeners}
+        needing_restart = by_name.keys() ^ running_names  # the added and the removed listeners
         rejections = []
         for listener in self._listeners:
             wanted = by_name.get(listener.settings.name, listener.settings)
@@ -169,10 +179,11 @@ class Listeners:
             except ValueError as error:
                 rejections.append(str(error))
             else:
-                if listener.settings != wanted:
-                    waiting.add(wanted.name)
-        if waiting:
-            log.warning("changes of listeners wait for a restart", extra={"listeners": ", ".join(sorted(waiting))})
+                if listener.settings != wanted:  # The rest of the difference cannot be applied at run time.
+                    needing_restart.add(wanted.name)
+        if needing_restart:
+            names = ", ".join(sorted(needing_restart))
+            log.warning("changes of listeners wait for a restart", extra={"listeners": names})
         if rejections:
             raise ValueError("; ".join(rejections))
 
@@ -185,7 +196,12 @@ class Listeners:
     # -- several processes --
 
     def share(self, changed: Callable[[], None], metrics_page: MetricsPage) -> None:
-        """Report changes of `states`, and show the metrics of all processes."""
+        """Prepare the main process's listeners for workers.
+
+        Args:
+            changed: called when `states` may have changed, so that the workers can get them.
+            metrics_page: renders the metrics of all processes.
+        """
         for listener in self._listeners:
             listener.share(changed, metrics_page)
 
@@ -243,8 +259,8 @@ class _Listener:
         if request_bytes_max < 0:  # no limit
             request_bytes_max = sys.maxsize
         self._context = ListenerContext(
-            admission,
-            metrics,
+            handler=admission,  # `_use_rules` puts the listener's restrictions in front of it.
+            metrics=metrics,
             rules=rules,
             unfinished=unfinished,
             capacity=capacity,
@@ -265,7 +281,7 @@ class _Listener:
         self._acceptor: Acceptor | None = None
         self._tls_context: ssl.SSLContext | None = None
         self.files: TlsFiles | None = None  # the files behind the current context
-        self._changed: Callable[[], None] = lambda: None
+        self._changed: Callable[[], None] = lambda: None  # tells the workers; see `Listeners.share`
 
     @property
     def port(self) -> int:
@@ -347,7 +363,8 @@ class _Listener:
         await asyncio.gather(*self._context.tasks, return_exceptions=True)
 
     async def reload(self, settings: ListenerSettings) -> None:
-        # The rules apply even if the certificates do not: the node may open ceremonies that this listener must keep closed.
+        # The rules apply even if the new certificates are rejected. The same reload may let the node serve rekey or
+        # generate-root without a token, and the new rules may be what keeps those paths closed on this listener.
         self._use_rules(settings)
         self.settings = structs.replace(self.settings, response_headers=settings.response_headers, rules=settings.rules)
         try:
@@ -386,7 +403,7 @@ class _Listener:
 
     async def _load_tls(self, settings: ListenerSettings) -> None:
         """Create the context for new connections, if the files have changed."""
-        if settings.tls is None or self.settings.tls is None:
+        if settings.tls is None or self.settings.tls is None:  # Only a restart turns TLS on or off.
             return
         try:
             self._use_tls(settings.tls, await asyncio.to_thread(read_files, settings.tls))
@@ -396,7 +413,8 @@ class _Listener:
     def _use_tls(self, tls: TlsSettings, files: TlsFiles) -> None:
         if files != self.files or tls != self.settings.tls:
             self._tls_context = new_context(tls, files, lambda: self._context.rules.wants_certificates)
-            # Each process has its own ticket key, so most resumptions would fail. In TLS 1.3, the others save no round trip.
+            # Send no session tickets. Each process has its own ticket key, so most attempts to resume a session would fail.
+            # In TLS 1.3, even a successful resumption saves no round trip.
             self._tls_context.num_tickets = 0
             self._context.can_request_certificates = not tls.disable_client_certs
             self.files = files

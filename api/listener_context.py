@@ -1,4 +1,10 @@
-"""The shared state of a listener's connections: the handler and the limits."""
+"""The shared state of a listener's connections: the handler and the limits.
+
+`listener.py` creates one `ListenerContext` for each listener, and `connection.py` reads it. This module also has the
+interfaces between those two, and the limit on the memory of requests that are still arriving (`Unfinished`).
+
+The *ASGI bridge* (`asgi_bridge.py`) passes the requests for streams and pages to `app.py`, through uvicorn.
+"""
 
 import asyncio
 import datetime as dt
@@ -32,6 +38,8 @@ IDLE_SECONDS_MAX: Final = 300
 """A connection without a request for this long is closed."""
 UNFINISHED_BYTES_MAX: Final = 128 << 20
 """Limit of all incomplete bodies together: four of the largest, or thousands of usual ones."""
+_GROWTH_FACTOR_MIN: Final = 1.03
+"""An unfinished request makes progress only if it grows by more than this factor."""
 
 Address = tuple[str, int]
 
@@ -87,8 +95,8 @@ class MetricsPage(Protocol):
 
 
 async def render_metrics(metrics: Metrics, *, is_prometheus: bool) -> bytes:
-    """Return the `MetricsPage` of one table."""
-    if metrics.routes.prune is not None:
+    """Render these metrics, in the way of a `MetricsPage`."""
+    if metrics.routes.prune is not None:  # It drops the series of deleted namespaces and mounts.
         await metrics.routes.prune()
     if is_prometheus:
         return prometheus.prometheus(metrics)
@@ -98,32 +106,37 @@ async def render_metrics(metrics: Metrics, *, is_prometheus: bool) -> bytes:
 class Unfinished:
     """Shares the memory for incomplete requests among the connections of a process.
 
-    At the limit, the request that has stalled longest is rejected. Rejecting the largest would let many small,
-    stalled requests stop a large write. Only growth by 3 % counts, so a trickle protects no request. One with less than
-    a quarter of an equal share, such as a login, is never rejected.
+    Clients that start requests and never finish them must not use up the memory. So at the limit, the request that has gone
+    longest without progress is rejected. Rejecting the largest would let many small, stalled requests stop a large write.
+
+    Only growth by 3 % counts as progress, so a client cannot protect its request by sending a byte now and then. A small
+    request, such as a login, is never rejected: small means less than a quarter of the limit divided by the number of
+    requests.
     """
 
     def __init__(self, bytes_max: int = UNFINISHED_BYTES_MAX) -> None:
         self.bytes = 0
         self.bytes_max = bytes_max
         self.warning = ClientWarning(log, "rejected an unfinished request")
-        self._sizes: dict[OpenConnection, int] = {}  # at their last growth, and in that order
+        # Each request's length at its last progress. The one that has stalled longest comes first.
+        self._sizes: dict[OpenConnection, int] = {}
 
-    def resize(self, holder: OpenConnection, before: int, length: int) -> None:
+    def resize(self, connection: OpenConnection, before: int, length: int) -> None:
         """Count the new length of a request, or 0 at its end. This may evict any request, also this one."""
         self.bytes += length - before
         if not length:
-            self._sizes.pop(holder, None)
+            self._sizes.pop(connection, None)
             return
-        if length > self._sizes.get(holder, 0) * 1.03:
-            self._sizes.pop(holder, None)
-            self._sizes[holder] = length
+        if length > self._sizes.get(connection, 0) * _GROWTH_FACTOR_MIN:
+            self._sizes.pop(connection, None)  # This moves it to the end of the order.
+            self._sizes[connection] = length
         if self.bytes > self.bytes_max:
-            spared = self.bytes_max // len(self._sizes) // 4
-            candidates = [each for each, size in reversed(self._sizes.items()) if size >= spared]
+            evictable_bytes_min = self.bytes_max // len(self._sizes) // 4
+            # The order is reversed, so that `pop` takes the longest stalled one.
+            candidates = [each for each, size in reversed(self._sizes.items()) if size >= evictable_bytes_min]
             reason = f"unfinished requests take more than {self.bytes_max >> 20} MiB together"
             while self.bytes > self.bytes_max:
-                candidates.pop().evict(reason)
+                candidates.pop().evict(reason)  # The connection calls `resize` with 0, which lowers `self.bytes`.
 
 
 class ListenerContext:
@@ -140,8 +153,8 @@ class ListenerContext:
         read_seconds_max: the time limit for the whole request; 0: only the minimum speed applies.
         write_seconds_max: how long a client may read nothing of a response.
         idle_seconds_max: how long a connection may stay without a request.
-        client_of: returns the client's address for the connection's and the values of all `X-Forwarded-For` lines, or raises
-            InvalidRequest; called once per distinct header block of a connection.
+        client_of: takes the connection's address and the values of all `X-Forwarded-For` lines. It returns the client's
+            address, or raises InvalidRequest; called once per distinct header block of a connection.
         has_prometheus: sys/metrics is also served in Prometheus' format.
         has_ui: the web interface is served.
     """
@@ -189,6 +202,7 @@ class ListenerContext:
         self.tasks: set[asyncio.Task[Any]] = set()
         self.date = b""
         self.date_line = b""
+        # `rules` collects the requests in flight of all listeners, and the gauge counts them.
         self.rules.listeners.append(self.in_flight)
         self.metrics.in_flight.follow(lambda: sum(1 for _ in self.rules.in_flight()))
         self.application: Config | None = None  # created for the first request on the ASGI bridge

@@ -17,7 +17,8 @@ def checksum(data: bytes | bytearray, seed: int = 0) -> int:
 def _library() -> ModuleType:
     """Return the extension module of `crc32c`, or the whole package if a version has another layout.
 
-    The package also imports its command line, and reads its own metadata: 1.6 MB and 15 ms for each node.
+    A plain `import crc32c` would also import the package's command line, and read its metadata. That would cost each node
+    1.6 MB and 15 ms.
     """
     package = importlib.util.find_spec("crc32c")
     extension = package and PathFinder.find_spec("crc32c._crc32c", package.submodule_search_locations)

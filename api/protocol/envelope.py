@@ -1,5 +1,9 @@
 """Outcomes as HTTP responses: the envelope around data, and the one table from error types to status codes.
 
+An *outcome* is a handler's `Response`, or a request error. The *envelope* is the JSON object that Vault puts around a
+response's data, with `request_id`, `lease_id`, `warnings`, `auth` and so on. Three kinds of response have none: a *raw* one
+brings its own body, such as a certificate; a *bare* one is only the JSON of its data; and an empty one has no body.
+
 The bytes are Vault's: the order of the envelope's keys is fixed, keys inside `data` are sorted, `<`, `>` and `&` are
 escaped as Go does, other characters go out as they are, a newline ends each JSON body. `msgspec.Raw` in `data` goes in
 undecoded. Pure: no clock, no socket. Source: features measured on a real server; Vault's API documentation.
@@ -42,10 +46,9 @@ STATUS: Final[dict[type[errors.RequestError], int]] = {
 HeaderList = Sequence[tuple[bytes, bytes]]
 
 JSON: Final = b"application/json"
-CONSTANT_HEADERS: Final = (
-    (b"cache-control", b"no-store"),
-    (b"strict-transport-security", b"max-age=31536000; includeSubDomains"),
-)
+_NO_STORE: Final = (b"cache-control", b"no-store")
+_STRICT_TRANSPORT: Final = (b"strict-transport-security", b"max-age=31536000; includeSubDomains")
+CONSTANT_HEADERS: Final = (_NO_STORE, _STRICT_TRANSPORT)
 """On every response."""
 
 WARNINGS_HEADER: Final = b"x-conclave-warnings"
@@ -58,7 +61,10 @@ BODILESS: Final = frozenset({204, 304})
 """Statuses whose responses have no body, and no Content-Length either."""
 
 _OWN_FORMAT: Final = (b"x-conclave-format", b"raw")
-"""Marks an engine's response without the envelope. A plugin may send any body, which a client would take for a proxy's."""
+"""Marks an engine's response without the envelope.
+
+A plugin may send any body. Without this header, a client would take an unusual body for the response of a proxy.
+"""
 _WITHOUT_MESSAGE: Final = frozenset(
     {
         "sys/health",
@@ -100,6 +106,7 @@ class HttpResponse(Struct, frozen=True):
 
 
 def respond(request: Request, outcome: Outcome) -> HttpResponse:
+    """Return the HTTP response for the outcome of a request."""
     if not isinstance(outcome, Response):
         if request.path in _WITHOUT_MESSAGE and isinstance(outcome, errors.UnsupportedOperation):
             return rejection(errors.UnsupportedOperation())
@@ -136,7 +143,8 @@ def rejection(error: errors.RequestError) -> HttpResponse:
     headers = encoded(error.headers)
     if isinstance(error, errors.Unavailable):
         headers = (*headers, (b"retry-after", b"%d" % error.retry_after_seconds))
-    # A load balancer leaves open connections alone, so a busy client would stay with a node that cannot serve.
+    # A node that is sealed or has no leader closes the connection. A load balancer leaves open connections alone, so a busy
+    # client would otherwise stay with a node that cannot serve.
     is_last = any(each.startswith((VAULT_IS_SEALED, NO_LEADER)) for each in error.messages)
     return HttpResponse(STATUS[errors.kind_of(error)], body, headers=headers, is_last=is_last)
 
@@ -170,10 +178,10 @@ def headers_of(response: HttpResponse, configured: HeaderList = ()) -> Iterator[
 
 
 def _own_headers(response: HttpResponse) -> Iterator[tuple[bytes, bytes]]:
-    yield CONSTANT_HEADERS[0]
+    yield _NO_STORE
     if response.content_type:
         yield (b"content-type", response.content_type)
-    yield CONSTANT_HEADERS[1]
+    yield _STRICT_TRANSPORT
     yield from response.headers
     if response.status not in BODILESS and not response.is_streamed:
         yield (b"content-length", b"%d" % len(response.body))
@@ -188,6 +196,7 @@ def status_line(status: int) -> bytes:
     return b"HTTP/1.1 %d %b\r\n" % (status, phrase)
 
 
+# The headers of a JSON response without Content-Length; the status 204 only serves to leave that header out.
 _JSON_HEAD: Final = b"".join(b"%b: %b\r\n" % header for header in headers_of(HttpResponse(204)))
 _STATUS_LINES: Final = {status: status_line(status) for status in (101, *range(200, 600))}
 
@@ -241,7 +250,8 @@ def _bare(data: Any) -> bytes:
 
 
 def _envelope(request: Request, outcome: Response) -> bytes:
-    data = outcome.data if isinstance(outcome.data, msgspec.Raw) else json_text(outcome.data)  # no copy of a text
+    # `Raw` data is JSON text already, and is used without a copy.
+    data = outcome.data if isinstance(outcome.data, msgspec.Raw) else json_text(outcome.data)
     lease = outcome.lease
     if lease is None:
         lease_text = b'"lease_id":"","renewable":false,"lease_duration":0'
@@ -265,13 +275,16 @@ def _envelope(request: Request, outcome: Response) -> bytes:
 
 
 def _mount_type_for_proxy(outcome: Response) -> str:
-    """Return the type to show. Vault Proxy caches a response of type `kv` until an event arrives, even if none can."""
+    """Return the mount type for a proxy: empty for a kv response that must not be cached.
+
+    Vault Proxy caches every response of type `kv` until an event reports a change, even if no such event can arrive.
+    """
     return "" if outcome.mount_type == "kv" and not outcome.is_cacheable else outcome.mount_type
 
 
 def _doubled(data: bytes) -> bytes:
     """Return the members of `data` for the envelope's top level, where paths such as `sys/mounts` repeat them."""
-    members = data[1:-1]
+    members = data[1:-1]  # without the braces
     return members + b"," if members else b""
 
 

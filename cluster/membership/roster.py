@@ -2,6 +2,11 @@
 
 It provides the data for operators (`peers`), for autopilot (`observations`) and for handing over (`successors`). It decides
 nothing and sends nothing; all times are arguments.
+
+* An *announcement* (`Announce`) is a node's report about itself, which it sends to its peers once a second.
+* The *record* (`records.py`) is the membership according to the log. Its version is the cluster version (`features.py`).
+* *Autopilot* (`autopilot.py`) promotes learners, and removes members that have been silent for too long.
+* A *rank* (`cluster/succession.py`) is a member's fitness to lead. A lower rank is better.
 """
 
 from collections import deque
@@ -21,6 +26,8 @@ RUNNING_CONTACT_SECONDS_MAX: Final = 1.0
 """A member that is silent for longer may have been stopped, to return with an older program."""
 ANNOUNCED_SECONDS_MAX: Final = 3.0
 """Followers hear from each other only once a second."""
+_NO_LEADER: Final = 0
+"""A Raft id that no member has."""
 _NOTHING_ANNOUNCED: Final = Announce(
     node_id="",
     cluster_address="",
@@ -49,12 +56,12 @@ class _Known:
         "address",
         "announce",
         "has_told_address",
-        "healthy_since",
         "heard_at",
         "held_index",
         "is_healthy",
         "is_older_copy",
         "keeps_up",
+        "keeps_up_changed_at",
         "lag",
         "match",
         "stable_since_ns",
@@ -71,7 +78,8 @@ class _Known:
         self.match = 0
         self.is_healthy = False
         self.keeps_up = False
-        self.healthy_since = 0.0  # the last change of `keeps_up`: a sealed learner is promoted, too
+        # Autopilot measures from this time, and not from `stable_since_ns`, because it also promotes a sealed learner.
+        self.keeps_up_changed_at = 0.0
         self.stable_since_ns: int | None = None
 
     def contact_seconds(self, now: float) -> float | None:
@@ -91,10 +99,11 @@ class Roster:
         self.raft_id = raft_id
         self.rules = rules
         self.record = MembershipRecord()
-        self.former_names: deque[str] = deque(maxlen=REMOVED_IDS_MAX)  # The record keeps only their ids.
+        # The node ids of removed members. The record keeps only their Raft ids.
+        self.former_names: deque[str] = deque(maxlen=REMOVED_IDS_MAX)
         self._known: dict[int, _Known] = {}
-        self._watching_since: float | None = None
-        self._watched_at = 0.0
+        self._watching_since: float | None = None  # since when this node has led, and called `watch` without a gap
+        self._watched_at = 0.0  # the last call of `watch`
 
     def set_record(self, record: MembershipRecord) -> None:
         """Set the members; data of others is dropped."""
@@ -126,7 +135,8 @@ class Roster:
         if is_new_process and announce.began_with_index < known.held_index:
             known.is_older_copy = True
         known.held_index = max(known.held_index, announce.applied_index)
-        known.lag = max(each.held_index for each in self._known.values()) - announce.applied_index
+        highest_held_index = max(each.held_index for each in self._known.values())
+        known.lag = highest_held_index - announce.applied_index
         self.is_at(raft_id, announce.cluster_address)
 
     def is_at(self, raft_id: int, address: str) -> None:
@@ -167,12 +177,13 @@ class Roster:
             known.match = matches.get(raft_id, announced)
             contact = known.contact_seconds(now)
             keeps_up = is_healthy(self.rules, match=known.match, commit=commit, last_contact_seconds=contact)
-            if keeps_up != known.keeps_up or known.stable_since_ns is None:
+            is_first_assessment = known.stable_since_ns is None
+            if keeps_up != known.keeps_up or is_first_assessment:
                 known.keeps_up = keeps_up
-                known.healthy_since = now
-            if known.stable_since_ns is None:
+                known.keeps_up_changed_at = now
+            if is_first_assessment:
                 known.stable_since_ns = wall_clock_ns
-            peer = self.peer(raft_id, 0, now)
+            peer = self.peer(raft_id, _NO_LEADER, now)  # `Peer` derives `is_healthy` from its fields.
             if peer is not None and peer.is_healthy != known.is_healthy:
                 known.is_healthy = peer.is_healthy
                 known.stable_since_ns = wall_clock_ns
@@ -180,7 +191,7 @@ class Roster:
         return changed
 
     def is_settled(self, now: float, *, commit: int) -> bool:
-        """Tell whether every member is in contact, up to date, recorded as it runs, and votes if it may."""
+        """Tell whether every member is in contact, is up to date, has its addresses in the record, and votes if it may."""
         if self.changed_member() is not None:
             return False
         return all(
@@ -202,7 +213,7 @@ class Roster:
     def _silent_seconds(self, known: _Known, now: float) -> float:
         if self._watching_since is None:
             return 0.0
-        silent_since = known.heard_at if known.heard_at is not None else known.healthy_since
+        silent_since = known.heard_at if known.heard_at is not None else known.keeps_up_changed_at
         return max(0.0, now - max(silent_since, self._watching_since))
 
     def reachable(self, now: float) -> list[int]:
@@ -226,7 +237,7 @@ class Roster:
             may_vote=member.may_vote,
             match=known.match,
             last_contact_seconds=known.contact_seconds(now),
-            healthy_seconds=now - known.healthy_since if known.keeps_up else 0.0,
+            healthy_seconds=now - known.keeps_up_changed_at if known.keeps_up else 0.0,
             silent_seconds=self._silent_seconds(known, now),
         )
 
@@ -270,7 +281,8 @@ class Roster:
         """Sort voters by their rank, and then the newest log first.
 
         Among equals, the order starts after this node's id and wraps around, so repeated step-downs reach every voter.
-        A voter that has not responded to this leader yet (`matches`: 0) may have failed together with the previous leader.
+        A voter that has not responded to this leader yet (`matches`: 0) is left out, because it may have failed together
+        with the previous leader.
         """
         responding = (each for each in ranks if matches.get(each, 0) > 0)
         return sorted(responding, key=lambda each: (ranks[each], -matches[each], each < self.raft_id, each))
@@ -285,9 +297,16 @@ class Roster:
             announce = self._known[member.raft_id].announce
             if announce is None or not announce.cluster_address:
                 continue
-            said = (announce.cluster_address, announce.api_address or member.api_address)
-            if said != (member.cluster_address, member.api_address):
-                return Member(member.raft_id, member.node_id, *said, member.incarnation, member.may_vote)
+            api_address = announce.api_address or member.api_address
+            if announce.cluster_address != member.cluster_address or api_address != member.api_address:
+                return Member(
+                    raft_id=member.raft_id,
+                    node_id=member.node_id,
+                    cluster_address=announce.cluster_address,
+                    api_address=api_address,
+                    incarnation=member.incarnation,
+                    may_vote=member.may_vote,
+                )
         return None
 
     def cluster_version(self) -> int:

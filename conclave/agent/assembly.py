@@ -3,6 +3,9 @@
 Most parts are *workers*: threads that `Process` starts (see `threads.py`). Sinks and templates are the agent's *outputs*, for
 which `exit_after_auth` waits. An application's request passes `ApiProxy`, then `StaticCache` (kv secrets), then `Cache`
 (tokens and leases), and then goes to the server. Both caches are optional.
+
+`AutoAuth` logs in and keeps the token valid; a *sink* is a file that gets this token. An *upstream* sends the requests of one
+part to the server (`Upstreams`). In *exec mode*, the agent runs a child program, with secrets in its environment.
 """
 
 import logging
@@ -51,8 +54,14 @@ class _Agent:
         self._config = config
         self._metrics = Metrics(f"{config.telemetry.metrics_prefix}.{options.name}")
         self._upstreams = Upstreams(config, options)
-        self._proxying = guarded(config, self._upstreams.proxying, self._upstreams.anonymous)
-        self._process = Process(options, config, self._upstreams, lambda: _load(options)[0])
+        # The upstream for applications' requests. It keeps them from logging in with the agent's own certificate.
+        self._proxying = guarded(config, certified=self._upstreams.proxying, anonymous=self._upstreams.anonymous)
+
+        def reload_config() -> Config:
+            reloaded, _warnings = _load(options)
+            return reloaded
+
+        self._process = Process(options, config, self._upstreams, load=reload_config)
         self._outputs: list[Sink | Templates] = []
 
     def run(self) -> int:
@@ -84,12 +93,22 @@ class _Agent:
         lease_events = None
         if is_caching and config.listener:
             lease_events = self._subscription(upstreams.proxying, auth, "lease*")
+        # `Persistence` needs a cache even if caching is off.
         cache = Cache(self._proxying, auth, self._metrics, lease_events)
         if is_caching:
             process.workers.append(cache)
-        leased = cache if is_caching else None
-        static = self._static_cache(auth, leased)
-        proxy = ApiProxy(self._name, config, self._proxying, auth, leased, static, self._metrics, process.stop)
+        lease_cache = cache if is_caching else None
+        static_cache = self._static_cache(auth, lease_cache)
+        proxy = ApiProxy(
+            name=self._name,
+            config=config,
+            upstream=self._proxying,
+            auth=auth,
+            cache=lease_cache,
+            static_cache=static_cache,
+            metrics=self._metrics,
+            quit_=process.stop,
+        )
         if config.cache and config.cache.persist:
             self._add_persistence(config.cache.persist, auth, sources, cache)
         process.listen(proxy.respond)
@@ -102,7 +121,7 @@ class _Agent:
         self._process.workers.append(subscription)
         return subscription
 
-    def _static_cache(self, auth: AutoAuth | None, leased: Cache | None) -> StaticCache | None:
+    def _static_cache(self, auth: AutoAuth | None, lease_cache: Cache | None) -> StaticCache | None:
         settings = self._config.cache
         upstream = self._proxying
         if not (settings and settings.cache_static_secrets):
@@ -111,7 +130,8 @@ class _Agent:
         if events is None:
             log.warning("static secrets are not cached: that needs events, and a token from auto_auth")
             return None
-        forward = leased.send if leased else partial(miss, self._metrics, upstream)
+        # A request that the static cache cannot serve goes to the lease cache, or else straight to the server.
+        forward = lease_cache.send if lease_cache else partial(miss, self._metrics, upstream)
         return StaticCache(settings, upstream, forward, events, self._metrics)
 
     def _add_templates(self, auth: AutoAuth, sources: Sources) -> None:
@@ -120,6 +140,7 @@ class _Agent:
         child = Child(config.exec, self._process.stop) if config.exec else None
         if child:
             self._process.cleanup.callback(child.close)
+        # Only file templates have commands, and exec mode has no file templates. So one of the two workers is enough.
         self._process.workers.append(child or commands)
         self._outputs.append(Templates(config, auth, sources, commands, child, self._metrics))
 
@@ -127,4 +148,4 @@ class _Agent:
         persistence = Persistence(settings, auth, sources, cache)
         persistence.restore()
         self._process.workers.append(persistence)
-        self._process.cleanup.callback(persistence.step)
+        self._process.cleanup.callback(persistence.step)  # saves the last state at the exit

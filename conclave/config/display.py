@@ -42,7 +42,9 @@ def banner(config: ServerConfig, where: Addresses, environment: Mapping[str, str
         rows["Data Directory"] = str(storage.data_directory)
     if isinstance(storage, ExternalStorage):
         rows["Storage"] += " (HA available)" if storage.has_peers else " (HA disabled)"
-    rows |= {"Old Seal" if seal.disabled else "Seal": seal.type for seal in config.seal}
+    for seal in config.seal:
+        label = "Old Seal" if seal.disabled else "Seal"
+        rows[label] = seal.type
     if config.traces is not None:
         rows["Traces"] = shown_address(config.traces.endpoint)
     rows |= environment
@@ -54,7 +56,9 @@ def sanitized(config: ServerConfig, where: Addresses) -> dict[str, Any]:
     """Return the configuration for sys/config/state/sanitized, in Vault's form."""
     plain: dict[str, Any] = msgspec.to_builtins(config)
     storage = plain.pop("storage")
-    if isinstance(config.storage, ExternalStorage):  # The keys of the drivers may hold credentials.
+    # First, remove whatever may hold a secret. Of an external store, only the settings that all drivers share are shown.
+    # Of `initialize` blocks and of the headers of traces, only the names are; of PEM texts, only whether they are set.
+    if isinstance(config.storage, ExternalStorage):
         storage = {field.encode_name: storage[field.encode_name] for field in structs.fields(ExternalStorage)}
     plain["initialize"] = [block.name for block in config.initialize]
     if config.traces is not None:
@@ -62,6 +66,8 @@ def sanitized(config: ServerConfig, where: Addresses) -> dict[str, Any]:
     for target in storage.get("retry_join", ()):
         for name in _PEM_KEYS & target.keys():
             target[name] = bool(target[name])
+    # A *ceremony* is rekey or generate-root. Whether it needs a token depends on the listener's key, or else on the node's
+    # setting. Each listener shows the result.
     enabled = config.enable_unauthenticated_access
     listeners = []
     for shown, listener in zip(plain.pop("listener"), config.listener, strict=True):

@@ -1,7 +1,8 @@
 """Critical extensions of certificates that nothing here understands, and TLS that accepts some of them by their OIDs.
 
-A certificate with such an extension must be rejected. OpenSSL can only ignore all of them. So `tolerate` turns its check off,
-and repeats it for the other OIDs at the end of each handshake, before anything is sent.
+A certificate with such an extension must be rejected. A caller may want to accept certain ones, but OpenSSL can only reject
+all of them or ignore all of them. So `tolerate` turns OpenSSL's check off, and makes its own at the end of each handshake,
+before anything is sent. That check rejects the unknown critical extensions whose OIDs the caller has not listed.
 
 Source: RFC 5280, section 4.2.
 """
@@ -46,6 +47,7 @@ def tolerate(context: ssl.SSLContext, oids: Collection[str]) -> None:
             super().do_handshake(*more)  # type: ignore[misc]  # a method of the other base class
             _check(self.get_verified_chain(), oids)
 
+    # A context creates an `SSLObject` for asyncio, and an `SSLSocket` for a blocking socket. Both get the check.
     context.sslobject_class = type("CheckedObject", (Checked, ssl.SSLObject), {})
     context.sslsocket_class = type("CheckedSocket", (Checked, ssl.SSLSocket), {})
     context.verify_flags |= _IGNORE_CRITICAL
@@ -54,9 +56,10 @@ def tolerate(context: ssl.SSLContext, oids: Collection[str]) -> None:
 def _check(chain: list[bytes], tolerated: Collection[str]) -> None:
     try:
         certificates = [Certificate(der) for der in chain]
-        unknown = sorted({oid for each in certificates for oid in unknown_critical(each.extensions)} - set(tolerated))
+        found = {oid for each in certificates for oid in unknown_critical(each.extensions)}
     except ValueError:
         raise _untrusted("its extensions cannot be read") from None
+    unknown = sorted(found.difference(tolerated))
     if unknown:
         raise _untrusted(f"unhandled critical extension {unknown[0]}")
 

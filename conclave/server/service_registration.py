@@ -2,7 +2,13 @@
 
 One task compares the labels with the node's state, and corrects them. Nothing else waits for it, so a slow API server never
 delays an election. The active node also clears `vault-active` on the other pods of its StatefulSet, because a dead leader
-cannot. Source: Vault's documentation, "Kubernetes service registration".
+cannot.
+
+A node's *condition* is one word for its state, such as "active", "standby" or "sealed". The *active Service* is the one that
+selects the pod with `vault-active`. A node that stops calls `freeze`, hands its leadership over, and then calls `linger` and
+`stop`.
+
+Source: Vault's documentation, "Kubernetes service registration".
 """
 
 import asyncio
@@ -44,7 +50,8 @@ def labels_for(condition: str) -> dict[str, str]:
         "vault-sealed": condition in {"uninitialized", "sealed", "removed"},
         "vault-perf-standby": False,
     }
-    if condition == "unavailable":  # Without its store, a node may not know. The pod keeps the labels that it has.
+    if condition == "unavailable":
+        # A node that cannot use its external store may not know these two. The pod keeps the values that it has.
         del flags["vault-initialized"], flags["vault-sealed"]
     version = re.sub(r"[^\w.-]", "-", conclave.SERVED_VERSION)
     return {name: str(flag).lower() for name, flag in flags.items()} | {"vault-version": version}
@@ -68,13 +75,15 @@ class PodLabels:
         self._config = config
         self._namespace = self._name = ""
         if isinstance(config, KubernetesRegistration):
-            self._namespace = variable(environment, "BAO_K8S_NAMESPACE", "VAULT_K8S_NAMESPACE")[1] or config.namespace
-            self._name = variable(environment, "BAO_K8S_POD_NAME", "VAULT_K8S_POD_NAME")[1] or config.pod_name
+            _, namespace = variable(environment, "BAO_K8S_NAMESPACE", "VAULT_K8S_NAMESPACE")
+            _, pod_name = variable(environment, "BAO_K8S_POD_NAME", "VAULT_K8S_POD_NAME")
+            self._namespace = namespace or config.namespace
+            self._name = pod_name or config.pod_name
         self._condition = condition
         self._cluster = OwnCluster()
         self._task: asyncio.Task[None] | None = None
-        self._is_following = True
-        self._failure = ""
+        self._is_following = True  # False ends the task
+        self._failure = ""  # why the last update of the labels has failed; empty if it succeeded
 
     def start(self) -> None:
         """Start to follow the node's state, or log why that is impossible."""
@@ -84,12 +93,17 @@ class PodLabels:
             self._task = asyncio.create_task(self._follow(), name="service registration")
 
     async def freeze(self) -> None:
-        """Stop following before a leader's last handover, so that the active Service is never empty."""
-        self._is_following &= self._condition() != "active"
+        """Stop updating the labels if this node leads, before its last handover.
+
+        The pod then keeps `vault-active` during the handover, so that the active Service is never empty.
+        """
+        if self._condition() == "active":
+            self._is_following = False
 
     async def linger(self) -> None:
         """Give the active Service time to move after that handover."""
-        if self._task is not None and not self._is_following and self._condition() != "active":
+        was_leader = self._task is not None and not self._is_following  # see `freeze`
+        if was_leader and self._condition() != "active":
             await asyncio.sleep(LINGER_SECONDS)
 
     async def stop(self) -> None:
@@ -142,7 +156,7 @@ class PodLabels:
 
     async def _clear_other_leaders(self) -> None:
         stateful_set, _, ordinal = self._name.rpartition("-")
-        if not ordinal.isdecimal():
+        if not ordinal.isdecimal():  # The pods of a StatefulSet have names such as "vault-0".
             return
         found = await self._cluster.read(f"{object_path(self._namespace, 'pods')}?labelSelector={ACTIVE}%3Dtrue", _Pods)
         for pod in found.items:
@@ -153,9 +167,11 @@ class PodLabels:
     async def _label(self, pod: Metadata, labels: dict[str, str]) -> None:
         if labels.items() <= pod.labels.items():
             return
-        each = {f"/metadata/labels/{name}": value for name, value in labels.items()}
         path = object_path(self._namespace, "pods", pod.name)
-        await self._cluster.patch(path, each if pod.labels else {"/metadata/labels": labels})
+        if pod.labels:
+            await self._cluster.patch(path, {f"/metadata/labels/{name}": value for name, value in labels.items()})
+        else:  # A JSON patch cannot add a member to an object that does not exist.
+            await self._cluster.patch(path, {"/metadata/labels": labels})
 
     def _note(self, failure: str) -> None:
         """Log a failure once, and its end."""

@@ -29,6 +29,7 @@ _KINDS: Final = {
 }
 _LABELLED: Final = LabelledCounter, LabelledGauge
 _LINES: Final[WeakKeyDictionary[Metric, tuple[object, str]]] = WeakKeyDictionary()
+"""For each metric, its numbers at the last scrape, and the lines that were rendered from them."""
 PROMETHEUS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 
@@ -42,12 +43,17 @@ def _family(metric: Metric) -> str:
     numbers: Any
     if isinstance(metric, Summary):
         numbers = metric.count, metric.total
+    elif isinstance(metric, _LABELLED):
+        numbers = dict(metric.values)  # a copy, for the comparison at the next scrape
     else:
-        numbers = dict(metric.values) if isinstance(metric, _LABELLED) else metric.value
-    known = _LINES.get(metric)
-    if known is None or known[0] != numbers:
-        known = _LINES[metric] = numbers, _lines(metric, numbers)
-    return known[1]
+        numbers = metric.value
+    if known := _LINES.get(metric):
+        known_numbers, known_lines = known
+        if known_numbers == numbers:
+            return known_lines
+    lines = _lines(metric, numbers)
+    _LINES[metric] = numbers, lines
+    return lines
 
 
 def _lines(metric: Metric, numbers: Any) -> str:
@@ -114,7 +120,7 @@ def _counters(metric: Metric) -> list[dict[str, Any]]:
 
 
 def _summary(metric: Summary) -> dict[str, Any]:
-    latest = metric.latest()
+    latest = metric.latest()  # the latest samples, sorted
     least = greatest = mean = deviation = 0.0
     if latest:
         least = latest[0]

@@ -30,12 +30,16 @@ UNWRITTEN_BYTES_MAX: Final = 64 << 20
 BUFFERED_BYTES_MAX: Final = 8 << 20
 """Changes are collected, and written in the order of their keys: neighbours share a page."""
 _RECORD_OVERHEAD_BYTES: Final = 150
+"""What a buffered record counts beyond its key and value."""
 _UNBUFFERED: Final = b""
 """In the undo list: the buffer did not have the key. No encrypted record is empty."""
 
 
 class Scratch(Transaction):
-    """A transaction of any size, on its own copy of the records. Use it within `no_space`.
+    """A transaction of any size, on its own copy of the records. Use it within `no_space`, which translates LMDB's errors.
+
+    It has no overlay, and shares nothing with other transactions. So the methods with which `Transaction` supports caches
+    (`version_of`, `record`, `followers`, `unsettled_keys`) return the values that make callers read the records themselves.
 
     Args:
         directory: on the disk that holds the copy.
@@ -45,18 +49,19 @@ class Scratch(Transaction):
     has_read_set = False
 
     def __init__(self, directory: Path) -> None:
+        # `Transaction.__init__` needs an overlay, so it is not called.
         self.is_writable = True
         self.revision = Revision()
         self._buffer: dict[bytes, bytes | None] = {}  # None: deleted
         self._buffered_bytes = 0
         self._undo: list[tuple[bytes, bytes | None]] = []
         self._unwritten_bytes = 0
-        with tempfile.NamedTemporaryFile(dir=directory) as file:
+        with tempfile.NamedTemporaryFile(dir=directory) as file:  # The name is removed, but LMDB keeps the file open.
             self._environment = open_lmdb(Path(file.name), MAP_BYTES, lock=False, sync=False)
         self._lmdb = self._environment.begin(write=True)
 
     def extend(self, records: Sequence[tuple[bytes, bytes]]) -> None:
-        """Add the next records of the state to begin with, in order."""
+        """Load a part of the initial state. The keys must ascend, also from one call to the next."""
         self._lmdb.cursor().putmulti(records, append=True)
         self._unwritten_bytes += sum(len(key) + len(value) for key, value in records)
         self.settle()
@@ -92,7 +97,9 @@ class Scratch(Transaction):
 
     @override
     def has_marker(self, key: bytes) -> bool:
-        if key not in self._buffer:  # The next records of its directory ask again.
+        # A *marker* is the record that lists a directory in its parent. Further writes to that directory ask for the same
+        # marker, so the buffer keeps the answer.
+        if key not in self._buffer:
             self._buffer[key] = self._lmdb.get(key)
         return self._buffer[key] is not None
 
@@ -106,7 +113,7 @@ class Scratch(Transaction):
 
     @override
     def followers(self) -> None:
-        """Offer none, because there is no feed."""
+        """Offer none, because there is no overlay that would report changes to them."""
 
     @override
     def unsettled_keys(self, prefix: bytes) -> AbstractSet[bytes]:
@@ -134,7 +141,7 @@ class Scratch(Transaction):
 
     @override
     def add_event(self, event: bytes) -> None:
-        """Drop the event: an import ends all cursors instead."""
+        """Drop the event. Instead of reporting each change, an import ends the cursors of all subscribers to events."""
 
     def _write_buffer(self) -> None:
         buffer = self._buffer
@@ -163,7 +170,7 @@ class Scratch(Transaction):
         del self._undo[savepoint:]
 
     def settle(self) -> None:
-        """Give up all savepoints, and free memory if it is time."""
+        """Give up all savepoints. After `UNWRITTEN_BYTES_MAX`, also commit LMDB's transaction, which frees its pages."""
         self._undo.clear()
         if self._unwritten_bytes >= UNWRITTEN_BYTES_MAX:
             self._lmdb.commit()

@@ -1,4 +1,9 @@
-"""`backup enable, status, drill, restore`. Their steps are in `cli/backup/`, and the drill's node in `server/drill/`."""
+"""`backup enable, status, drill, restore`. Their steps are in `cli/backup/`, and the drill's node in `server/drill/`.
+
+An *archive* is a bucket or a directory to which the cluster backs up continuously: snapshots, and the log entries between
+them. A *drill* restores a backup into a temporary node, to test it. Both `drill` and `restore` start with `fetched`, which
+puts the archive's state at the chosen time into a temporary file. Its `fault` says why that state may lack later writes.
+"""
 
 from pathlib import Path
 from typing import Any, Final
@@ -70,8 +75,10 @@ def enable(call: Call) -> int:
         rows.append(["Credentials", settings["aws_access_key_id"] or "those of each node"])
     call.out(columns(rows))
     if settings.get("append_only"):
+        # Restoring a time needs the snapshot before it, so the objects must stay for two more intervals.
         age = format_days(archives.keep_seconds_of(settings) + 2 * settings["interval"])
         call.warn(f"Conclave deletes nothing here. Let a lifecycle rule expire only objects that are older than {age}.")
+    # An archive is *followed* if it is paused only because this cluster is a DR secondary, which reads it.
     if found["state"] != "running" and not archives.is_followed(call, found):
         raise ServerError(f"The settings are saved, but the archive is {found['state']}: {found['reason']}")
     call.out("\nSuccess! Backups are enabled. Test them with `conclave backup drill`.")
@@ -104,7 +111,7 @@ def status(call: Call) -> int:
 
 def _show_statuses(call: Call, settings: dict[str, dict[str, Any]], statuses: dict[str, dict[str, Any]]) -> None:
     document = [{"name": name, "settings": settings[name]} | each for name, each in statuses.items()]
-    if show_document(call, document):
+    if show_document(call, document):  # It was printed as JSON or YAML.
         return
     tables = [columns(archives.describe(name, settings[name], each)) for name, each in statuses.items()]
     if tables:
@@ -148,6 +155,7 @@ def drill(call: Call) -> int:
     for warning in warnings:
         call.warn(f"WARNING! {warning}")
 
+    # `node.drill` calls this within the `with` block below, so `backup` is set by then.
     def shares(threshold: int) -> list[bytes]:
         if not (given or call.can_prompt):
             raise UsageError(f"The backup needs {threshold} of its key shares; use a terminal, or -unseal-keys-file")
@@ -173,6 +181,7 @@ def _show_drill(call: Call, report: dict[str, Any]) -> None:
     call.out(columns([[title, str(report[key])] for key, title in titles.items()]))
     rows = []
     for mount in report["mounts"]:
+        # The columns are the fields of `MountContents`, in their order.
         cells = ["" if value is None else str(value) for value in mount.values()]
         rows.append(cells)
     if rows:
@@ -215,14 +224,14 @@ def restore(call: Call) -> int:
             is_new = not call.client.fetch("GET", "sys/init")["initialized"]
         if is_new and is_dry:
             raise ServerError("A node that is not initialized has no dry run; use `conclave backup drill`")
-        shown = [] if is_new else _preview(call, backup)
+        shown_warnings = [] if is_new else _preview(call, backup)
         if is_dry:
             call.out(restoring.DRY_RUN_PASSED)
             return EXIT_OK
         if not is_confirmed:
             target = "initializes the node" if is_new else "replaces all data of the cluster"
             call.confirm([f"This {target} with the state of {backup.time}."])
-        _replace_state(call, backup, shown)
+        _replace_state(call, backup, shown_warnings)
     call.out(f"Success! Restored the state of {backup.time}.")
     if is_new:
         call.out(f"Unseal the node with the keys that {backup.origin} had then.")
@@ -240,11 +249,11 @@ def _preview(call: Call, backup: Fetched) -> list[str]:
     return warnings
 
 
-def _replace_state(call: Call, backup: Fetched, shown: list[str]) -> None:
-    """Restore, and print what clients have changed since the dry run."""
+def _replace_state(call: Call, backup: Fetched, shown_warnings: list[str]) -> None:
+    """Restore, and print the warnings that the dry run has not shown: they tell what clients have changed since."""
     try:
         report = restoring.restore(call, backup.file, has_counts=True)
     except KeyboardInterrupt:
         call.warn(f"Interrupted. The server may still finish the restore. To repeat it, use -time={backup.time}.")
         raise
-    show_warnings(call, [each for each in report.get("warnings") or [] if each not in shown])
+    show_warnings(call, [each for each in report.get("warnings") or [] if each not in shown_warnings])

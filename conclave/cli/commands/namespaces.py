@@ -45,7 +45,8 @@ def create(call: Call) -> int:
     with doing("Error creating namespace"):
         secret = call.client.write(f"sys/namespaces/{call.path_argument()}", body, method="POST")
     data = _data(secret)
-    if "key_shares" in data and call.format == "table" and not call.flags.text("field"):
+    if "key_shares" in data and _wants_whole_table(call):
+        # `data` is the response's own dict, so `_show` does not print these two fields again.
         shares = data.pop("key_shares")
         threshold = data.pop("key_threshold")
         for number, share in enumerate(shares, 1):
@@ -56,6 +57,7 @@ def create(call: Call) -> int:
 
 
 def _seal_block(call: Call) -> str:
+    """Return the text of the `seal` block that the flags ask for; "" for a namespace without its own seal."""
     shares = call.flags.integer("key-shares")
     threshold = call.flags.integer("key-threshold")
     if call.flags.text("seal"):
@@ -78,7 +80,7 @@ def patch(call: Call) -> int:
     path = call.path_argument()
     metadata: dict[str, Any] = {
         **call.flags.pairs("custom-metadata"),
-        **dict.fromkeys(call.flags.strings("remove-custom-metadata")),
+        **dict.fromkeys(call.flags.strings("remove-custom-metadata"), None),  # In a patch, null removes an entry.
     }
     with doing("Error patching namespace"):
         secret = call.client.patch(f"sys/namespaces/{path}", {"custom_metadata": metadata})
@@ -130,7 +132,7 @@ def delete(call: Call) -> int:
 
     $ conclave namespace delete team-a/
     """
-    return _delete(call, "")
+    return _delete(call, suffix="")
 
 
 @command(
@@ -141,7 +143,8 @@ def delete(call: Call) -> int:
 )
 def delete_sealed(call: Call) -> int:
     """Delete a sealed namespace without its key. Its dynamic secrets are not revoked."""
-    return _delete(call, "/delete-sealed", {"force": "true"} if call.flags.boolean("force") else None)
+    query = {"force": "true"} if call.flags.boolean("force") else None
+    return _delete(call, suffix="/delete-sealed", query=query)
 
 
 def _delete(call: Call, suffix: str, query: dict[str, str] | None = None) -> int:
@@ -162,7 +165,7 @@ def lock(call: Call) -> int:
     """Reject all requests to a namespace and those below it; without PATH, the request's namespace."""
     with doing("Error locking namespace"):
         secret = call.client.write(f"sys/namespaces/api-lock/lock/{call.path_argument()}".rstrip("/"))
-    if call.format != "table" or call.flags.text("field") or not _data(secret):
+    if not _wants_whole_table(call) or not _data(secret):
         return _show(call, secret)
     call.out(f"Unlock Key: {_data(secret)['unlock_key']}\n")
     call.out("Namespace is now locked. Keep this key: without it, unlocking needs sudo in a namespace above.")
@@ -221,7 +224,13 @@ def seal_status(call: Call) -> int:
     return _show_status(call, secret)
 
 
+def _wants_whole_table(call: Call) -> bool:
+    """Tell whether the output is for people: the format is a table, and no single field is selected."""
+    return call.format == "table" and not call.flags.text("field")
+
+
 def _data(secret: Secret | None) -> dict[str, Any]:
+    """Return the data of a response, which the client calls a `Secret`; empty if there is none."""
     return secret.data if secret is not None and isinstance(secret.data, dict) else {}
 
 
@@ -234,7 +243,7 @@ def _show(call: Call, secret: Secret | None) -> int:
 
 def _show_status(call: Call, secret: Secret | None) -> int:
     status = _data(secret)
-    if call.format != "table" or call.flags.text("field") or not status:
+    if not _wants_whole_table(call) or not status:
         return _show(call, secret)
     titles = {
         "Seal Type": "type",

@@ -1,7 +1,10 @@
-"""The environment of the program: what it inherits, and what the secrets add.
+"""The environment of the program that `conclave run` starts: what it inherits, and what the secrets add.
 
-The writer of a secret must not thereby run code on the reader's machine, or redirect its traffic. So the names that common
-loaders, shells, interpreters and clients obey are rejected. No such list is complete: a program may obey any variable.
+Each key of a secret becomes a variable. With a key such as LD_PRELOAD or https_proxy, the writer of a secret could run code
+on the reader's machine, or redirect its traffic. So `check` rejects the names that common loaders, shells, interpreters and
+clients obey. No such list is complete: a program may obey any variable.
+
+The program inherits the caller's token only on request (`inherited`).
 """
 
 import os
@@ -61,6 +64,9 @@ _DANGEROUS: Final = {
 """Names by their effect. `*` stands for any characters; names in lower case count in any case."""
 _EFFECTS: Final = {pattern: effect for effect, patterns in _DANGEROUS.items() for pattern in patterns.split()}
 _PREFIXES: Final = ("VAULT_", "BAO_")
+# In JSON text: the escape of "&", "<" or ">", with its code as group 1; or else the start of any other escape. Matching the
+# others, too, keeps the second half of an escaped backslash from starting an escape.
+_ESCAPE: Final = re.compile(r"\\u00(26|3c|3e)|\\.")
 
 
 class Variable(NamedTuple):
@@ -68,6 +74,7 @@ class Variable(NamedTuple):
 
     Attributes:
         value: as the secret has it.
+        key: its key in the secret, from which `name` is derived; "" for a template.
         path: of the secret; "" for a template.
         overrides: whether it is meant to replace an earlier one.
     """
@@ -112,7 +119,7 @@ def warnings_about(variables: Iterable[Variable]) -> Iterator[str]:
     by_name: dict[str, Variable] = {}
     dropped: dict[str, list[str]] = {}
     for each in variables:
-        earlier = by_name.get(_folded(each.name), each)
+        earlier = by_name.get(_folded(each.name), each)  # The first of a name is compared with itself.
         by_name[_folded(each.name)] = each
         if earlier.text != each.text and not each.overrides:
             remedy = (
@@ -132,6 +139,7 @@ def warnings_about(variables: Iterable[Variable]) -> Iterator[str]:
 
 
 def _folded(name: str) -> str:
+    """Return a name in the form in which this operating system compares the names of variables."""
     return name.upper() if native.IGNORES_CASE else name
 
 
@@ -139,10 +147,12 @@ def text_of(value: Any) -> str:
     """Return text as it is, and anything else as JSON without Go's escapes for HTML."""
     if isinstance(value, str):
         return value
-    # The pattern restores "&", "<" and ">". It consumes all other escapes unchanged, so an escaped backslash starts none.
-    return re.sub(
-        r"\\u00(26|3c|3e)|\\.", lambda found: chr(int(found[1], 16)) if found[1] else found[0], compact_json(value)
-    )
+    return _ESCAPE.sub(_without_html_escape, compact_json(value))
+
+
+def _without_html_escape(found: re.Match[str]) -> str:
+    code = found[1]
+    return chr(int(code, 16)) if code else found[0]
 
 
 def _problem(key: str, text: str, allowed: Collection[str]) -> str:
@@ -158,7 +168,7 @@ def _problem(key: str, text: str, allowed: Collection[str]) -> str:
         return "is not valid Unicode"
     if key in allowed:
         return ""
-    effect = _effect(key) or _effect(key.lower())
+    effect = _effect(key) or _effect(key.lower())  # The patterns in lower case match a name in any case.
     if not effect:
         return ""
     return f"{effect}. Rename it; or, if you trust everybody who may write the secret, add -allow={key}"
@@ -180,14 +190,18 @@ def _matches(name: str, pattern: str) -> bool:
 
 def original(environment: Mapping[str, str]) -> Mapping[str, str]:
     """Return this process's environment without the LC_CTYPE that Python adds in the C locale (PEP 538)."""
-    with suppress(OSError):
+    with suppress(OSError):  # /proc has the variables with which the process started, separated by null bytes.
         if b"\0LC_CTYPE=" not in b"\0" + Path("/proc/self/environ").read_bytes():
             return {name: value for name, value in environment.items() if name != "LC_CTYPE"}
     return environment
 
 
 def inherited(environment: Mapping[str, str], settings: Settings, *, passes_token: bool) -> dict[bytes, bytes]:
-    """Return the caller's variables without any that holds a token; or with the token, and the settings of its server."""
+    """Return the variables that the program inherits from the caller.
+
+    With `passes_token`, they include the caller's token and the settings of its server. Otherwise, every variable that holds
+    a token is left out.
+    """
     if passes_token:
         dropped = _server_variables(settings)
         added = _login_variables(environment, settings)
@@ -201,7 +215,8 @@ def inherited(environment: Mapping[str, str], settings: Settings, *, passes_toke
 def _server_variables(settings: Settings) -> set[str]:
     """Return the names of the variables that could send a passed token elsewhere."""
     names = {prefix + name for prefix in _PREFIXES for name in SERVER_VARIABLES}
-    if not settings.address.startswith("https://"):  # Vault's clients would show the token to this proxy.
+    if not settings.address.startswith("https://"):
+        # These name an HTTP proxy, such as VAULT_PROXY_ADDR. Without TLS, Vault's clients would show it the token.
         names.update(OWN_VARIABLES)
     return names
 
@@ -215,7 +230,7 @@ def _login_variables(environment: Mapping[str, str], settings: Settings) -> dict
             is_wanted = prefix == "VAULT_" or prefix + name in environment
             if value and is_wanted:
                 variables[prefix + name] = value
-    variables[SERVER_VARIABLE] = NO_SERVER
+    variables[SERVER_VARIABLE] = NO_SERVER  # If the program runs `conclave`, that must not use its default server.
     return variables
 
 

@@ -1,4 +1,8 @@
-"""The operator's input to `setup`: from flags, files, an earlier run, or prompts. It is checked before anything changes."""
+"""The operator's input to `setup`: from flags, files, an earlier run, or prompts. It is checked before anything changes.
+
+`Progress` is what `setup` remembers on a machine, so that a repeat continues. The `take_…` functions put their answers into
+it. TLS is *managed* unless the operator brings a certificate with -tls-cert.
+"""
 
 import filecmp
 import re
@@ -26,7 +30,9 @@ FILE_FLAGS: Final = ("seal", *OWN_TLS_FILES)
 _OF_FOUNDER: Final = ("name", "admin", "password-file", "key-shares", "key-threshold", "pgp-keys", "keys-file")
 """The flags that only the first node of a new cluster takes."""
 _EXCLUDES: Final = {"join": ("empty", *_OF_FOUNDER), "empty": _OF_FOUNDER}
+"""By flag, the flags that cannot be combined with it."""
 _NEEDS: Final = {"invitation-file": "join", "tls-cert": "tls-key", "tls-key": "tls-cert", "ca-cert": "tls-cert"}
+"""By flag, the flag that must come with it."""
 
 
 def check_flags(call: Call) -> None:
@@ -39,9 +45,10 @@ def check_flags(call: Call) -> None:
             if flags.boolean(name) and flags.is_given(other):
                 raise UsageError(f"-{name} excludes -{other}")
     for name, needed in _NEEDS.items():
-        if flags.boolean(name) and not flags.boolean(needed):
+        if flags.boolean(name) and not flags.boolean(needed):  # For a text, `boolean` tells whether it is not empty.
             raise UsageError(f"-{name} needs -{needed}")
-    if sum(flags.text(name) == "-" for name in ("password-file", "invitation-file", "shares-file")) > 1:
+    reading_stdin = [name for name in ("password-file", "invitation-file", "shares-file") if flags.text(name) == "-"]
+    if len(reading_stdin) > 1:
         raise UsageError("Only one flag can read stdin")
     if call.format not in ("table", "json", "yaml"):
         raise UsageError("-format must be table, json or yaml")
@@ -58,6 +65,7 @@ def ask(call: Call, flag: str, question: str, *, is_secret: bool = False) -> str
 
 
 def address_of(text: str) -> tuple[str, int]:
+    """Return the host and the port of a value of -address."""
     text = clean_value(text).removeprefix("https://").removesuffix("/")
     wrong_form = "-address must be the HOST or HOST:PORT at which others reach this machine, such as 10.0.0.1"
     is_bare_ipv6 = text.count(":") > 1 and "[" not in text
@@ -75,6 +83,7 @@ def address_of(text: str) -> tuple[str, int]:
 
 
 def names_of(texts: list[str]) -> tuple[str, ...]:
+    """Return the distinct names in the values of -name. One value may have several, separated by commas or spaces."""
     try:
         return tuple(dict.fromkeys(server_name(name) for text in texts for name in text.replace(",", " ").split()))
     except ValueError as error:
@@ -95,6 +104,7 @@ def take_address(call: Call, progress: Progress) -> None:
 
 
 def admin(call: Call, known: str) -> str:
+    """Return the administrator's user name: that of the flag, or else the one `known` so far, or else ask for it."""
     name = clean_value(call.flags.text("admin")) or known
     if not name:
         name = ask(call, "admin", "User name of the administrator")
@@ -118,7 +128,10 @@ def password(call: Call, user: str) -> str:
 
 def take_files(call: Call, machine: Machine, progress: Progress) -> list[File]:
     """Return the copies of the operator's seal and certificates, and set the kind of TLS."""
-    files = [file for flag in filter(call.flags.text, FILE_FLAGS) for file in _copies(call, machine, flag)]
+    files: list[File] = []
+    for flag in FILE_FLAGS:
+        if call.flags.text(flag):
+            files += _copies(call, machine, flag)
     certificate = machine.config / OWN_TLS_FILES["tls-cert"]
     for flag, copy in (("seal", machine.seal_file), ("tls-cert", certificate)):
         if exists(copy) and not call.flags.text(flag) and progress.stage < Stage.KEYS_SHOWN:
@@ -126,7 +139,7 @@ def take_files(call: Call, machine: Machine, progress: Progress) -> list[File]:
     if call.flags.text("tls-cert"):
         progress.is_tls_managed = False
         progress.ca_file = str(machine.config / "ca.pem") if call.flags.text("ca-cert") else ""
-    elif progress.is_tls_managed or not exists(certificate):
+    elif progress.is_tls_managed or not exists(certificate):  # Otherwise, the copy of an earlier run stays in use.
         progress.is_tls_managed = True
         progress.ca_file = str(machine.tls / "ca.pem")
     return files
@@ -145,10 +158,13 @@ def is_installed(call: Call, machine: Machine, flag: str) -> bool:
 
 
 def _copies(call: Call, machine: Machine, flag: str) -> list[File]:
+    """Return the files that the node gets for one of `FILE_FLAGS`, without writing them."""
     source = call.flags.text(flag)
     if flag == "seal":
         return seal_files.of_file(machine, Path(source).expanduser())
     path = machine.config / OWN_TLS_FILES[flag]
     content = read_file(Path(source).expanduser())
-    plain = (pem.private_key if flag == "tls-key" else pem.certificates)(content, source).encode()
-    return [File(path, content if Path(source).resolve() == path.resolve() else plain, is_secret=True)]
+    extract_pem = pem.private_key if flag == "tls-key" else pem.certificates
+    extracted = extract_pem(content, source).encode()
+    is_in_place = Path(source).resolve() == path.resolve()  # Then the operator's file keeps its content.
+    return [File(path, content if is_in_place else extracted, is_secret=True)]

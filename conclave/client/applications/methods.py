@@ -1,4 +1,9 @@
-"""The auth method of an application: which one is meant, and whether its configuration lets anybody log in."""
+"""The auth method of an application: which one is meant, and whether its configuration lets anybody log in.
+
+`method` is an auth method's whole path, such as "auth/gitlab". `kind` names the application's platform, and `values` are the
+user's answers (`platforms.py`). The *reviewer's token* is the one with which the server asks Kubernetes whether a pod's token
+is valid. Without one, a pod's token must review itself, which works only if the answer for the audience is `ANY`.
+"""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -43,24 +48,26 @@ def default_path(kind: str, types: Mapping[str, str]) -> str:
         raise UsageError(
             f"auth_path is required, because several methods have the type {method_type}: {', '.join(paths)}"
         )
-    return kind
+    return kind  # A platform's key is also the proposed path of its auth method.
 
 
 async def method_writes(
     api: Api, method: str, kind: str, values: Mapping[str, str]
 ) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return the writes that the auth method lacks, and its configuration.
+    """Return the writes that would enable and configure the auth method, as bodies by path; and the method's configuration.
 
-    One that exists must trust the same issuer or cluster.
+    Raises:
+        UsageError: the method cannot be used, for example because it exists and trusts another issuer or cluster.
     """
     method_type = PLATFORMS[kind].method
     config = config_of(values)
+    # `mounts` is empty if the method has yet to be enabled.
     found = (await api.read(MOUNTS, path=f"{method}/"))["auth"]
     mounts = {f"auth/{name}": each["type"] for name, each in found.items()}
     if mounts and mounts != {f"{method}/": method_type}:
         raise UsageError("auth_path is in use by another method; choose another")
     writes: dict[str, Any] = {} if mounts else {f"sys/{method}": {"type": method_type}}
-    if method_type == "approle":
+    if method_type == "approle":  # It has no configuration.
         return writes, {}
     if mounts and (saved := await api.read(f"{method}/config")):
         return _completion(method, kind, values, saved), saved

@@ -22,7 +22,11 @@ _NOT_AN_EXPORT: Final = "does not belong to a file of `conclave kv export`"
 
 
 def encode(secrets: Iterable[Secret], report: Report) -> Iterator[bytes]:
-    """Yield a file in pieces. Its end lists the paths that the report has skipped by then."""
+    """Yield a file in pieces.
+
+    Its last member, "unreadable", lists the skipped paths of `report`, including those that were added while `secrets` was
+    being read.
+    """
     yield f'{{"format": "{FORMAT}", "version": {VERSION}, "secrets": ['.encode()
     separator = b"\n"
     for secret in secrets:
@@ -32,7 +36,7 @@ def encode(secrets: Iterable[Secret], report: Report) -> Iterator[bytes]:
 
 
 def decode(stream: JsonStream, report: Report) -> Iterator[tuple[int, Secret]]:
-    """Yield the secrets with their lines, and report those that the export could not read.
+    """Yield each secret with the number of its line, and report those that the export could not read.
 
     Raises:
         TextError: the file is invalid; this may only show at its end.
@@ -71,18 +75,19 @@ def _value_of(key: str, stream: JsonStream, report: Report) -> Iterator[tuple[in
 
 def _secrets(stream: JsonStream) -> Iterator[tuple[int, Secret]]:
     for _ in stream.members("[]"):
-        stream.peek()
+        stream.peek()  # skips white space, so that `line` is where the secret starts
         line = stream.line
         secret = _typed(stream, Secret)
         if problem := _problem_of(secret):
             raise stream.error(f"has a secret {problem}", line)
-        if secret.metadata is None and not secret.data:
+        if secret.metadata is None and not secret.data:  # It has only "versions", and gets the default settings.
             secret.metadata = Metadata()
         yield line, secret
 
 
 def _typed[T](stream: JsonStream, as_type: type[T]) -> T:
-    stream.peek()
+    """Read the next value, which must have this type."""
+    stream.peek()  # skips white space, so that `line` is where the value starts
     line = stream.line
     text = stream.value()
     try:
@@ -132,6 +137,7 @@ def _is_object(data: Raw) -> bool:
 
 
 def _has_valid_times(secret: Secret) -> bool:
+    """Tell whether `delete_version_after` and each `deletion_time` can be parsed; the latter must have a time zone."""
     try:
         parse_seconds((secret.metadata or Metadata()).delete_version_after)
         return all(datetime.fromisoformat(each.deletion_time).tzinfo for each in secret.versions if each.deletion_time)
@@ -141,7 +147,7 @@ def _has_valid_times(secret: Secret) -> bool:
 
 def _has_valid_deadlines(secret: Secret) -> bool:
     try:
-        (secret.metadata or Metadata()).upkeep()
+        (secret.metadata or Metadata()).upkeep()  # It parses `expire_time` and `rotation_period`.
     except ValueError:
         return False
     return True

@@ -1,7 +1,10 @@
 """Background work in namespaces: the steps of `core/leases/revocation.py`, and deletions.
 
-A namespace with such work has a mark in the area `busy-namespaces`. Only these are visited, one step at a time, so idle
-namespaces cost nothing and a busy one does not delay the others. A sealed namespace keeps its mark until it is unsealed.
+A namespace with such work is *busy*: it has a mark, a record under its id in the root's directory `AREA_BUSY`. A *round*
+visits each busy namespace for one step. So idle namespaces cost nothing, and a busy one does not delay the others.
+
+A namespace is *waiting* if it has work that cannot be done yet; for example, a sealed one waits until it is unsealed. It
+keeps its mark. A namespace that neither has work nor waits loses its mark.
 """
 
 from typing import Final
@@ -33,11 +36,15 @@ class NamespaceCleanup:
 
     def __init__(self) -> None:
         self.due_ns: int | None = None
-        self._cursor = b""
-        self._has_worked = False
+        self._cursor = b""  # the position among the marks; empty at the start of a round
+        self._has_worked = False  # in this round
 
     def step(self, root: StateView, limit: int) -> int:
-        """Do one step in the next namespace with work; return 0 after a whole round without any."""
+        """Do one step in the next namespace with work.
+
+        Returns:
+            0 after a whole round without any work; otherwise 1, so that the scheduler calls again.
+        """
         busy = root.area(AREA_BUSY)
         if not self._cursor:
             self.due_ns = None
@@ -45,18 +52,20 @@ class NamespaceCleanup:
         for _ in range(VISITED_MAX):
             # The cursor moves first, so that a namespace with a corrupt record does not block the others.
             names, self._cursor = busy.directory.list_piece("", self._cursor, limit=1)
-            if not names:
-                return int(self._has_worked)
-            view = root.of(names[0])
+            if not names:  # The round is over.
+                return 1 if self._has_worked else 0
+            namespace_id = names[0]
+            view = root.of(namespace_id)  # None if the namespace no longer exists
             if view is not None and _work(view, limit):
                 self._has_worked = True
                 break
-            if view is None or not self._is_waiting(view):
-                busy.delete(names[0])
+            if view is None or not self._note_waiting(view):
+                busy.delete(namespace_id)
                 break
         return 1
 
-    def _is_waiting(self, view: StateView) -> bool:
+    def _note_waiting(self, view: StateView) -> bool:
+        """Return whether a namespace is waiting. If it waits for a certain time, include that time in `due_ns`."""
         if view.is_sealed:
             return True
         due_ns = next_clearing_ns(view)
@@ -68,7 +77,7 @@ class NamespaceCleanup:
 def _work(view: StateView, limit: int) -> bool:
     """Do the first kind of step that has work; return whether there was any."""
     if view.is_sealed:
-        if not view.namespace.is_abandoned:
+        if not view.namespace.is_abandoned:  # An abandoned namespace is being deleted without its key.
             return False
         return bool(empty_step(view, limit) or deletion_step(view, limit))
     has_worked = (

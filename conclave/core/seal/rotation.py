@@ -1,9 +1,13 @@
 """Rotation of the keyring: a new key term for all data encrypted from then on.
 
+The *keyring* has the numbered keys that encrypt records; each number is a *key term*. Older terms stay valid, so a new term
+alone does not lock out somebody who has an old keyring. Some rotations therefore also start an *epoch*, which has a random
+key of its own (`storage/barrier/keyring.py`).
+
 The new keyring is an ordinary record in an ordinary entry, wrapped by the root key. Every node, including the leader, adopts
 it when that entry is applied (`Keys.refresh`). So no node can miss it, and data encrypted with the new term always
-comes after that entry; with a new root key (`system/lifecycle/unseal/root_key_rotation.py`), the entry itself contains such
-data.
+comes after that entry. The exception is a new root key (`system/lifecycle/unseal/root_key_rotation.py`): then the entry
+itself contains data of the new term.
 
 A key may encrypt at most 2**32 records (NIST SP 800-38D, section 8.3). The active node rotates automatically, long
 before that: it stores its count from time to time, and the margin covers the part that a crash loses.
@@ -96,7 +100,8 @@ def rotate(
         new_root_key: wraps the new keyring. Then `keys` uses the new key term at once, also for the rest of the transaction;
             if the transaction is not proposed, the caller must revert that (`Keys.refresh`).
         ends_batch_tokens: whether to revoke all earlier batch tokens; `Depth.FULL_EPOCH` does that in any case.
-        may_have_rival: whether an earlier primary may go on making backups with the earlier keys.
+        may_have_rival: whether an earlier primary may go on making backups with the earlier keys. A new epoch normally
+            records a date after which no backup has those keys (`Epoch.date_ns`). With a rival, it records 0: no such date.
     """
     root_key, keyring = keys.stored_in(view.transaction)
     keyring = keyring.rotate(view.now_ns)
@@ -106,7 +111,7 @@ def rotate(
     view.transaction.put(KEYRING_KEY, wrap_keyring(new_root_key or root_key, keyring))
     if new_root_key is not None:
         keys.use(new_root_key, keyring)
-    close_earlier_terms(view, keyring)
+    close_earlier_terms(view, keyring)  # for batch tokens; see `batch_keys.py`
     if ends_batch_tokens or depth is Depth.FULL_EPOCH:
         revoke_batch_tokens(view, keyring.active)
     _cluster(view).put(ENCRYPTION_COUNT, EncryptionCount(keyring.active, 0))
@@ -125,7 +130,8 @@ def restore_count(view: StateView, keys: Keys) -> None:
 def rotation_step(view: StateView, keys: Keys) -> int:
     """Do one piece of background work on the keys; return 1 if there was any, and otherwise 0.
 
-    In this order: rotate if that is due, store the unseal public key, delete an expired rekey result, or store the count.
+    It does the first of these that is due: rotate, store the public key of the unseal key (`unseal_public_key.py`), delete
+    the expired response of a rekey (`rekey_results.py`), or store the count of encrypted records.
     """
     config = read_config(view)
     barrier = keys.barrier

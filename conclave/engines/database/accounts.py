@@ -1,10 +1,14 @@
 """The creation and deletion of leased accounts. A lease never deletes an account that is not its own.
 
-A name with enough random characters belongs to its lease. Any other name may be taken, so:
+A name with enough random characters is *unique*, and belongs to its lease. But a username template may give the same name
+twice, or the name of an account that somebody else has created. For such a name:
 
 * Its creations and deletions run one at a time.
-* The lease records whether the account may have existed before. If so, a rollback leaves the account.
-* `Holders` lists the leases that have got the account. While there are any, no other lease deletes it.
+* The lease records whether the account may have existed before. If so, a *rollback* leaves the account; that is the
+  revocation of a lease whose request has failed.
+* The *holders* are the leases whose requests have got the account. While there are any, no other lease deletes it.
+
+A `Plugin` is the driver for one type of database.
 """
 
 from collections.abc import Sequence
@@ -40,7 +44,9 @@ async def issue(ctx: MountContext, name: str, role: Role) -> Response:
     plugin = await load_plugin(connection.plugin)
     statements = creation_of(role, plugin)
     if not statements:
-        raise InvalidRequest(NO_STATEMENTS) if plugin.unsafe_creation else InternalError("empty creation statements")
+        if plugin.unsafe_creation:
+            raise InvalidRequest(NO_STATEMENTS)
+        raise InternalError("empty creation statements")
     await check_statements(plugin, Purpose.CREATION, statements)
     display_name = await _display_name(ctx, connection, role)
     username = account_name(ctx, connection, name, display_name)
@@ -48,11 +54,20 @@ async def issue(ctx: MountContext, name: str, role: Role) -> Response:
     if not is_unique:
         # To see whether the template is random enough, generate a second name, and count the differing characters.
         other = account_name(ctx, connection, name, display_name)
-        is_unique = sum(one != two for one, two in zip(username, other, strict=False)) >= RANDOM_CHARACTERS_MIN
-    hosts = await scanned(statements, lambda: plugin.hosts_of(statements))
-    account = Account(role.db_name, username, name, role.revocation_statements, hosts, is_unique)
+        differing_count = sum(one != two for one, two in zip(username, other, strict=False))
+        is_unique = differing_count >= RANDOM_CHARACTERS_MIN
+    hosts = await scanned(statements, lambda: plugin.hosts_of(statements))  # in a thread, if the statements are long
+    account = Account(
+        db_name=role.db_name,
+        name=username,
+        role=name,
+        revocation_statements=role.revocation_statements,
+        hosts=hosts,
+        is_unique=is_unique,
+    )
     password = ctx.password(role.credential_config.get("password_policy") or connection.password_policy)
-    lease = await (_create if is_unique else _create_named)(ctx, role, account, password, statements)
+    create = _create if is_unique else _create_named
+    lease = await create(ctx, role, account, password, statements)
     return Response({"password": password, "username": username}, lease=lease)
 
 
@@ -60,6 +75,7 @@ def creation_of(role: Role, plugin: type[Plugin]) -> list[str]:
     """Return the statements that create a role's accounts; none if it cannot have any."""
     if has_statements(role.creation_statements):
         return role.creation_statements
+    # `unsafe_creation` is Vault's default, which gives too many rights. Only stored and imported roles keep it.
     if plugin.unsafe_creation and not role.needs_statements:
         return plugin.unsafe_creation
     return plugin.default_creation
@@ -83,14 +99,20 @@ async def _create(ctx: MountContext, role: Role, account: Account, password: str
 async def _create_named(
     ctx: MountContext, role: Role, account: Account, password: str, statements: Sequence[str]
 ) -> Lease:
-    """Create an account whose name may be taken. Only a role with its own revocation can lend out an existing one."""
+    """Create an account whose name may be taken.
+
+    If the account exists, the request fails, unless the role has its own revocation statements in SQL. Such a role may lend
+    out an existing account; the default revocation would drop it.
+    """
     async with locked(ctx, [_holders_path(account)], "the account"):
         exists = await call(ctx, role.db_name, "exists", lambda db: db.exists(account.name, account.hosts))
         is_sql = plugin_class(stored_connection(ctx, role.db_name).plugin).syntax is not None
         if exists and not (is_sql and has_statements(role.revocation_statements)):
             raise NameTaken(f'the account "{account.name}" already exists')
+        # `exists` is None if the plugin cannot tell. It also says nothing if the statements manage the rows of an
+        # application's table, and not the database's own accounts.
         is_new = exists is False and (not is_sql or is_about_accounts(expanded(statements)))
-        if is_new:  # Somebody may have dropped the account of an earlier lease.
+        if is_new:  # Any holders are outdated: somebody has dropped the account of those earlier leases.
             await _store_holders(ctx, account, [])
         lease = await _create(ctx, role, structs.replace(account, may_preexist=not is_new), password, statements)
         await _store_holders(ctx, account, [*_holders(ctx, account), _key(lease.lease_id)])
@@ -101,14 +123,16 @@ async def revoke(ctx: MountContext, lease: HeldLease) -> None:
     """Delete the account of a lease, unless it is somebody else's."""
     account = lease.read(Account)
     key = _key(lease.id)
-    if ctx.storage.exists(f"spared/{key}"):
+    if ctx.storage.exists(f"spared/{key}"):  # `_create` has found the name taken.
         return
     if account.is_unique:
         await _delete(ctx, account)
         return
     async with locked(ctx, [_holders_path(account)], "the account"):
         holders = _holders(ctx, account)
-        if key in holders or not (holders or account.may_preexist):
+        # A lease that is no holder, as after a failed request, deletes the account only if it cannot be anybody else's.
+        may_belong_to_others = bool(holders) or account.may_preexist
+        if key in holders or not may_belong_to_others:
             await _delete(ctx, account)
             await _store_holders(ctx, account, [each for each in holders if each != key])
 
@@ -122,7 +146,9 @@ async def _delete(ctx: MountContext, account: Account) -> None:
     revocation = role.revocation_statements
     if account.may_preexist and not has_statements(revocation):  # The default would drop it.
         revocation = account.revocation_statements
-    if not plugin.has_standard_placeholders:  # The other plugins reject the statements, and then lock the account out.
+    # A plugin with standard placeholders needs no check here: it rejects a placeholder without a value itself, and then
+    # locks the account out.
+    if not plugin.has_standard_placeholders:
         await check_statements(plugin, Purpose.REVOCATION, revocation)
     # The leases of older programs have no hosts.
     hosts = account.hosts or await scanned(creation, lambda: plugin.hosts_of(creation))
@@ -152,12 +178,12 @@ async def _display_name(ctx: Context, connection: Connection, role: Role) -> str
     """Return the client's name, without the characters that the role's statements might not keep as text."""
     name = ctx.token.display_name if ctx.token else ""
     syntax = plugin_class(connection.plugin).syntax
-    if syntax is None:
+    if syntax is None:  # The statements are not SQL.
         return "-".join(name.split())
     if name == plain_name(name):
         return name
     statements = [*role.creation_statements, *role.renew_statements, *role.revocation_statements]
-    is_pattern = "%" in name  # in the name of a database in MySQL's grants
+    is_pattern = "%" in name  # In MySQL's grants, "%" in the name of a database is a wildcard.
     if is_pattern or not name.isprintable():
         return plain_name(name)
     is_kept = await scanned(statements, lambda: takes_any_name(statements, syntax))
@@ -174,4 +200,5 @@ def account_name(ctx: Context, connection: Connection, role: str, display_name: 
         raise InvalidRequest(f"invalid username template: {error}") from None
     if not name:
         raise InvalidRequest("invalid username template: it gives an empty name")
+    # Cut the name where the database would; 0 means no limit. A character that the cut splits is dropped.
     return name.encode()[: plugin.name_bytes_max or None].decode(errors="ignore")

@@ -2,6 +2,9 @@
 
 The mount serves version 2 from the first moment, because `records.py` also reads unconverted secrets. A task converts them
 in small steps. Each step is atomic and starts from whatever is left, so the next leader simply continues.
+
+The unconverted secrets are in the directory `UNVERSIONED`, from which `convert` removes them. The mount's setting
+`upgrade_ns` is the time at which the upgrade began, and 0 once it is complete.
 """
 
 from functools import partial
@@ -41,15 +44,17 @@ def _convert_some(until_ns: int, ctx: MountContext) -> bool:
     config = load_config(ctx)
     if not config.upgrade_ns:  # the mount was disabled, and its records are being deleted
         return False
-    records = size = 0
+    records = size_bytes = 0
     for path in all_paths(ctx.storage, UNVERSIONED):
-        size += len(ctx.storage.get(UNVERSIONED + path) or b"")
-        records += 1 + path.count("/")
+        size_bytes += len(ctx.storage.get(UNVERSIONED + path) or b"")
+        records += 1 + path.count("/")  # the secret, and each directory above it
         convert(ctx, path)
-        if records >= STEP_RECORDS_MAX or size >= STEP_BYTES_MAX:
+        if records >= STEP_RECORDS_MAX or size_bytes >= STEP_BYTES_MAX:
             break
-    if not records:
+    if not records:  # Nothing is left, so the upgrade is complete.
         ctx.storage.put("config", structs.replace(config, upgrade_ns=0))
-    elif ctx.now_ns >= until_ns:
+        return False
+    if ctx.now_ns >= until_ns:
         ctx.schedule(TASK, ctx.now_ns)
-    return records > 0 and ctx.now_ns < until_ns
+        return False
+    return True

@@ -1,7 +1,11 @@
 """A run of tidy: its options, its stored progress, and its phases.
 
-Each step removes a few expired records and stores the progress with them. So every node reports the same status, and the next
-leader continues an interrupted run.
+*Tidy* removes expired certificates, revocations, issuers and ACME records, each kind in one *phase* (`PHASES`). A background
+task does that in steps. Each step removes a few expired records and stores the progress with them. So every node reports the
+same status, and the next leader continues an interrupted run.
+
+An *authority* is the issuers with one subject and key, which share a CRL. Its *cutoff* is a time: its new CRLs omit the
+certificates that expired earlier (`store/crl_store.py`).
 """
 
 import asyncio
@@ -27,7 +31,10 @@ TASK: Final = "tidy"
 STEP_RECORDS_MAX: Final = 48
 """Certificates that one step removes, in about 4 ms; a revocation costs three times as much."""
 HOLDER_WAIT_NS_MAX: Final = 60 * NANOSECONDS
-"""An older run does not wait for a CRL from an external key, and leaves its revocations to the next run."""
+"""How long after its start a run still waits for the holder of an external key, another system, to sign a CRL.
+
+After that, it leaves the revocations on such a CRL to the next run.
+"""
 TASK_NS_MAX: Final = 6 * NANOSECONDS
 """After this time the task schedules itself again, well within the time limit of tasks."""
 _RUN: Final = "tidy/run"
@@ -147,7 +154,9 @@ def start(ctx: MountContext, options: TidyOptions, *, is_automatic: bool = False
     last = last_run(ctx.storage)
     if last is not None and last.state is State.RUNNING:
         return False
-    Run(options, ctx.wall_ns, is_automatic, last.last_automatic_ns if last else 0).save(ctx.storage)
+    last_automatic_ns = last.last_automatic_ns if last else 0
+    run = Run(options, started_ns=ctx.wall_ns, is_automatic=is_automatic, last_automatic_ns=last_automatic_ns)
+    run.save(ctx.storage)
     ctx.schedule(TASK, ctx.now_ns)
     return True
 
@@ -157,6 +166,7 @@ async def run_task(ctx: MountContext) -> Step:
     initial_run = last_run(ctx.storage)
     initial_started_ns = initial_run.started_ns if initial_run else 0
     latest = _StepResult(can_continue=True, now_ns=ctx.now_ns, pause_ns=0)
+    # Outside of a step, `ctx.now_ns` stays at the time at which the task started.
     while latest.can_continue and latest.next_ns < ctx.now_ns + TASK_NS_MAX:
         await asyncio.sleep(latest.pause_ns / NANOSECONDS)
         latest = await ctx.atomically(_advance)
@@ -181,7 +191,9 @@ def _advance(ctx: MountContext) -> _StepResult:
     run = last_run(ctx.storage)
     if run is None or run.state is not State.RUNNING:
         return _StepResult(can_continue=False, now_ns=ctx.now_ns, pause_ns=0)
-    run.started_ns = min(run.started_ns, ctx.cautious_wall_ns)  # The clock may be ahead, or was at the start.
+    # The cutoffs count from the run's start. If the wall clock has jumped forward, or was ahead at the start, they could
+    # remove records too early. `cautious_wall_ns` is the wall clock without such a jump.
+    run.started_ns = min(run.started_ns, ctx.cautious_wall_ns)
     progress = PHASES[run.phase](ctx, run)
     if progress is Progress.DONE:
         run.phase += 1
@@ -269,7 +281,8 @@ def _next_revocations(storage: Storage, run: Run, cutoff: int) -> list[int]:
     skipped_expiry, skipped_serial = run.skipped
     places = REVOCATIONS.by_expiry(storage, Place(skipped_expiry, int(skipped_serial, 16)))
     expired = takewhile(lambda place: place.expires_at < cutoff, places)
-    return list(islice((place.serial for place in expired if place != PAUSE), limit))
+    serials = (place.serial for place in expired if place != PAUSE)  # `PAUSE` is a filler of the walk, not a record.
+    return list(islice(serials, limit))
 
 
 def _tidy_issuers(ctx: MountContext, run: Run) -> Progress:

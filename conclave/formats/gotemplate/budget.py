@@ -1,8 +1,12 @@
-"""The limits on the work of one rendering. Text that a client writes runs on the server's event loop.
+"""The limits on the work of rendering one template.
 
-The execution counts each node and operand, and the arguments and the result of each function. That limits every function
-whose result is a small multiple of its arguments. Any other calls `reserve` before it builds its result, and one that loops
-in Python calls `spend`. Templates that a function renders share the budget of their caller.
+Clients write templates, and the server renders them on its event loop. Without limits, one template could block the server
+or fill its memory.
+
+The execution counts a step for each node and operand, and the characters of each function's arguments and result. That is
+enough for a function whose result is at most a small multiple of its arguments. A function whose result can be much larger
+must call `reserve` before it builds the result. A function that loops in Python must call `spend`. Templates that a function
+renders share the budget of their caller.
 """
 
 from collections.abc import Iterator
@@ -15,10 +19,10 @@ class Budget(NamedTuple):
     """The limits of one template.
 
     Attributes:
-        tokens: of its text: words, signs, and the text between actions.
+        tokens: the pieces of its text: words, signs, and the text between `{{ actions }}`.
         steps: nodes, operands and loop iterations; a step takes a few microseconds.
-        value_characters: of its text, of its output, and of each value.
-        characters: of the output, and all arguments and results together.
+        value_characters: the length of any one text: the template, its output, or a value.
+        characters: the total length of the output and of all arguments and results of functions.
     """
 
     tokens: int
@@ -30,7 +34,7 @@ class Budget(NamedTuple):
 SERVER_BUDGET: Final = Budget(tokens=16_384, steps=9_000, value_characters=32_768, characters=131_072)
 """Enough for any template of 16,384 characters without loops. The name of an account takes 20 steps."""
 AGENT_BUDGET: Final = Budget(tokens=2_000_000, steps=2_000_000, value_characters=16 << 20, characters=1 << 30)
-"""Some seconds. The agent's templates come from its own operator."""
+"""Allows some seconds of work, because the agent's templates come from its own operator."""
 
 
 class Exhausted(Exception):
@@ -70,7 +74,7 @@ _METER: Final[ContextVar[Meter | None]] = ContextVar("meter", default=None)
 
 @contextmanager
 def metered(budget: Budget) -> Iterator[Meter]:
-    """Count the work of a rendering."""
+    """Count the work of a rendering. Within another rendering, it yields the meter of that one, and ignores `budget`."""
     meter = _METER.get() or Meter(budget)
     previous = _METER.set(meter)
     try:

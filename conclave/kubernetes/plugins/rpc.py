@@ -1,6 +1,7 @@
 """Serves a plugin's methods over gRPC on a Unix socket, counts the calls, and turns errors into one-line statuses.
 
-The protocol has no authentication, so the socket's mode is the only guard.
+The plugins are those of kube-apiserver, which is the client here. The protocol has no authentication, so the socket's mode
+is the only guard. A call is *refused* if the request itself is at fault, and has *failed* after an outage or a bug.
 """
 
 import errno
@@ -30,16 +31,18 @@ THREADS_MAX: Final = 8
 CALLS_MAX: Final = 1024
 """Calls in progress or waiting for a thread."""
 STREAMS_MAX: Final = 256
-"""The same for one connection. Each takes about 24 kB here; the client holds further calls back, so none fails."""
+"""The calls of one connection, each of which takes about 24 kB here. The client holds further calls back, so none fails."""
 MESSAGE_BYTES_MAX: Final = 256 << 10
 ERROR_CHARACTERS_MAX: Final = 1024
 """An error travels in a header, whose size clients limit."""
 PATH_BYTES_MAX: Final = 107
+"""Linux's limit for the path of a Unix socket."""
 CALL_SECONDS_MAX: Final = 60.0
 MARGIN_SECONDS: Final = 0.1
 """A call ends this long before the client's deadline, so that the client learns the reason."""
 DRAIN_SECONDS_MAX: Final = 5.0
 _LIST_HEAD: Final = re.compile(r"\b\d+ errors? occurred: \* ")
+"""The start of the vault's list of errors, as in "1 error occurred: * permission denied"."""
 _REFUSALS: Final = {400: grpc.StatusCode.INVALID_ARGUMENT, 403: grpc.StatusCode.PERMISSION_DENIED}
 
 
@@ -68,7 +71,7 @@ class Server:
         self._path = Path(socket.removeprefix("unix://")).absolute()
         handlers = {method.name: grpc.unary_unary_rpc_method_handler(_Handler(method, metrics)) for method in methods}
         self._server = grpc.server(
-            ThreadPoolExecutor(1),
+            ThreadPoolExecutor(1),  # gRPC needs a pool here, but each `_Handler` brings its own.
             [grpc.method_handlers_generic_handler(service, handlers) for service in services],
             options=[
                 ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
@@ -121,7 +124,7 @@ class _Handler:
         self.experimental_thread_pool = ThreadPoolExecutor(THREADS_MAX, method.name)  # gRPC looks for this name
         self._method = method
         self._metrics = metrics
-        self._name = re.sub(r"(?<=.)(?=[A-Z])", "_", method.name).lower()
+        self._name = re.sub(r"(?<=.)(?=[A-Z])", "_", method.name).lower()  # "FetchKeys" becomes "fetch_keys"
         metrics.add_counter(f"{self._name}.success", f"{method.name} calls that succeeded.")
         metrics.add_counter(f"{self._name}.refused", f"{method.name} calls that were refused.")
         metrics.add_counter(f"{self._name}.failure", f"{method.name} calls that failed.")
@@ -132,7 +135,9 @@ class _Handler:
         outcome = "success"
         deadline = began_at + min(context.time_remaining(), CALL_SECONDS_MAX) - MARGIN_SECONDS
         try:
-            return bytes(self._method.handle(self._method.request.FromString(request), deadline).SerializeToString())
+            message = self._method.request.FromString(request)
+            response = self._method.handle(message, deadline)
+            return bytes(response.SerializeToString())
         except Exception as error:  # noqa: BLE001  (the thread's edge: gRPC would log a traceback and send its text)
             code, reason = _status(error)
             reason = " ".join(_LIST_HEAD.sub("", reason).split())[:ERROR_CHARACTERS_MAX]
@@ -148,11 +153,15 @@ class _Handler:
 
 
 def _status(error: Exception) -> tuple[Any, str]:
+    """Return the gRPC status code and the reason for an error."""
     if isinstance(error, DecodeError):
         return grpc.StatusCode.INVALID_ARGUMENT, "the request is not a valid message"
     if isinstance(error, Rejected) and is_final(error):
-        return _REFUSALS.get(error.status, grpc.StatusCode.FAILED_PRECONDITION), (
-            error.cause if error.status == 400 and error.cause else str(error)  # a rule's refusal is for kubectl's user
-        )
+        # The vault has rejected the request itself, and is not just busy.
+        refusal = _REFUSALS.get(error.status, grpc.StatusCode.FAILED_PRECONDITION)
+        if error.status == 400 and error.cause:
+            # A rule of the vault has refused the request. The reason is for kubectl's user, so it has only the vault's words.
+            return refusal, error.cause
+        return refusal, str(error)
     code = grpc.StatusCode.UNAVAILABLE if isinstance(error, CommandError) else grpc.StatusCode.INTERNAL
     return code, described(error)

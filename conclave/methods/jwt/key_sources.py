@@ -1,4 +1,8 @@
-"""The sources of a mount's keys: static keys, one provider, or several key sets. Any of their keys may sign a token."""
+"""The sources of a mount's keys: static keys, one provider, or several key sets. Any of their keys may sign a token.
+
+A `Provider` fetches and caches the keys of one address: an OIDC discovery URL, or a key set (JWKS). A login first tries the
+keys at hand (`proven_by_known_key`). If none fits, the provider may have a new one, so it fetches them (`proven_by_new_key`).
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -19,12 +23,12 @@ NO_RESPONSE: Final = "the identity provider gave no valid response; the server's
 
 
 def health(ctx: MountContext) -> ProviderHealth:
-    """Return the health of a mount's providers. It has one name for both types of the method."""
+    """Return the health of a mount's providers. Mounts of the types `jwt` and `oidc` both report it as "jwt"."""
     return health_of(ctx, "jwt")
 
 
 def providers_of(ctx: MountContext, config: Config) -> list[Provider]:
-    """Return the open providers; none with static keys."""
+    """Return the mount's providers, which stay open between requests; none with static keys."""
     return [
         ctx.resource(f"provider {each.number}", each, lambda settings: Provider(settings, health(ctx)))
         for each in config.providers
@@ -42,7 +46,8 @@ def proven_by_known_key(
 async def proven_by_new_key(providers: Sequence[Provider], token: SignedToken, algorithms: Sequence[str]) -> Claims:
     """Fetch the current keys, and return the claims of a token that is signed with one of them.
 
-    A provider that does not respond delays no token of another.
+    All providers are asked at once, and the first key that fits decides. So a provider that does not respond cannot delay
+    a token that another provider has signed.
 
     Raises:
         BadToken: it is signed with none of them.
@@ -54,7 +59,7 @@ async def proven_by_new_key(providers: Sequence[Provider], token: SignedToken, a
         for fetch in asyncio.as_completed(fetches):
             try:
                 return verified_claims(token, fitting_keys(token, await fetch), algorithms)
-            except BadToken as error:
+            except BadToken as error:  # It never replaces `Unavailable`: the missing provider may have the key.
                 failure = failure or error
             except Unavailable:
                 failure = Unavailable(NO_RESPONSE)

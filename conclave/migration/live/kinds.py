@@ -1,7 +1,8 @@
 """The kinds of objects that a mount has, derived from the declarations of its engine.
 
-A path that can be read and written is a setting. One that ends in a name, and whose folder can be listed, is a collection.
-`special.py` has what declarations cannot tell.
+A live migration copies a mount through the API, from the *source* server to the *target*. It must know which paths to copy.
+A fixed path that can be read and written, such as `config`, is a *setting*. If such a path ends in a name, and its folder
+can be listed, as with `roles/{name}`, the folder is a *collection*. `special.py` has what declarations cannot tell.
 """
 
 import re
@@ -26,7 +27,10 @@ _UNRESTRICTING: Final = frozenset(
         *("audit_non_hmac_request_keys", "audit_non_hmac_response_keys", "default_lease_ttl", *SCHEDULE_FIELDS),
     }
 )
-"""Any other setting of a role, an auth method or a connection may be what keeps somebody out."""
+"""The fields that restrict nobody, so that an object may be copied without them.
+
+Any other field of a role, an auth method or a connection may be what keeps somebody out.
+"""
 NO_SETTINGS: Final = "None of its settings applies on the target."
 
 
@@ -42,7 +46,8 @@ class Kind(Struct, frozen=True):
         options: returns further fields for a write, given the target's object.
         described: the names in a read that describe the object, and do not configure it.
         derived: the names in a read that a server computes during a write, and that must come out the same.
-        is_divisible: whether any setting may be omitted, because the object's absence would not restrict more.
+        is_divisible: whether the object may be copied without any of its fields. That is safe if leaving out the whole
+            object would not be more restrictive, as with the tuning of a secrets engine's mount.
         consequence: for the report, if an object is left out.
     """
 
@@ -73,7 +78,7 @@ def declared_kinds(engine: type[Engine]) -> dict[str, Kind]:
     for each in engine.declarations():
         patterns.setdefault(each.pattern, {})[each.operation] = each
     kinds = {}
-    items = item_patterns(engine)
+    item_pattern_by_list = item_patterns(engine)
     for pattern, operations in sorted(patterns.items()):
         read = operations.get(Operation.READ)
         write = operations.get(Operation.UPDATE)
@@ -82,10 +87,10 @@ def declared_kinds(engine: type[Engine]) -> dict[str, Kind]:
             continue
         if write is None or not write.writes or not write.fields:
             continue
-        path = pattern.rpartition("/")[0]
+        folder = pattern.rpartition("/")[0]
         if "{" not in pattern:
             kinds[pattern] = Kind(pattern, "settings", write.fields, is_collection=False, consequence=NO_SETTINGS)
-        elif path and items.get(path) == pattern and Operation.LIST in patterns.get(path, {}):
-            noun = re.sub(r"\W", "_", path).removesuffix("s") + "s"
-            kinds[path] = Kind(path, f"{engine.type}_{noun}", write.fields)
+        elif folder and item_pattern_by_list.get(folder) == pattern and Operation.LIST in patterns.get(folder, {}):
+            plural = re.sub(r"\W", "_", folder).removesuffix("s") + "s"  # "static-role" becomes "static_roles"
+            kinds[folder] = Kind(folder, f"{engine.type}_{plural}", write.fields)
     return kinds

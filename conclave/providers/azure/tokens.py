@@ -1,6 +1,8 @@
-"""Access tokens for a client secret, or for the node's managed identity.
+"""Gets and caches the access tokens for Azure's services from Entra ID: with a client secret, or the node's managed identity.
 
-A token's audience is the address that it is sent to. So a changed address never gets a token for Microsoft's own services.
+A token is requested for the address that it is sent to, its *audience*. So if somebody configures another address, that
+address never receives a token that is valid at Microsoft's own services.
+
 `azure-identity` finds the managed identity, whose source differs between Azure's services. It is imported in a thread.
 
 Source: Microsoft identity platform, "OAuth 2.0 client credentials flow".
@@ -53,6 +55,7 @@ class Tokens:
         self._account = account
         self._clients = clients
         self._cached: dict[str, tuple[str, float]] = {}  # by audience: the token, and when it expires
+        # By audience: held during a fetch, so that concurrent calls share one.
         self._fetching: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     async def get(self, ctx: MountContext, audience: str) -> str:
@@ -62,9 +65,12 @@ class Tokens:
             InvalidRequest: the mount has no secret, and cannot use a managed identity.
             Unavailable: no token was issued.
         """
-        if token := self._valid(audience, SPARE_SECONDS if self._fetching[audience].locked() else MARGIN_SECONDS):
+        # While another call is replacing the token, this one does not wait, but uses the old token as long as possible.
+        is_being_replaced = self._fetching[audience].locked()
+        if token := self._valid(audience, SPARE_SECONDS if is_being_replaced else MARGIN_SECONDS):
             return token
         if token := self._valid(audience, SPARE_SECONDS):
+            # The token expires soon. Try briefly to replace it, and use it if that fails.
             with suppress(Unavailable), within(REFRESH_SECONDS_MAX):
                 return await self._renewed(ctx, audience)
             return token
@@ -75,17 +81,18 @@ class Tokens:
         self._cached.pop(audience, None)
 
     def _valid(self, audience: str, seconds: int) -> str:
-        """Return the cached token if it stays valid for this long."""
+        """Return the cached token if it stays valid for this long; otherwise ""."""
         token, expires_at = self._cached.get(audience, ("", 0.0))
         return token if clock.get().now() + seconds < expires_at else ""
 
     async def _renewed(self, ctx: MountContext, audience: str) -> str:
         try:
             async with asyncio.timeout(seconds_left()), self._fetching[audience]:
-                if not self._valid(audience, MARGIN_SECONDS):
+                if not self._valid(audience, MARGIN_SECONDS):  # The previous owner of the lock may have fetched one.
                     granted = await self._fetch(ctx, f"{audience}/.default")
                     self._cached[audience] = granted.access_token, clock.get().now() + granted.expires_in
-                return self._cached[audience][0]
+                token, _ = self._cached[audience]
+                return token
         except TimeoutError:
             raise Unavailable("Entra ID does not respond within the request's time") from None
 

@@ -15,9 +15,9 @@ class Storage(Protocol):
     def recall[T](self, path: str, as_type: type[T]) -> T | None:
         """Return a record like `get`, but cached while it stays the same; the caller must not change it.
 
-        With `bytes`, it is the raw record.
+        If `as_type` is `bytes`, it returns the record without decoding it.
 
-        For frequently read records that may stay in memory unencrypted: settings and keys, not clients' secrets.
+        Use it for frequently read records that may stay in memory unencrypted: settings and keys, not clients' secrets.
         """
 
     def revision(self, path: str) -> str:
@@ -39,5 +39,5 @@ class Storage(Protocol):
         """Return the sorted names in a directory; sub-directories have a trailing slash.
 
         It reads the whole directory in one step, even with a `limit`, so the engine must keep that directory small. In tests,
-        it fails beyond 4,096 names. `names_in` and `list_names` are for directories of any size.
+        it fails beyond 4,096 names. For directories of any size, use `names_in` or `list_names` of `sdk/listing.py`.
         """

@@ -1,4 +1,7 @@
-"""Counts what a restored state has. It names namespaces, mounts and audit devices, but no secret."""
+"""Counts what a restored state has, for the report of `conclave backup drill`, which tests a backup on a temporary node.
+
+The report names namespaces, mounts and audit devices, but no secret.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -16,7 +19,7 @@ from conclave.system.backup.dropped_leases import paths_below
 from conclave.system.lifecycle.info import cluster_info_of
 
 STEP_NAMES: Final = 1024
-"""Names that are counted between two chances for Ctrl-C."""
+"""After counting this many names, let the event loop run, so that Ctrl-C can end the drill."""
 
 
 class MountContents(Struct, frozen=True):
@@ -29,7 +32,10 @@ class MountContents(Struct, frozen=True):
 
 
 class ApiAuditDevice(Struct, frozen=True):
-    """A device without an `audit` block. A restored node uses it, whatever its configuration says."""
+    """An audit device that was enabled through the API, and not by an `audit` block.
+
+    It is a part of the state, so a restored node uses it, whatever the node's configuration says.
+    """
 
     path: str
     type: str
@@ -37,7 +43,7 @@ class ApiAuditDevice(Struct, frozen=True):
 
 
 class Contents(Struct):
-    """A whole state. Of a namespace with its own seal, only the records are counted."""
+    """A whole state. A namespace with its own seal stays sealed, so it adds to `records`, but has no policies or mounts."""
 
     cluster_name: str
     records: int
@@ -62,6 +68,7 @@ async def contents_of(root: StateView, record_count: int) -> Contents:
             found.sealed_namespaces.append(namespace.path)
             continue
         found.policies += await _count(PolicyStore.of(view).names())
+        # The built-in mounts, such as sys/, are left out.
         found.mounts += [await _mount(view, each) for each in view.router.mounts if each.path not in FIXED_PATHS]
     found.mounts.sort(key=lambda mount: mount.path)
     return found
@@ -74,7 +81,8 @@ async def _mount(view: StateView, mount: Mount) -> MountContents:
     secrets = None
     if engine is not None and engine.searchable:
         secrets = await _count(path for each in engine.searchable.directories for path in paths_below(storage, each))
-    return MountContents(view.namespace.path + mount.path, mount.type, await _count(paths_below(storage)), secrets)
+    records = await _count(paths_below(storage))
+    return MountContents(path=view.namespace.path + mount.path, type=mount.type, records=records, secrets=secrets)
 
 
 async def _count(names: Iterator[str]) -> int:

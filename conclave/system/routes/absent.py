@@ -10,6 +10,7 @@ from conclave.sdk.errors import NotFound
 class AbsentOperations:
     """The part of `sys/` about absent features."""
 
+    # The web interface does not offer the paths that start like these (`Engine.unlisted`).
     unlisted = ("activation-flags", "experiments", "internal/", "well-known")
 
     @operation("experiments", read=True)

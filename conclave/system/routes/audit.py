@@ -1,5 +1,10 @@
 """sys/audit, sys/audit-hash and sys/audit-chain: the audit devices, the hashes of values in their logs, and their proofs.
 
+A *declared* device comes from an `audit` block of the configuration. A *chained* device adds a keyed hash to each record, so
+that changes of its log can be detected (`core/audit/chain/links.py`). A *run* is an uninterrupted series of such records from
+one node under one key, and a *checkpoint* is the last confirmed record of a run. Each *epoch* of the keyring has its own key
+for the chain (`storage/barrier/keyring.py`).
+
 Source: Vault's API page "/sys/audit"; JSON recorded from a real server.
 """
 
@@ -35,7 +40,7 @@ DECLARED: Final = (
     "cannot disable configuration-managed audit device; remove its audit block from the configuration of every node, "
     "then reload them (SIGHUP)"
 )
-"""Both start with the words that clients know."""
+"""This message and the one above start with the words that existing clients know."""
 
 
 @common("type", "options", "chain", "description")
@@ -111,15 +116,17 @@ class AuditOperations:
             raise InvalidRequest("the prefix must not contain a line break")
         if device.type == "file" and device.options.get("max_bytes"):
             raise InvalidRequest("only an audit block in the configuration can set max_bytes, because it deletes logs")
+        # Write the test record. For a chained device, it is a run of its own, whose checkpoint is stored with the device.
         run = None
         if device.is_chained:
             run = self.lifecycle.vault.audit_chains.new_run(device)
         subject = Subject(Request(ctx.request.id, Operation.UPDATE, broker.TEST_PATH), Operation.UPDATE)
-        forbidden = self.lifecycle.vault.audit_broker.forbidden
-        write = run.write if run else None
-        await asyncio.to_thread(broker.probe, device, subject, forbidden, ctx.wall_ns, write)  # a collector may be slow
+        forbidden_directories = self.lifecycle.vault.audit_broker.forbidden
+        write_chained = run.write if run else None
+        # This needs a thread, because the server behind a device may be slow.
+        await asyncio.to_thread(broker.probe, device, subject, forbidden_directories, ctx.wall_ns, write_chained)
         if run is not None:
-            run.end(is_exact=True)
+            run.end(is_exact=True)  # The run certainly has no further record.
 
         def put(step: Context) -> Response:
             if ignored:
@@ -157,6 +164,7 @@ class AuditOperations:
     @hints(title="Checkpoints of chained audit logs")
     def read_checkpoints(self, ctx: RequestContext) -> Response:
         """Return how far the logs of devices with `chain` must reach, so that `conclave audit verify` detects truncation."""
+        # The present ends of this node's file devices may be later than the stored checkpoints. Each run's latest one wins.
         known = [*_checkpoints(ctx).all(), *self.lifecycle.vault.audit_chains.of_files()]
         latest = {each.run: each for each in sorted(known, key=lambda each: (each.run, each.progress))}
         shown = [structs.asdict(each) | {"time": rfc3339(each.time_ns)} for each in latest.values()]
@@ -185,7 +193,7 @@ async def _compare(claims: bytes, keys: dict[str, bytes]) -> Response:
     """
     invalid = set(range(len(claims) // CLAIM_BYTES))
     epochs: dict[str, list[int]] = {}
-    for epoch, key in reversed(keys.items()):
+    for epoch, key in reversed(keys.items()):  # the newest first; `NO_EPOCH` is the time before the first epoch
         valid = valid_claims(key, claims, sorted(invalid))
         invalid.difference_update(valid)
         if valid and epoch != NO_EPOCH:

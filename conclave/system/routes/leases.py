@@ -7,6 +7,9 @@ a failed revocation is retried automatically.
 Revoking by prefix invalidates tokens at once, however many there are. Renewal and revocation also have their older paths,
 without `leases/`.
 
+A *job* is the stored task of revoking a secret in its external system (`core/leases/jobs.py`). A lease is *irrevocable* while
+its job keeps failing. A forced revocation *forgets* such a lease: it deletes the record, although the secret may stay valid.
+
 Source: Vault's API page "sys/leases"; messages and JSON recorded from a real server.
 """
 
@@ -46,9 +49,12 @@ IRREVOCABLE_MAX: Final = 10_000
 PREFIX_SECONDS_MAX: Final = 45.0
 """How long a revocation by prefix delays its response. Vault's clients give up after a minute."""
 FORCE_SECONDS_MAX: Final = 5
-"""How long a forced revocation waits for a silent system before it forgets the leases."""
+"""How long a forced revocation waits for an external system that does not respond, before it forgets the leases."""
 _WORKS: Final = Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES
-"""For all routes here: operators from above must see and force the leases that delay the deletion of a namespace."""
+"""All routes here also work in a namespace that is being deleted.
+
+Operators of the namespaces above it must be able to see the leases that delay the deletion, and to force their revocation.
+"""
 
 
 class WhichLease(Struct):
@@ -155,6 +161,7 @@ class LeaseOperations:
             return self._revoke_now(ctx, lease)
         revoke_lease(ctx.view, lease)
         ctx.advise_if_revocations_wait()
+        # 202 means that the secret's revocation is still to come; 0 is the usual status.
         return Response(status=202 if lease.kind is LeaseKind.SECRET else 0)
 
     async def _revoke_now(self, ctx: RequestContext, lease: LeaseRecord) -> Response:
@@ -209,10 +216,11 @@ class LeaseOperations:
         if _has_secrets(ctx, prefixes):
             return self._try_then_force(ctx, prefixes)
         ctx.advise_if_revocations_wait()  # Tokens can have leases.
-        return _counting(ctx, _force_rest(prefixes, ctx), Response())
+        _advise_of_forgotten(ctx, _force_rest(prefixes, ctx))
+        return Response()
 
     async def _try_then_force(self, ctx: RequestContext, prefixes: set[str]) -> Response:
-        """Try to revoke each lease, and *forget* those that fail: delete their records, although the secrets may remain."""
+        """Try to revoke each lease, and forget those that fail."""
         jobs = self.jobs
         namespace_id = ctx.view.namespace.id
         seconds = _prefix_seconds(ctx)
@@ -221,13 +229,15 @@ class LeaseOperations:
 
         def require_no_doubt() -> None:
             # A primary that may have been replaced is "in doubt", and leaves external systems alone. It would forget the
-            # accounts without any attempt, so `InDoubt` ends the request. A copy (`Paused`) may forget them.
+            # accounts without any attempt, so `InDoubt` ends the request. A copy of the cluster, which runs with
+            # `pause_jobs` and raises `Paused`, may forget them.
             with contextlib.suppress(Paused):
                 jobs.require_unpaused()
 
         def forget(failed: list[tuple[str, str]], step: RequestContext) -> None:
             require_no_doubt()
             for lease_id, error in failed:
+                # `NOT_WRITTEN` is no failure of the external system: the job could not write to the log, and is retried.
                 if error != NOT_WRITTEN and (lease := leases_of(step.view).lookup(lease_id)):
                     secret_leases.forget(step.view, lease)
                     forgotten.append(lease_id)
@@ -237,12 +247,17 @@ class LeaseOperations:
         try:
             async with asyncio.timeout(seconds):
                 for prefix in prefixes:
-                    while failed := (await jobs.finish_below(namespace_id, prefix, ctx.now_ns, patience))[0]:
+                    while True:  # `finish_below` stops at the first batch with failures.
+                        failed, _ = await jobs.finish_below(namespace_id, prefix, ctx.now_ns, patience)
+                        if not failed:
+                            break
                         await ctx.atomically(partial(forget, failed))
         except TimeoutError:
-            response = Response(status=202, warnings=["Leases remain; their revocation goes on. Repeat to force it."])
-            return _counting(ctx, len(forgotten), response)
-        return _counting(ctx, len(forgotten) + await ctx.atomically(partial(_force_rest, prefixes)), Response())
+            _advise_of_forgotten(ctx, len(forgotten))
+            return Response(status=202, warnings=["Leases remain; their revocation goes on. Repeat to force it."])
+        dropped_count = await ctx.atomically(partial(_force_rest, prefixes))
+        _advise_of_forgotten(ctx, len(forgotten) + dropped_count)
+        return Response()
 
     @operation("leases/count", read=Count, works=_WORKS)
     def count_leases(self, ctx: RequestContext, body: Count) -> Response:
@@ -268,7 +283,7 @@ class LeaseOperations:
 
 def _not_revoked(ctx: RequestContext, reason: str, start: str = "") -> InvalidRequest | NotLoaded:
     message = f"{start}failed to revoke entry: {reason}"
-    if isinstance(reason, LacksPlugin):
+    if isinstance(reason, LacksPlugin):  # a subclass of `str`, for a job whose plugin this node cannot use
         return NotLoaded(message).for_client(is_forwarded=bool(ctx.request.forwarded_by))
     return InvalidRequest(message)
 
@@ -285,7 +300,7 @@ def _prefix_seconds(ctx: RequestContext) -> float:
 
 
 def _has_secrets(ctx: RequestContext, prefixes: set[str]) -> bool:
-    return any(leases_of(ctx.view).secrets(prefix, ctx.now_ns, 1) for prefix in prefixes)
+    return any(leases_of(ctx.view).secrets(prefix, until_ns=ctx.now_ns, limit=1) for prefix in prefixes)
 
 
 def _revoke_below(prefixes: set[str], ctx: RequestContext) -> None:
@@ -294,15 +309,18 @@ def _revoke_below(prefixes: set[str], ctx: RequestContext) -> None:
 
 
 def _force_rest(prefixes: set[str], ctx: RequestContext) -> int:
-    """Revoke the untried leases, without forgetting any. Drop the rollbacks of pending leases, and count the unfinished."""
+    """Do the last step of a forced revocation, and return the number of pending leases that it forgets.
+
+    Leases whose revocation has not been tried yet are revoked as usual, and not forgotten. A *pending* lease is one whose
+    request has not succeeded. Its rollback, the job that would remove its secret, is dropped; it counts if it was unfinished.
+    """
     _revoke_below(prefixes, ctx)
     return sum(forget_pending(ctx.view, prefix.rstrip("/") + "/") for prefix in prefixes)
 
 
-def _counting(ctx: RequestContext, forgotten: int, response: Response) -> Response:
+def _advise_of_forgotten(ctx: RequestContext, forgotten: int) -> None:
     if forgotten:
         ctx.advise(f"Leases forgotten without being revoked: {forgotten}. Their secrets may still be valid.")
-    return response
 
 
 def _named(in_url: str, body: WhichLease) -> str:

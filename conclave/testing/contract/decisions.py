@@ -1,7 +1,10 @@
 """The contract test of decisions, which walks all declared routes of a mount.
 
-Requests with the same effect must get the same decision. The test sends a request as root, variants of it, and a control
-with another meaning. If a variant has the request's effect and the control has not, a guard on one must hold for the other:
+A client must not get around a policy by spelling a request differently. So requests with the same effect must get the same
+*decision* from the policies: allowed or denied. A *guard* is a rule that restricts, as listed below.
+
+The test sends a request as root, *variants* of it with other spellings, and a *control* with another meaning. If a variant
+has the request's effect and the control has not, a guard on the request must hold for the variant, and the other way round:
 
 * a `deny`, for each spelling of a name in the path, and for a field that gives that name instead;
 * `denied_parameters` and `allowed_parameters`, for each spelling of a value, and for each name of a field;
@@ -92,7 +95,7 @@ def check_decisions(
 
 
 class _Call(NamedTuple):
-    """A request to a route."""
+    """A request to a route. `names` has the value of each placeholder in its pattern, and `fields` is its body or query."""
 
     route: Declaration
     names: Mapping[str, str]
@@ -144,7 +147,7 @@ class _Walk:
         self._engine: type[Engine] | None = None
         self._done = _Done()
         self._names: dict[str, str] = {}  # the last name of an example, by the start of its pattern
-        self._effects: dict[str, Effect] = {}  # of the current state
+        self._effects: dict[str, Effect] = {}  # the cache of `_effect`, for the server's current state
 
     def try_example(self, request: Request) -> None:
         """Try a request of the set-up, in the state that it is going to meet."""
@@ -170,9 +173,14 @@ class _Walk:
                 self._try(self._guessed(route), is_example=False)
 
     def _mounted(self) -> type[Engine] | None:
+        """Return the mount's engine; None before the set-up has created the mount.
+
+        The first call that finds the engine also tries the routes that call external systems. The mount is still empty then,
+        so they have no system to call.
+        """
         if self._engine is None and (engine := self._vault.engine_at(self._mount)):
             self._engine = engine
-            for route in filter(self._calls_outside, engine.declarations()):  # An empty mount has no system to call.
+            for route in filter(self._calls_outside, engine.declarations()):
                 self._try(self._guessed(route), is_example=False)
         return self._engine
 
@@ -183,6 +191,7 @@ class _Walk:
         return is_waiting and (self._engine.calls_outside or route.calls_outside or not route.authenticated)
 
     def _guessed(self, route: Declaration) -> _Call:
+        """Return a call without fields. Each placeholder has the name that an example has used there, or else `NAME`."""
         return _Call(route, {name: self._names.get(start, NAME) for name, start in _starts(route).items()}, {})
 
     def _try(self, call: _Call, *, is_example: bool) -> None:
@@ -211,10 +220,14 @@ class _Walk:
     # -- paths --
 
     def _faults_of_names(self, call: _Call) -> Iterator[str]:
+        """Check that one `deny` covers all spellings of a name in the path that the handler takes for that name."""
         for placeholder, given in call.names.items():
             for name in dict.fromkeys((given, *NAMES)):
                 named = call.with_name(placeholder, name)
-                variants = spellings_of_name(name) if name in (given, NAME) else spellings_of_name(name)[-2:]
+                variants = spellings_of_name(name)
+                if name not in (given, NAME):
+                    # The other `NAMES` are numbers. Only the last spellings are special to them, such as a leading zero.
+                    variants = variants[-2:]
                 calls = [call.with_name(placeholder, each) for each in variants]
                 same = self._same(named, call.with_name(placeholder, other_than(name)), calls)
                 if escaped := [each.names[placeholder] for each in same if not self._is_one_path(named, each)]:
@@ -237,8 +250,9 @@ class _Walk:
             there = _Call(other, {**self._guessed(other).names, **call.names}, call.fields)
             lacking = call.names.keys() - _starts(other).keys()  # the call's placeholders that `other` does not have
             is_folder = route.operation.is_listing and other.pattern.startswith(f"{route.pattern}/{{")
-            is_second = route.authenticated and not is_folder and other.pattern.rstrip("/") != route.pattern.rstrip("/")
-            if is_second and not lacking and not self._is_denied(there, call.path, capabilities=["deny"]):
+            has_other_pattern = other.pattern.rstrip("/") != route.pattern.rstrip("/")
+            is_second_route = route.authenticated and not is_folder and has_other_pattern
+            if is_second_route and not lacking and not self._is_denied(there, call.path, capabilities=["deny"]):
                 yield f"route {other.pattern}: a deny does not hold there; see `Engine.same_routes`"
             # A field may give a name that the path lacks. At the call's own route, it may override any name.
             replaceable: Collection[str] = lacking
@@ -258,7 +272,7 @@ class _Walk:
         ]
         for variant in self._same(call, control, [control.with_field(field, name) for field in texts]):
             if not (call.route.authenticated and self._is_denied(variant, call.path, capabilities=["deny"])):
-                field = list(variant.fields)[-1]
+                field = list(variant.fields)[-1]  # the one that `with_field` has added
                 yield f"field {field}: at {there.route.pattern}, it replaces {placeholder}; reject that, or see `in_path`"
 
     # -- fields --
@@ -306,11 +320,13 @@ class _Walk:
                     if field.name not in call.fields:
                         accepted[field.name] = _Guess(value, self._changes(call, sent))
                     break
+        # Two fields that had the same effect with the same guess may be two names of one field.
         for first, second in combinations(accepted, 2):
             if _seem_one_field(accepted[first], accepted[second]):
                 yield from self._faults_of_name(call.with_field(second, accepted[first].value), second, first)
 
     def _faults_of_value(self, call: _Call, field: Field, value: Any) -> Iterator[str]:
+        """Check that parameter rules for a value also hold for each spelling that the handler takes for that value."""
         name = field.name
         listed = value if isinstance(value, list) else [value]
         kind = type(value), field.is_seconds
@@ -323,6 +339,7 @@ class _Walk:
             if not self._is_denied(variant, call.path, denied_parameters={name: listed}):
                 yield f"field {name}: denied_parameters for {value!a} lets {spelled!a} pass; see `normalized`"
                 return
+            # Allowing a value need not allow these spellings of it.
             if is_padded(spelled) or name in _only_denied(call.route):
                 continue
             allowed = {name: listed, "*": []}
@@ -348,8 +365,10 @@ class _Walk:
 
     def _faults_of_name(self, call: _Call, name: str, other_name: str) -> Iterator[str]:
         """Check that parameter rules for `other_name` also hold for a call that sends the same field as `name`."""
+        # Allow only a value that the call does not send, so that the call must be denied.
         value = other_than(call.fields[name])
-        value = NAME if value == call.fields[name] else value
+        if value == call.fields[name]:
+            value = NAME
         allowed = {other_name: value if isinstance(value, list) else [value], "*": []}
         if not (
             self._is_denied(call, call.path, denied_parameters={other_name: []})
@@ -375,7 +394,7 @@ class _Walk:
         noise = _differences(first, self._effect(call, run=2))
 
         def differs(compare: Callable[[Effect, Effect], set[Where]]) -> bool:
-            """Try twice, because a request that fills a cache uses more paths."""
+            """Tell whether the control differs from the call in both runs: a run that fills a cache uses more paths."""
             return all(compare(first, self._effect(control, run)) - noise for run in (1, 2))
 
         if not is_exact and differs(_other_places) and _is_alike(first, self._effect(control)):
@@ -418,7 +437,10 @@ class _Walk:
 
 
 def _seem_one_field(first: _Guess, second: _Guess) -> bool:
-    """Tell whether two fields have the same effect with the same value. Except for switches, one effect may be larger."""
+    """Tell whether two fields have the same effect with the same value.
+
+    For booleans, the effects must be equal. For other types, it is enough that one effect includes the other.
+    """
     if not (first.changes and second.changes and first.value == second.value):
         return False
     if first.value is True:
@@ -432,7 +454,7 @@ def _only_denied(route: Declaration) -> list[str]:
 
 
 def _starts(route: Declaration) -> dict[str, str]:
-    """Return the start of a route's pattern before each placeholder."""
+    """Return the start of a route's pattern before each placeholder: {"name": "roles/"} for `roles/{name}`."""
     return {found[1]: route.pattern[: found.start()] for found in PLACEHOLDER.finditer(route.pattern)}
 
 
@@ -452,4 +474,7 @@ def _differences(first: Effect, second: Effect) -> set[Where]:
 
 def _other_places(first: Effect, second: Effect) -> set[Where]:
     """Return the paths that only one of two effects uses; also a mark if they end differently."""
-    return {*(first.places ^ second.places), *([] if _is_alike(first, second) else [("outcome",)])}
+    places = set(first.places ^ second.places)
+    if not _is_alike(first, second):
+        places.add(("outcome",))
+    return places

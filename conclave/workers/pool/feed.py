@@ -1,12 +1,12 @@
 """Publishes the applied entries and the read lease in shared memory. The cost does not depend on the number of workers.
 
-The driver reports read lease and commit index before any frame or response that depends on them leaves this process
+Workers read the state from LMDB, which lacks the newest entries. The *ring* (`ipc/ring.py`) has those entries, in *records*
+of several entries each. The *page* (`ipc/lease_page.py`) has the read lease, the commit index and the positions in the ring.
+
+The consensus driver reports read lease and commit index before any frame or response that depends on them leaves this process
 (`Driver.on_read_lease`). So a worker that has applied the page's commit index, while the page's read lease holds, has the
 newest state. Without the read lease, as on a follower, a worker asks for a read barrier before each read. So entries are
 then collected, and published when a barrier needs them.
-
-The *page* (`ipc/lease_page.py`) has the read lease and the positions in the *ring* (`ipc/ring.py`). The ring has the applied
-entries that are not yet flushed to LMDB.
 """
 
 from collections import deque
@@ -23,6 +23,10 @@ RECORD_ENTRIES_MAX: Final = 64
 """A worker applies one record of the ring without a pause."""
 COLLECTED_BYTES_MAX: Final = 256 << 10
 """Entries of this size are published even without the read lease, so that no step takes long."""
+
+# The fields of an item of `Feed._records`.
+_LAST_INDEX: Final = 0
+_POSITION: Final = 1
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -45,10 +49,11 @@ class Feed:
         self._ring = Ring(memory)
         self._overlay = overlay
         self._offsets_ns = offsets_ns
-        self._entries: list[tuple[int, bytes]] = []
-        self._records: deque[tuple[int, int]] = deque()  # last index and position of each that LMDB lacks
-        self._epoch = self._collected_bytes = 0
-        self._shown = (0.0, 0, 0)  # lease, commit index, durable index
+        self._entries: list[tuple[int, bytes]] = []  # index and data of each entry that is not yet in the ring
+        self._collected_bytes = 0  # of `_entries`
+        self._records: deque[tuple[int, int]] = deque()  # last index and position of each record that LMDB lacks
+        self._epoch = 0  # counts the snapshots that have replaced the state
+        self._shown = (0.0, 0, 0)  # as of the last `show_read_lease`: the read lease's end, commit index, durable index
         self.publish()
 
     def applied(self, index: int, data: bytes) -> None:
@@ -69,13 +74,16 @@ class Feed:
         `until_seconds` is 0 without a read lease. While there is one, and when it ends, every change is published. Otherwise
         only a full batch of entries or a flush to LMDB is.
         """
-        shown = (until_seconds, commit_index, self._overlay.durable_index)
-        before, self._shown = self._shown, shown
-        if until_seconds or before[0]:
-            is_due = bool(self._entries) or shown != before
+        durable_index = self._overlay.durable_index
+        before = self._shown
+        self._shown = (until_seconds, commit_index, durable_index)
+        until_seconds_before, _, durable_index_before = before
+        if until_seconds or until_seconds_before:
+            is_due = bool(self._entries) or self._shown != before
         else:
             is_full = len(self._entries) >= RECORD_ENTRIES_MAX or self._collected_bytes >= COLLECTED_BYTES_MAX
-            is_due = is_full or shown[2] != before[2]
+            has_flushed = durable_index != durable_index_before
+            is_due = is_full or has_flushed
         if is_due:
             self.publish()
 
@@ -91,17 +99,18 @@ class Feed:
         durable_index = self._overlay.durable_index
         for first in range(0, len(self._entries), RECORD_ENTRIES_MAX):
             entries = self._entries[first : first + RECORD_ENTRIES_MAX]
-            records.append((entries[-1][0], ring.end))
+            last_index, _ = entries[-1]
+            records.append((last_index, ring.end))
             ring.append(_encode(entries))
         self._entries.clear()
         self._collected_bytes = 0
         # Forget the records that are overwritten, and then those that LMDB has. The newest record stays even if it is
         # unreadable: an empty ring would mean that LMDB lacks nothing.
-        while len(records) > 1 and records[0][1] < ring.end - ring.size_bytes:
+        while len(records) > 1 and records[0][_POSITION] < ring.end - ring.size_bytes:
             records.popleft()
-        while records and records[0][0] <= durable_index:
+        while records and records[0][_LAST_INDEX] <= durable_index:
             records.popleft()
-        start = records[0][1] if records else ring.end
+        start = records[0][_POSITION] if records else ring.end
         ring.release(start)
         until_seconds, commit_index, _ = self._shown
         offsets = self._offsets_ns()

@@ -1,4 +1,4 @@
-"""The settings of the driver, and the keys that follow from them. Pure."""
+"""The settings of the driver for etcd, and the prefixes of etcd's keys that follow from them. Pure."""
 
 import posixpath
 from typing import Final, override
@@ -14,7 +14,10 @@ class EtcdSettings(Struct, frozen=True, kw_only=True):
 
     Attributes:
         endpoints: `http://HOST:PORT`, `https://HOST:PORT` or `unix://PATH`; empty with `discovery_srv`.
-        compaction_seconds: 0 turns compaction off. None: `COMPACTION_SECONDS`, and only without other programs' keys.
+        sync: whether to ask etcd for the addresses of its members.
+        compaction_seconds: the interval for compacting etcd's history (`compactor.py`); 0 turns that off. With None, the
+            interval is `COMPACTION_SECONDS`, but an etcd that may hold another program's keys is not compacted.
+        compaction_bytes: an interval also ends after this many written bytes.
     """
 
     endpoints: tuple[str, ...] = ()

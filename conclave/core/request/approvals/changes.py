@@ -1,8 +1,9 @@
 """What a held request would overwrite, and the keys of a secret that it adds, changes and removes.
 
-A request never runs over a later change: it is bound to a revision of its object. That comes from `Engine.preview_change`,
-or else is a hash of the object's state. The request's values are never compared with that state: otherwise, a requester
-could test a guess.
+A *held* request is stored until it is approved, and runs at its *release* (`holding.py`). It must not overwrite a change that
+was made in between. So it is bound to a *revision* of its object. The revision comes from `Engine.preview_change`, or else is
+a hash of the object's state. The request's values are never compared with that state: otherwise, a requester could test a
+guess.
 
 For example, a request to change a role waits for its approval, and somebody else edits the role meanwhile. The hash then
 differs, and the release is rejected. The object's state is what the engine declares in `Engine.subjects`, or else the records
@@ -33,7 +34,10 @@ _SCHEDULE: Final = ("rotation_period", "rotation_schedule", "rotation_window")
 
 
 def preview_of(ctx: RequestContext) -> Preview | None:
-    """Return the preview of the context's request, with a `read_path` that starts in its namespace."""
+    """Return the preview of the context's request, with a `read_path` that starts in its namespace.
+
+    It is None if there is nothing to bind the request to: its path has no engine, or it neither writes nor uses a role.
+    """
     view = ctx.view
     path = ctx.request.path
     location = router_at(view, path).locate(path, view.namespace)
@@ -52,7 +56,7 @@ def preview_of(ctx: RequestContext) -> Preview | None:
         return None
     state = msgspec.to_builtins(_state_of(ctx, engine, mount, role or location.relative_path), str_keys=True)
     text = msgspec.json.encode(state, order="sorted").decode()
-    return Preview(path, hash_text(text, "conclave-held"), None, has_keys=False)
+    return Preview(read_path=path, revision=hash_text(text, "conclave-held"), current=None, has_keys=False)
 
 
 def _role_behind(engine: Engine, path: str) -> str:
@@ -61,7 +65,8 @@ def _role_behind(engine: Engine, path: str) -> str:
         if not subject.role:
             continue
         if fits := compile_pattern(subject.pattern).fullmatch(path):
-            return subject.role + fits[1]
+            role_name = fits[1]
+            return subject.role + role_name  # such as "roles/" and "web"
     return ""
 
 
@@ -72,27 +77,33 @@ def _state_of(ctx: RequestContext, engine: Engine, mount: Mount, path: str) -> o
         if fits := compile_pattern(subject.pattern).fullmatch(path):
             with suppress(RequestError):  # The handler rejects it at the release.
                 return subject.state(ctx.for_mount(mount), *fits.groups()) if subject.state else read.data()
+    # A path such as `users/{name}/password` cannot be read. It is a part of the object above it, whose state counts.
     route = read.route(ctx.request.operation)
-    if route and route.declaration.pattern.rpartition("/")[0].endswith("}") and read.route(Operation.READ) is None:
-        return _state_of(ctx, engine, mount, path.rpartition("/")[0])  # `users/NAME/password` is a part of the user.
+    is_below_object = route is not None and route.declaration.pattern.rpartition("/")[0].endswith("}")
+    if is_below_object and read.route(Operation.READ) is None:
+        parent_path = path.rpartition("/")[0]
+        return _state_of(ctx, engine, mount, parent_path)
     return _stored_state(read, ctx)
 
 
 def _stored_state(read: InnerRead, ctx: RequestContext) -> object:
     """Return the mount's records that a read uses; they also have the passwords that it does not show.
 
-    The shown settings count instead if the object is stored elsewhere, as a policy is, or if a schedule rewrites its
-    records and the request sets no hidden text.
+    In two cases, return the settings that the read shows instead:
+
+    * The read uses no record of the mount. A policy, for example, is stored elsewhere.
+    * The object is rotated on a schedule, so its records change without anybody's edit. But if the request sets a *hidden*
+      field, a text that the read does not show, the records still count.
     """
     records = read.watch_records()
-    shown = read.data() or {}
+    shown = read.data() or {}  # This runs the read, which fills `records.paths`.
     write = read.route(Operation.UPDATE)
     fields = fields_of(write.declaration.fields) if write and write.declaration.fields else ()
     paths = {path for path in records.paths if path and not path.endswith("/")}
     hidden = {field.name for field in fields if field.kind == "string"}.difference(shown, _SCHEDULE)
     if paths:
         has_schedule = any(map(shown.get, _SCHEDULE))
-        if not has_schedule or not hidden.isdisjoint(ctx.request.parameters()):
+        if not has_schedule or hidden.intersection(ctx.request.parameters()):
             return {path: records.get(path) for path in paths}
     setting_names = [field.read_name or field.name for field in fields]
     return {name: shown[name] for name in ("accessor", *setting_names) if name in shown}
@@ -103,12 +114,19 @@ def has_changed(preview: Preview | None, held: HeldRequest) -> bool:
     revision = held.approval.revision
     if preview is None or revision == preview.revision:
         return False
-    # Release 0.4.0 stored no revision, or for a patch or a deletion only a hash of names. Then the time decides.
-    is_newer = preview.updated_ns > min(held.view.to_wall(held.token.created_ns, at) for at in (0, held.view.now_ns))
+    # The revisions differ. That means a change, unless release 0.4.0 has stored the request: it stored no revision, or for a
+    # patch or a deletion only a hash of the changed keys' names. Then the time of the last write decides.
+    # The wall clock may have jumped since the request, so its date is the earlier one by the clocks of then and of now.
+    view = held.view
+    created_ns = held.token.created_ns
+    sent_wall_ns = min(view.to_wall(created_ns), view.to_wall(created_ns, as_of_ns=view.now_ns))
+    is_written_since = preview.updated_ns > sent_wall_ns
     if revision is None:
-        return is_newer
+        return is_written_since
     names = msgspec.json.encode(changed_keys(preview, compares_values=False)).decode()
-    return is_newer or not preview.updated_ns or revision != hash_text(names, "conclave-held")
+    is_hash_of_same_names = revision == hash_text(names, "conclave-held")
+    is_write_time_unknown = not preview.updated_ns
+    return is_written_since or is_write_time_unknown or not is_hash_of_same_names
 
 
 def changed_keys(preview: Preview, *, compares_values: bool) -> dict[str, list[str]]:

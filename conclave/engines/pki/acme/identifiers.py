@@ -65,7 +65,9 @@ def of_text(text: str) -> Identifier:
     """Return a string as an address, or else as a name. IPv6 with a zone or a mapped IPv4 address counts as a name."""
     with suppress(ValueError):
         address = ip_address(text)
-        if not isinstance(address, IPv6Address) or (address.scope_id is None and address.ipv4_mapped is None):
+        has_zone = isinstance(address, IPv6Address) and address.scope_id is not None
+        is_mapped = isinstance(address, IPv6Address) and address.ipv4_mapped is not None
+        if not (has_zone or is_mapped):
             return Identifier("ip", str(address))
     return Identifier("dns", text.lower())
 
@@ -102,5 +104,10 @@ def common_names(request: SigningRequest) -> list[Identifier]:
 def alternative_names(extensions: x509.Extensions) -> list[Identifier]:
     """Return all alternative names; those that ACME does not support get the type "other"."""
     types: dict[type, str] = {x509.DNSName: "dns", x509.IPAddress: "ip"}
-    lists = (each.value for each in extensions if isinstance(each.value, x509.SubjectAlternativeName))
-    return [Identifier(types.get(type(name), "other"), str(name.value).lower()) for names in lists for name in names]
+    found = []
+    for extension in extensions:
+        if isinstance(extension.value, x509.SubjectAlternativeName):
+            for name in extension.value:
+                identifier_type = types.get(type(name), "other")
+                found.append(Identifier(identifier_type, str(name.value).lower()))
+    return found

@@ -2,7 +2,8 @@
 
 A revocation is listed on the CRL of the certificate's *authority*: the issuers with one subject and key
 (`engines/pki/store/catalog.py`). A CRL is *overdue* while it is due but not yet published, as when an external key has
-still to sign it.
+still to sign it. An *external key* is kept in another system, its *holder*. A step cannot wait for that system, so a
+background task has such a CRL signed (`engines/pki/store/crl.py`).
 """
 
 from functools import partial
@@ -140,6 +141,7 @@ def _revoke_and_publish(ctx: MountContext, certificate: Certificate) -> Response
     authority = external_signer.authority
 
     def store(step: MountContext) -> tuple[bool, Revocation | None, bool]:
+        """Revoke; also return whether the CRL was overdue before, and whether it is afterwards."""
         was_overdue = crl.is_overdue(step, authority)
         revocation = revoke(step, certificate)
         return was_overdue, revocation, crl.is_overdue(step, authority)
@@ -148,7 +150,8 @@ def _revoke_and_publish(ctx: MountContext, certificate: Certificate) -> Response
         was_overdue, revocation, is_overdue = await ctx.atomically(store)
         if revocation is None or not is_overdue:
             return _respond(revocation)
-        # A CRL that was overdue already suggests an outage of the key's holder. Only the first revocation waits then.
+        # If the CRL was overdue before this revocation, the key's holder is probably down. So during an outage, only the
+        # first revocation waits for the CRL.
         is_published = False
         if not was_overdue:
             is_published = await crl.await_entry(ctx, authority, revocation.position)
@@ -161,6 +164,8 @@ def _revoke_and_publish(ctx: MountContext, certificate: Certificate) -> Response
 
 def revoke(ctx: MountContext, certificate: Certificate, *, builds_crl: bool = True) -> Revocation | None:
     """Revoke a certificate within this step. Return its revocation, which may be an earlier one; None if it has expired.
+
+    With `builds_crl`, the CRL is also built in this step, if that is possible. Otherwise it is only scheduled.
 
     Raises:
         InvalidRequest: this mount did not sign it, it is one of the mount's issuers, or the CRL is full.
@@ -193,13 +198,19 @@ def revoke(ctx: MountContext, certificate: Certificate, *, builds_crl: bool = Tr
     revocation = record_revocation(ctx, serial, expiry_of(certificate), authority)
     if not builds_crl:
         crl.schedule(ctx, authority)
-    elif not crl.update(ctx, authority) and not crl.external_ref(ctx, authority):
+        return revocation
+    is_crl_current = crl.update(ctx, authority)
+    # For an external key, `_revoke_and_publish` waits for the CRL, and has its own warning.
+    if not is_crl_current and not crl.external_ref(ctx, authority):
         ctx.warn("the CRL is being rebuilt in the background; OCSP already reports the revocation")
     return revocation
 
 
 def _check_capacity(ctx: Context, authority: str) -> None:
-    """Enforce `max_crl_entries`. Its default does not stop a CRL that is larger already, as earlier releases allowed."""
+    """Enforce `max_crl_entries`.
+
+    Earlier releases allowed a CRL to grow beyond today's default. While the limit has its default, such a CRL may grow on.
+    """
     settings = crl_settings_of(ctx.storage)
     count = CrlStore(ctx.storage, authority).count()
     limit = settings.max_crl_entries
@@ -230,7 +241,9 @@ def record_revocation(ctx: Context, serial: int, not_after: int, authority: str,
     """Store a new revocation and its CRL entry, without building a CRL. Only an import gives an earlier time."""
     revoked_ns = revoked_ns or ctx.wall_ns
     revoked_at = revoked_ns // NANOSECONDS
-    expires_at = max(not_after, revoked_at)  # never before the CRL store's cutoff
+    # A CRL omits the entries that expired before its *cutoff*, a time in the past that tidy sets. So a certificate that has
+    # expired already counts as expiring at its revocation.
+    expires_at = max(not_after, revoked_at)
     position = CrlStore(ctx.storage, authority).append(expires_at, der.crl_entry(serial, revoked_at))
     revocation = Revocation(expires_at, authority, revoked_ns, position)
     REVOCATIONS.put(ctx.storage, serial, revocation)
@@ -247,6 +260,7 @@ def revocation_times(revoked_ns: int) -> dict[str, Any]:
 
 
 def _named(ctx: Context, body: Revoke) -> Certificate:
+    """Return the certificate that a request names, in PEM form or by its serial number."""
     if body.serial_number and body.certificate:
         raise InvalidRequest("Must provide either the certificate or the serial to revoke; not both.")
     if body.certificate:
@@ -266,6 +280,7 @@ def _respond(revocation: Revocation | None) -> Response:
 async def _rotate(ctx: MountContext, kind: str) -> Response:
     """Rebuild all CRLs that can be signed, those of internal keys first."""
     failures: list[RequestError] = []
+    # The reference of an internal key is "", which sorts first.
     for authority in sorted(catalog_of(ctx.storage).authorities(), key=lambda each: crl.external_ref(ctx, each)):
         try:
             await crl.rotate(ctx, authority, kind)

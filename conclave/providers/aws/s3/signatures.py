@@ -1,6 +1,7 @@
-"""Signatures of version 4, with Amazon's names or Google's. Pure.
+"""Signs requests to a bucket with AWS Signature Version 4, in Amazon's dialect or Google's. Pure.
 
-botocore has only Amazon's names, and Google accepts its header for conditional writes only with its own.
+The dialects differ only in names, such as the prefix of headers. botocore can sign only in Amazon's. But Google Cloud Storage
+accepts its header for conditional writes only in a request that is signed in Google's dialect.
 
 Source: "Authenticating Requests (AWS Signature Version 4)" in the API reference of Amazon S3.
 """
@@ -45,13 +46,19 @@ class Signer(NamedTuple):
         if self.key.token:
             headers[f"{prefix}-security-token"] = self.key.token
         path, _, query = target.partition("?")
-        lines = "".join(f"{name}:{' '.join(value.split())}\n" for name, value in sorted(headers.items()))
-        names = ";".join(sorted(headers))
-        request = hashlib.sha256(f"{method}\n{path}\n{query}\n{lines}\n{names}\n{body_sha256}".encode()).hexdigest()
+        canonical_headers = "".join(f"{name}:{' '.join(value.split())}\n" for name, value in sorted(headers.items()))
+        signed_headers = ";".join(sorted(headers))
+        canonical_request = f"{method}\n{path}\n{query}\n{canonical_headers}\n{signed_headers}\n{body_sha256}"
+        request_sha256 = hashlib.sha256(canonical_request.encode()).hexdigest()
+
         algorithm = f"{version}-HMAC-SHA256"
-        scope = f"{self.time[:8]}/{self.region}/{service}/{version.lower()}_request"
-        digest = f"{version}{self.key.secret_key}".encode()
-        for part in (*scope.split("/"), f"{algorithm}\n{self.time}\n{scope}\n{request}"):
-            digest = hmac.digest(digest, part.encode(), "sha256")
-        fields = f"Credential={self.key.access_key}/{scope}, SignedHeaders={names}, Signature={digest.hex()}"
+        date = self.time[:8]
+        scope = f"{date}/{self.region}/{service}/{version.lower()}_request"
+        string_to_sign = f"{algorithm}\n{self.time}\n{scope}\n{request_sha256}"
+
+        signing_key = f"{version}{self.key.secret_key}".encode()
+        for part in scope.split("/"):
+            signing_key = hmac.digest(signing_key, part.encode(), "sha256")
+        signature = hmac.digest(signing_key, string_to_sign.encode(), "sha256").hex()
+        fields = f"Credential={self.key.access_key}/{scope}, SignedHeaders={signed_headers}, Signature={signature}"
         return headers | {"authorization": f"{algorithm} {fields}"}

@@ -1,10 +1,17 @@
 """Who holds the grants of release 0.6.0, and whose rights differ now, for `conclave report -kind=incompatible`.
 
-That release judged a grant's rules as written ones, of which the narrowest decides alone. To add up, it copied the rules of
-wide grants to narrower paths. A copy did not count where a restriction would have decided instead of its original.
+A *grant* gives a *subject*, such as a person, a group or a role, a level of access to a path. A *holder* is anything that has
+policies and grants, such as a login, a group or a token (`system/access/holders.py`).
+
+Release 0.6.0 stored each grant as a policy: a *former* grant. Its rules were judged like those of any policy, where the
+narrowest matching rule decides alone. So a rule for `secret/shop/db` would have hidden a grant for `secret/shop/*` at that
+path. To make rights add up, that release *copied* the rules of wide grants to such narrower paths. A copy did not count where
+a restriction, such as a `deny`, would have decided instead of the copy's original.
 
 Now a grant only adds to a holder's rights. To find the differences, this module rebuilds each holder's ACL of that release
-(`_WithCopies`), and compares it with today's. A *former* grant is one of that release; `upkeep.py` explains *orphans*.
+(`_WithCopies`), and compares it with today's.
+
+The first part serves `upkeep.py`, which converts former grants. An *orphan* is a former grant that has lost its subject.
 """
 
 from collections.abc import Mapping
@@ -54,18 +61,23 @@ async def own_reader(view: StateView, runtime: Runtime) -> Reader:
 
 
 async def is_deleted(reader: Reader, subject: Subject) -> bool:
-    """Tell whether a subject is the entity of a deleted user or AppRole. Release 0.6.0 has left it to a successor."""
+    """Tell whether a subject is the entity of a deleted user or AppRole, which release 0.6.0 has left to a successor."""
     entity = reader.entity(subject.id) if subject.kind is SubjectKind.ENTITY else None
     logins = (await read_person(reader, entity)).logins if entity else []
     for login in logins:
         is_role = login.mount.type == "approle"  # After a change of its role id, it exists without being usable.
         if login.is_usable or (is_role and await reader.call(login.mount, f"role/{login.name}", Operation.READ)):
             return False
-    return bool(logins) and NOT_LOADED not in reader.incomplete
+    could_read_all = NOT_LOADED not in reader.incomplete
+    return bool(logins) and could_read_all
 
 
 async def still_held(reader: Reader, orphans: Mapping[str, Header]) -> dict[str, list[Subject]]:
-    """Return those grants that a login, a token or a group names. One whose auth method has moved has its role again."""
+    """Return the orphans that a login, a token or a group still names.
+
+    Each comes with an empty list, unless it only seems an orphan because its role's auth method has moved to another path.
+    The list then has that role, as the grant's subject.
+    """
     found: dict[str, list[Subject]] = {}
     if not orphans:
         return found
@@ -141,7 +153,9 @@ class Changes:
         return "", ""
 
     async def _changes_of(self, holder: Holder) -> str:
-        for _ in range(2):  # Earlier holders may have used up the budget.
+        # Holders share the checker and its budget of processor time. Earlier holders may have used that up, so a holder
+        # gets a second attempt with a new checker.
+        for _ in range(2):
             try:
                 return await self._checker.changes_of(holder)
             except Spent:
@@ -152,17 +166,19 @@ class Changes:
 class _Written(NamedTuple):
     """A former grant as the policy that it was."""
 
-    copied: Policy
-    uncopied: Policy
+    copied: Policy  # with its copies
+    uncopied: Policy  # without them
 
 
 class _Checker:
+    """Compares holders within one budget of processor time, and caches what they have in common."""
+
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
         self._budget = Budget(reader.ctx, HOLDER_SECONDS_MAX)
         self._written: dict[str, _Written | None] = {}
         self._near: dict[tuple[str, ...], Near] = {}
-        self._known: dict[AclInputs, str] = {}
+        self._known: dict[AclInputs, str] = {}  # the results of `changes_of`, by today's policies
 
     async def changes_of(self, holder: Holder) -> str:
         """Return words for what a holder gains and loses; empty if nothing changes. Raises `Spent`."""
@@ -179,7 +195,7 @@ class _Checker:
         newer: dict[str, Policy | None] = {
             name: None for name in names if name not in old and self._reader.grants.policy(name)
         }
-        holder = structs.replace(holder, withheld=frozenset())
+        holder = structs.replace(holder, withheld=frozenset())  # All of a token's grants count in full.
         today = await near.inputs(holder, newer)
         is_lone_grant = len(today.policies) == 1 and not today.policies[0].rules
         if is_lone_grant:
@@ -199,7 +215,7 @@ class _Checker:
         return found
 
     def _near_to(self, old: Mapping[str, _Written]) -> Near:
-        """Return the rules near some former grants. Holders of the same grants share them."""
+        """Return the filter for the rules that can matter at the paths of some former grants. Their holders share it."""
         names = tuple(old)
         if names not in self._near:
             paths = [rule.path for each in old.values() for rule in each.copied.rules]
@@ -216,6 +232,7 @@ class _Checker:
         return _former_acl(copied.compile(view), uncopied.compile(view))
 
     async def _loses_own(self, holder: Holder) -> bool:
+        """Tell whether a holder is a token of a deleted user or AppRole whose entity has former grants."""
         if holder.kind != "token" or holder.entity is None or not await _is_left_over(self._reader, holder):
             return False
         return bool(former.names_of(self._reader.view, Subject(SubjectKind.ENTITY, holder.entity.id)))
@@ -232,13 +249,15 @@ class _Checker:
         today = reader.policy(name)
         if today is None or today.grant is None:
             return None
-        if name.endswith(APPROVERS):
+        if name.endswith(APPROVERS):  # The right to approve the requests of the grant with the rest of this name.
             is_former = stored or reader.grants.former_text(name.removesuffix(APPROVERS))
             return _Written(Policy(name, APPROVING), Policy(name, APPROVING)) if is_former else None
         text = stored.text if stored else reader.grants.former_text(name)
         rules = unpack_rules(stored.packed_rules) if stored and stored.packed_rules else rules_of(text)
-        if {each.path for each in rules}.isdisjoint(each.path for each in today.all_rules):
+        former_paths = {each.path for each in rules}
+        if former_paths.isdisjoint(each.path for each in today.all_rules):  # It is no former grant, or has moved.
             return None
+        # `_Comparison._served_at` needs the engines at the grant's paths, and cannot wait for them to load.
         for rule in today.all_rules:
             home, within = _home_of(reader.view, rule.path)
             await home.load_engines(filter(None, [home.router.locate(within).mount]))
@@ -247,12 +266,19 @@ class _Checker:
 
 def _former_acl(copied: Acl, uncopied: Acl) -> Acl:
     """Return the permissions as release 0.6.0 has judged them."""
+    # `ordinary_rules` is a second rule set, without the rules that have a zero expiration; None if there are no such rules.
     ordinary = copied.ordinary_rules and _WithCopies(copied.ordinary_rules, uncopied.ordinary_rules or uncopied.rules)
     return structs.replace(copied, rules=_WithCopies(copied.rules, uncopied.rules), ordinary_rules=ordinary)
 
 
 class _WithCopies(RuleSet):
-    """A copy yields to a restriction above its original. At its own path, it still merges with a grant's approval."""
+    """Finds the deciding rule as release 0.6.0 did.
+
+    For example, a grant for `secret/*` has a copy at `secret/shop/db`, and another policy denies `secret/shop/*`. That denial
+    is narrower than the copy's original, so it decides, and the copy does not count.
+
+    A grant's rule with an approval is a restriction, too. But if it has the copy's own path, the two are merged.
+    """
 
     def __init__(self, copied: RuleSet, uncopied: RuleSet) -> None:
         super().__init__(Merged(copied.by_path, copied.patterns))
@@ -260,18 +286,21 @@ class _WithCopies(RuleSet):
 
     @override
     def covering(self, target: Target) -> list[Covering]:
-        found = super().covering(target)
-        others = self._uncopied.covering(target)
-        copying = found[0].permissions.policies if found else set()
-        for rule in others:
-            if not copying:
+        # In both lists, the first rule decides. Walk the rules without copies until each policy of the deciding rule has
+        # appeared with an original. If a restriction comes up on the way, the copies do not count.
+        with_copies = super().covering(target)
+        originals = self._uncopied.covering(target)
+        unseen_policies = with_copies[0].permissions.policies if with_copies else set()
+        for rule in originals:
+            if not unseen_policies:
                 break
             is_by_grants = all(map(GRANT_POLICY.fullmatch, rule.permissions.policies))
-            is_merged = rule.path == found[0].path and rule.permissions.control_group and is_by_grants
-            if not (rule.permissions.only_grants or is_merged):
-                return others
-            copying -= rule.permissions.policies
-        return found
+            is_merged = rule.path == with_copies[0].path and rule.permissions.control_group and is_by_grants
+            is_restriction = not rule.permissions.only_grants
+            if is_restriction and not is_merged:
+                return originals
+            unseen_policies -= rule.permissions.policies
+        return with_copies
 
     @override
     def deciding(self, path: str | Target) -> Permissions | None:
@@ -284,8 +313,9 @@ class _Comparison(Comparison):
 
     @override
     def _is_changed(self, path: str) -> bool:
-        """Equal rules decide otherwise now, so each rule of a grant counts."""
-        rule = self._acls[0].rules.by_path.get(path)
+        """Count each rule of a former grant as changed: even if it has stayed the same, it is judged differently now."""
+        former_acl, _ = self._acls
+        rule = former_acl.rules.by_path.get(path)
         return rule is not None and any(map(GRANT_POLICY.fullmatch, rule.policies))
 
     @override
@@ -305,7 +335,10 @@ class _Comparison(Comparison):
         return self._approvers(term) if isinstance(term, ControlGroup) else term
 
     def _served_at(self, path: str) -> set[str]:
-        """Return the capabilities that some request at a path needs. A grant has also hidden others, to no effect."""
+        """Return the capabilities that some request at a path needs.
+
+        A former grant has also hidden other capabilities of wider rules, but no client can notice that difference.
+        """
         home, within = _home_of(self._reader.view, path)
         location = home.router.locate(within)
         if location.mount is None:
@@ -314,12 +347,13 @@ class _Comparison(Comparison):
             return {SUBSCRIBE, *Operation}
         name = location.relative_path
         declared = [*engine.declarations_of(name), *engine.declarations_of(name.rstrip("/"))]
-        # Beside other routes, one for all paths only explains a mistake.
+        # A route that matches all paths counts only if no other route matches. Beside others, it only explains a mistake.
         particular = [each for each in declared if not PLACEHOLDER.fullmatch(each.pattern)]
         served = {each.operation.value for each in particular or declared}
         if Operation.READ in served:
             served.add(SUBSCRIBE)
-        if served >= {Operation.READ, Operation.UPDATE}:  # Only a record can be missing.
+        # A write needs `create` if its record is missing, and only a path that is read and written has a record.
+        if served >= {Operation.READ, Operation.UPDATE}:
             served.add(Operation.CREATE.value)
         return served
 

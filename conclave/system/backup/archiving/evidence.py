@@ -1,5 +1,7 @@
 """Tells a cluster that has gone back in time from one whose archive somebody else has written to. Only the first stops.
 
+An *archive* is the cluster's continuous backup, and its numbered *segments* hold the log's entries.
+
 A cluster that starts from old disks finds segments in its archive that are *ahead*: they have its id, but entries that its
 log lacks (`history.py`). It must stop, because those writes may have revoked access. But anybody who can write to the bucket
 could forge such a segment. So the loss counts only if one of those segments passes `is_proof` (`Writer._proves_loss`).
@@ -24,7 +26,15 @@ async def proven_lack(
     is_proof: Callable[[Segment], bool],
     inherited_ns: int,
 ) -> Lack | None:
-    """Find the first segment that is ahead, and judge those on the way: the lost writes may have brought new keys."""
+    """Return the writes of an archive that this cluster lacks; None if there are none, or if no segment proves the loss.
+
+    The newest segment may be no proof, because the lost writes may have brought keys that this cluster does not have. So each
+    segment that is met in the search for the first lost one is judged, too.
+
+    Args:
+        pairings: this cluster's secondaries, by id. The lost writes may have revoked some.
+        inherited_ns: the time of the last entry on the old disks.
+    """
     newest = await newest_header(archive)
     if newest is None or not is_ahead(newest):
         return None
@@ -32,7 +42,7 @@ async def proven_lack(
     low = 1
     previous = None
     is_proven = is_proof(segment)
-    checksum = segment.checksum
+    newest_checksum = segment.checksum
     # A binary search: `segment` is the earliest one known to be ahead, and `previous` is the one before `low`.
     # A segment that is missing or unreadable counts as not ahead.
     while low < segment.header.number:
@@ -49,15 +59,16 @@ async def proven_lack(
     if not is_proven:
         return None
     revoked = await revoked_pairings(archive, pairings) if pairings else ()
+    # If the archive has the last entry of the old disks, it is in the first segment that is ahead, or in the one before.
     is_shared = any(it and is_proof(it) and _has_entry(it, inherited_ns) for it in (previous, segment))
     return Lack(
-        newest.last.time_ns,
-        newest.until_ns,
-        tuple(sorted(revoked)),
-        segment.header.number,
-        newest.number,
-        checksum,
-        inherited_ns if is_shared else 0,
+        time_ns=newest.last.time_ns,
+        date_ns=newest.until_ns,
+        revoked=tuple(sorted(revoked)),
+        first_segment=segment.header.number,
+        last_segment=newest.number,
+        checksum=newest_checksum,
+        shared_ns=inherited_ns if is_shared else 0,
     )
 
 
@@ -69,8 +80,11 @@ def _has_entry(segment: Segment, time_ns: int) -> bool:
 
 
 async def reaches(archive: Archive, mark: Mark) -> bool:
-    """Tell whether an archive has the marked segment, or one that is as late. Numbers alone repeat in another archive."""
-    if mark.number:
+    """Tell whether an archive has the *marked* segment, which the cluster remembers writing, or one that is as late.
+
+    Another archive has segments with the same numbers, so the checksum must match, too.
+    """
+    if mark.number:  # Otherwise only its date is known.
         marked = await archive.store.read(archive.segment_name(mark.number)) or b""
         if marked.endswith(mark.checksum):
             return True
@@ -82,6 +96,7 @@ async def reaches(archive: Archive, mark: Mark) -> bool:
 
 
 async def newest_header(archive: Archive) -> Header | None:
+    """Return the header of an archive's last segment; None if it has none."""
     head = await archive.head()
     if head is None:
         return None

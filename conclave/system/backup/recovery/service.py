@@ -1,7 +1,13 @@
 """The handlers of all requests that name a loaded snapshot.
 
-They replace the engine's handler in the plan. So the leader authorizes and audits such a request like any other, on the live
-state, and the snapshot's own tokens and policies are never read. Source: Vault's page "Recover a secret".
+A *loaded* snapshot is a read-only copy of an earlier state, on the active node (`loaded.py`). A client can read a path in it,
+or *recover* that path: copy it into the live state. The request's *source* is the context of its path in the snapshot
+(`sources.py`), while `ctx` is that of the live state.
+
+These handlers replace the engine's handler in the request's plan. So the leader authorizes and audits such a request like
+any other, on the live state, and the snapshot's own tokens and policies are never read.
+
+Source: Vault's page "Recover a secret".
 """
 
 from typing import Annotated, Final
@@ -28,6 +34,7 @@ from conclave.system.backup.recovery.stored_secrets import recover_folder, recov
 WORK_SECONDS_MAX: Final = 25.0
 """How long one request works on a folder or a mount. Common clients give up after 30 seconds."""
 _FILTERED_BY_POLICIES: Final = "sys/internal/ui/mounts"
+"""Every valid token may read this path, because it shows only the mounts that the token's policies allow."""
 
 
 class Continuation(Struct):
@@ -52,11 +59,12 @@ class Recovery(Engine):
         self._mounts.start(scope)
 
     def plan(self, plan: Plan, request: Request) -> Plan:
-        """See `Services.plan_for_snapshot`."""
+        """Return the plan with `read` or `recover` as its handler; this implements `Services.plan_for_snapshot`."""
         assert request.snapshot is not None, "the planner has checked that"
         handler = "recover" if request.operation is Operation.RECOVER else "read"
         is_granted = request.operation is Operation.READ and request.path == _FILTERED_BY_POLICIES
-        # With `calls_outside`, a standby waits until the request's deadline.
+        # With `writes`, even a read goes to the leader, which alone has loaded snapshots. With `calls_outside`, a standby
+        # waits for the leader's response until the request's deadline.
         declared = Declaration(
             "{snapshot}", request.operation, handler, writes=True, is_granted=is_granted, calls_outside=True
         )
@@ -67,6 +75,7 @@ class Recovery(Engine):
         """Run the engine's own handler of a read or list on a snapshot."""
         with self.loaded.using(snapshot_id) as (_, past):
             source = await find_source(ctx, past)
+            # The client must be allowed to read the path both as it is today, and as it was in the snapshot.
             decisions = (may_read(each, ctx.request.operation, ctx.request.query) for each in (ctx, source))
             if ctx.request.path != _FILTERED_BY_POLICIES and not all(decisions):
                 raise permission_denied()
@@ -77,6 +86,10 @@ class Recovery(Engine):
         path = ctx.request.path
         now = self._vault.store.monotonic_seconds
         until = now() + min(WORK_SECONDS_MAX, ctx.request.seconds_max / 2)
+
+        def has_time() -> bool:
+            return now() < until
+
         with self.loaded.using(snapshot_id) as (snapshot, past):
             if ctx.location.mount is None:
                 table = METHODS if is_auth_path(path) else MOUNTS
@@ -84,15 +97,15 @@ class Recovery(Engine):
             await ctx.view.load_engines([ctx.location.mount])
             source = await find_source(ctx, past)
             if path.startswith((MOUNTS, METHODS)):
-                return await self._mounts.recover(ctx, source, snapshot, lambda: now() < until)
+                return await self._mounts.recover(ctx, source, snapshot, has_time)
             if path.endswith("/") != source.request.path.endswith("/"):
                 raise InvalidRequest("either both paths are folders and end in a slash, or neither")
             if not path.endswith("/"):
-                if route := route_of(live_target(ctx)):
+                if route := route_of(live_target(ctx)):  # a record in `Engine.recoverable`, such as a policy or a role
                     return await recover_record(self._vault, ctx, source, route)
                 return await ctx.conclude(recover_secret(ctx, source))
             after = convert_fields(Continuation, ctx.request.query).after
-            return await recover_folder(ctx, source, self._vault.execution, after, lambda: now() < until)
+            return await recover_folder(ctx, source, self._vault.execution, after, has_time)
 
 
 async def _read(source: Source) -> Response:

@@ -3,6 +3,10 @@
 A cluster holds work back while another one may be newer: for example, it has started on old disks, and its archive has later
 writes. A take-over gives such writes up for good, so it takes two requests. A read lists the effects, with an id that is
 their hash. The write must repeat that id, and is rejected if the effects have changed since the read.
+
+An *archive* is the cluster's continuous backup. Its writer *pauses* if the archive has another owner, or has writes that this
+cluster lacks; a `Lack` describes those writes (`core/state/loss.py`). To *claim* an archive is to become its owner, and to
+continue it with this cluster's state. `vault.role.archive` names the archive that the DR secondaries read.
 """
 
 import asyncio
@@ -39,6 +43,8 @@ NO_SUCCESSOR: Final = (
     "This primary changes external systems without proof that no secondary was promoted. "
     "If one was, that drops its accounts and changes its passwords."
 )
+_UNSURE_OF_SUCCESSOR: Final = (State.UNREAD, State.EMPTIED, State.CUT_OFF, State.JUST_STARTED)
+"""The states of a primary that waits, because it cannot tell whether a secondary was promoted."""
 
 
 class TakeOver(Struct):
@@ -87,6 +93,7 @@ class TakeOverOperations:
     async def decide_take_over(self, ctx: RequestContext, body: TakeOver) -> Response:
         """Declare this cluster the current one, as after a restore: it resumes requests, backups and rotations."""
         gate = self.vault.role_gate
+        # The count rises if a new doubt comes up during this request. `gate.resume` then does not end that doubt.
         check_count = gate.standing.check_count
         decision = await self._decision()
         if not decision.effects:
@@ -95,15 +102,16 @@ class TakeOverOperations:
             raise InvalidRequest(CHANGED)
         if self.vault.role.archive in decision.unread and not body.force:
             raise InvalidRequest(UNGUARDED)
+        # The lost writes may have revoked this client's rights. For claimed archives, `prepare` checks that.
         for name in decision.unread:
             await self.archives.require_lasting_rights(ctx, name)
         settings = ArchiveOperations(self.vault, self.archives)
         claim = ArchiveWrite(take_over=True, force=body.force)
-        claims = [await settings.prepare(ctx, name, claim) for name in decision.claimed]
+        claim_steps = [await settings.prepare(ctx, name, claim) for name in decision.claimed]
 
         def store(step: RequestContext) -> Response:
-            for each in claims:
-                each(step)
+            for store_claim in claim_steps:
+                store_claim(step)
             for name, lack in decision.unread.items():
                 self._abandon(step, name, lack)
             loss = read_loss(step.view).without(*decision.unread)
@@ -113,45 +121,50 @@ class TakeOverOperations:
         response = await ctx.conclude(lambda step: store(core_context(step)))
         if NO_SUCCESSOR in decision.effects:
             gate.resume(check_count)
-        if archiver := self.archives.archiver:  # This also tells the standbys, before the next election.
+        if archiver := self.archives.archiver:
+            # `status` waits briefly for the new writers. It also reports their state to the standbys, so that they have it
+            # before the next election.
             await together(map(archiver.status, archiver.writers))
         return response
 
     def _abandon(self, ctx: RequestContext, name: str, lack: Lack) -> None:
+        """Give up the lost writes of an unreadable archive, and revoke the secondaries that they may have revoked."""
         if read_loss(ctx.view).lacks.get(name) != lack:
             raise InvalidRequest(CHANGED)
         archives = read_archives(ctx.view)
         archives[name] = structs.replace(archives[name], is_behind=False, abandoned_ns=lack.time_ns)
         store_archives(ctx.view, archives)
         if lack.revoked:
-            revoke_all_but(
-                self.vault, ctx, {key: it for key, it in read_pairings(ctx.view).items() if key not in lack.revoked}
-            )
+            kept = {key: pairing for key, pairing in read_pairings(ctx.view).items() if key not in lack.revoked}
+            revoke_all_but(self.vault, ctx, kept)
 
     async def _decision(self) -> Decision:
         vault = self.vault
         archiver = self.archives.archiver
         if vault.role.is_secondary:
             raise InvalidRequest("a DR secondary takes nothing over; use `conclave operator replication promote`")
-        decision = Decision([RECOVERY] if vault.role_gate.loss.is_recovered else [])
-        for name, writer in sorted(archiver.writers.items()) if archiver else ():
-            if writer.status.pause and vault.jobs.is_paused and writer.status.pause != BEHIND:
-                decision.obstacles.append(f'The archive "{name}" stays paused: {writer.status.pause}')
-            elif writer.status.pause:
+        decision = Decision()
+        if vault.role_gate.loss.is_recovered:  # by `raft recover`
+            decision.effects.append(RECOVERY)
+        writers = archiver.writers if archiver else {}
+        for name, writer in sorted(writers.items()):
+            pause_reason = writer.status.pause
+            if not pause_reason:
+                continue
+            # A node with `pause_jobs` is a copy of the cluster. It takes an archive over only to give up lost writes.
+            if vault.jobs.is_paused and pause_reason != BEHIND:
+                decision.obstacles.append(f'The archive "{name}" stays paused: {pause_reason}')
+            else:
                 await self._add_archive(decision, name, writer.status.settings.url, writer.lack)
-        is_waiting = vault.role_gate.standing.as_primary in (
-            State.UNREAD,
-            State.EMPTIED,
-            State.CUT_OFF,
-            State.JUST_STARTED,
-        )
+        is_waiting = vault.role_gate.standing.as_primary in _UNSURE_OF_SUCCESSOR
         if is_waiting or vault.role.archive in decision.unread:
             decision.effects.append(NO_SUCCESSOR)
         return decision
 
     async def _add_archive(self, decision: Decision, name: str, url: str, lack: Lack | None) -> None:
+        """Read a paused archive, and add to the decision what taking it over would do."""
         place = f'the archive "{name}" ({url})'
-        date_ns = lack.date_ns if lack else 0
+        date_ns = lack.date_ns if lack else 0  # the end of the writes that are given up; 0 if there are none
         try:
             async with asyncio.timeout(READ_SECONDS_MAX):
                 newest = await newest_header(await self.archives.open(self.vault.reading(), name))

@@ -1,4 +1,8 @@
-"""sys/rotate/all: replaces every key, after a leak. `system/keys/` does the work that follows the first entry."""
+"""sys/rotate/all: replaces every key, after a leak.
+
+The write only commits one log entry, with a new root key and keyring. Background work in `system/keys/` then does the rest,
+such as encrypting all records again. The read shows how far that work has come (`system/keys/progress.py`).
+"""
 
 from dataclasses import dataclass
 
@@ -26,7 +30,7 @@ class FullRotationOperations:
     async def read_full_rotation(self, ctx: RequestContext) -> Response:
         """Show the unfinished work of the last rotation of all keys, and the effects of a new one."""
         vault = self.lifecycle.vault
-        has_votes = self.lifecycle.node.takes_joins
+        has_votes = self.lifecycle.node.takes_joins  # true with Raft, and false on an external store
         data = to_builtins(await read_progress(vault, self.archives, has_votes=has_votes))
         data[EXPIRY_FIELD] = old_keys_expiry(vault, vault.reading())
         has_batch_token = ctx.token_record is not None and ctx.token_record.is_batch

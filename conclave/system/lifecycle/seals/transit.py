@@ -1,5 +1,8 @@
 """`seal "transit"`: a key in the transit engine of another server.
 
+That server encrypts and decrypts this cluster's unseal key, so that nodes can unseal automatically. `KeyService` in
+`sdk/seals.py` documents the methods.
+
 Calls are rare. Each reads the token and the certificates again, so that replaced files need no restart.
 """
 
@@ -57,18 +60,20 @@ class Transit(KeyService):
         self._block = block
         self._address = check_address(block.url, "address")
         self._mount = block.mount_path.strip("/")
+        # The arguments after `block` identify the key.
         super().__init__(block, self._address, block.namespace.strip("/"), self._mount, block.key_name)
 
     async def encrypt(self, plaintext: bytes) -> tuple[str, bytes]:
         data = await self._use_key("encrypt", {"plaintext": base64.b64encode(plaintext).decode()})
-        version = data.ciphertext.partition(":")[2].partition(":")[0]  # vault:v1:…
+        _, _, after_prefix = data.ciphertext.partition(":")  # The ciphertext is "vault:v1:…".
+        version, _, _ = after_prefix.partition(":")
         return self._block.key_id_prefix + version, data.ciphertext.encode()
 
     async def decrypt(self, stored: StoredKey) -> bytes:
         return (await self._use_key("decrypt", {"ciphertext": stored.ciphertext.decode()})).plaintext
 
     async def cluster_id(self) -> str:
-        """Return the id in the server's seal status. A proxy may hide that path."""
+        """Return the id in the server's seal status; "" if that path fails, as when a proxy hides it."""
         reply = await self._bounded("read the server's status", self._call("GET", "sys/seal-status"))
         return reply.read(_Response).cluster_id if reply.is_success else ""
 
@@ -110,14 +115,18 @@ class Transit(KeyService):
 
     def _settings(self) -> HttpSettings:
         block = self._block
-        authorities = own = ""
+        authorities = key_and_certificate = ""
         if block.tls_ca_cert:
             authorities = certificates(_pem(block.tls_ca_cert), "tls_ca_cert")
         if block.tls_client_cert:
             key = _client_key(block.tls_client_key or block.tls_client_cert)
-            own = f"{key}\n{certificates(_pem(block.tls_client_cert), 'tls_client_cert')}"
+            key_and_certificate = f"{key}\n{certificates(_pem(block.tls_client_cert), 'tls_client_cert')}"
         return HttpSettings(
-            self._address, authorities, own, is_insecure=bool(block.tls_skip_verify), server_name=block.tls_server_name
+            self._address,
+            authorities,
+            key_and_certificate,
+            is_insecure=bool(block.tls_skip_verify),
+            server_name=block.tls_server_name,
         )
 
 
@@ -130,12 +139,21 @@ def _client_key(value: str) -> str:
 
 
 def _pem(value: str) -> bytes:
-    """Return a file's content. PEM text stands for itself: as a missing file, a key would appear in the message."""
+    """Return the content of the file that a setting names, or the setting itself if it is PEM text.
+
+    If PEM text were taken for a file's name, the error about the missing file would quote it, and it may be a key.
+    """
     return value.encode() if "-----BEGIN" in value else read_file(Path(value))
 
 
 async def keep_renewed(renew: Callable[[], Awaitable[int]], warning: str) -> None:
-    """Renew a token after each third of its lifetime, which `renew` returns in seconds; 0 if it is not renewable."""
+    """Renew a token after each third of its lifetime. After a failure, retry within a tenth of its lifetime.
+
+    Args:
+        renew: returns the token's new lifetime in seconds; 0 if it is not renewable. It is then called again after
+            `RENEW_SECONDS_MAX`.
+        warning: the log message for a failure.
+    """
     failures = lifetime_seconds = 0
     while True:
         try:
@@ -144,7 +162,9 @@ async def keep_renewed(renew: Callable[[], Awaitable[int]], warning: str) -> Non
             log.warning(warning, extra={"reason": str(error)})
             failures = failures + 1
             longest_seconds = (lifetime_seconds or RENEW_SECONDS_MAX) / 10
-            pause_seconds = backoff_seconds(failures, 2 * RENEW_SECONDS_MIN, longest_seconds)
+            pause_seconds = backoff_seconds(
+                failures, first_seconds=2 * RENEW_SECONDS_MIN, longest_seconds=longest_seconds
+            )
         else:
             pause_seconds = lifetime_seconds / 3 or RENEW_SECONDS_MAX
             failures = 0

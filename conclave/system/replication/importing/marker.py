@@ -1,4 +1,7 @@
-"""The record of a completed import. It is committed with the import, so it tells the outcome after any failure."""
+"""The record of a completed import of a snapshot from Vault or OpenBao.
+
+It is committed together with the imported data. So after any failure, its presence tells whether the import took place.
+"""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -56,12 +59,16 @@ def require_first_import(view: StateView) -> None:
 
 
 def shortened(report: Mapping[str, Any], bytes_max: int) -> dict[str, Any]:
-    """Return a report whose findings have at most this size; the others are counted. Skipped objects have priority."""
+    """Return an import's report (`importing/report.py`) with only as many findings as fit into `bytes_max` of JSON.
+
+    The findings are the items of its three lists; those about skipped objects have priority. The findings that do not fit
+    are added to the report's count "unlisted".
+    """
     short = dict(report)
     for name in ("skipped", "notices", "changed"):
         short[name] = []
         for finding in report[name]:
-            size_bytes = len(msgspec.json.encode(finding)) + 1
+            size_bytes = len(msgspec.json.encode(finding)) + 1  # with its comma
             if size_bytes <= bytes_max:
                 short[name].append(finding)
                 bytes_max -= size_bytes

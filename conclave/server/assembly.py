@@ -34,7 +34,7 @@ from conclave.formats.files import exists, is_directory
 from conclave.formats.network.address_rules import AddressRules
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.seals import SealFailed
-from conclave.server import dev, traces
+from conclave.server import traces
 from conclave.server.early_warnings import EarlyWarnings, written_paths
 from conclave.server.options import DevOptions, StartFailed
 from conclave.server.recover import recover_stores
@@ -63,6 +63,7 @@ from conclave.system.lifecycle.seals import load_seals
 from conclave.tasks import together
 from conclave.telemetry import logs
 from conclave.telemetry.runtime import CollectorWatch
+lazy from conclave.server import dev
 lazy from conclave.server.directories import CACHE_MARKER
 lazy from conclave.server.self_init.procedure import initialize
 lazy from conclave.server.service_registration import PodLabels

@@ -16,14 +16,14 @@ from msgspec import Struct
 from conclave.api.handler import Handler, outcome_of
 from conclave.client.errors import CommandError
 from conclave.client.settings import Settings
-from conclave.client.stored_token import TokenStore
 from conclave.config.schema import InmemStorage, Listener, ServerConfig
 from conclave.config.values import PORT_MAX
 from conclave.crypto.primitives import new_uuid
 from conclave.formats.text import TextError
 from conclave.sdk.engine import Operation, Request, Response
-from conclave.server.dev_certificates import AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, certificates
 from conclave.server.options import DEV_LISTEN_ADDRESS, DevOptions, StartFailed
+lazy from conclave.client.stored_token import TokenStore
+lazy from conclave.server.dev_certificates import AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, certificates
 
 EVERYWHERE: Final = ("", "0.0.0.0", "::")  # noqa: S104  (compared with, not bound to)
 

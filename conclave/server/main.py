@@ -25,7 +25,7 @@ from conclave.config.cpu_count import worker_count
 from conclave.config.display import banner
 from conclave.config.reader import ENVIRONMENT_PREFIXES, ConfigError, Loaded, load
 from conclave.config.schema import ServerConfig
-from conclave.server import dev, interpreter, traces
+from conclave.server import interpreter, traces
 from conclave.server.assembly import Server
 from conclave.server.options import Options, StartFailed
 from conclave.server.process import Action, Signals, show
@@ -39,6 +39,7 @@ from conclave.telemetry.metrics import Metrics
 from conclave.telemetry.runtime import settle_memory, share_interpreter
 from conclave.telemetry.stack_dumps import log_stacks
 from conclave.telemetry.systemd import Notifier
+lazy from conclave.server import dev
 lazy from conclave.workers.pool.fork_server import ForkServer
 
 log = logging.getLogger(__name__)

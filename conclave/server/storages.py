@@ -21,7 +21,6 @@ from conclave.server.recover import use_peers_file
 from conclave.server.settings import node_settings
 from conclave.storage.environment import make_directory
 from conclave.storage.errors import Corrupt, StorageError, is_corruption
-from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.shrinking import shrink
 from conclave.storage.state.store import (
     LmdbState,
@@ -32,11 +31,12 @@ from conclave.storage.state.store import (
     require_unmarked,
 )
 from conclave.storage.wal.file_log import FileLog
-from conclave.storage.wal.memory import MemoryLog
 from conclave.storage.wal.store import LogStore
 from conclave.telemetry.metrics import Metrics
 lazy from conclave.cluster.external.compaction import RecordCheck
 lazy from conclave.server.external_storage import StoreAndCache
+lazy from conclave.storage.state.memory import MemoryState
+lazy from conclave.storage.wal.memory import MemoryLog
 
 log = logging.getLogger(__name__)
 

@@ -14,11 +14,11 @@ from typing import Any, ClassVar, Final
 
 from msgspec import Raw, Struct, structs
 
-from conclave.audit_logs.search.fingerprints import FINGERPRINTS_MAX
-from conclave.audit_logs.search.periods import to_second
-from conclave.audit_logs.search.spellings import LOOKUP, operation_of, path_of
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import parse_deadline, parse_moment, rfc3339
+lazy from conclave.audit_logs.search.fingerprints import FINGERPRINTS_MAX
+lazy from conclave.audit_logs.search.periods import to_second
+lazy from conclave.audit_logs.search.spellings import LOOKUP, operation_of, path_of
 
 ROWS: Final = 1000
 ROWS_MAX: Final = 10_000

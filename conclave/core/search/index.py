@@ -16,10 +16,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from conclave.core.routing.mounts import Mount
-from conclave.core.search.entries import Entry, SortedEntries
 from conclave.sdk.engine import Engine
 from conclave.sdk.records import Records
 from conclave.storage.barrier.cipher import ID_BYTES
+lazy from conclave.core.search.entries import Entry, SortedEntries
 
 PIECE_KEYS: Final = 128
 """Storage keys that one step lists."""

@@ -14,7 +14,6 @@ from typing import Final
 from conclave.core.local_node import LocalNode
 from conclave.core.routing.mounts import Mount, MountTable, record_name
 from conclave.core.routing.namespaces import Namespace
-from conclave.core.search.index import MountIndex
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
 from conclave.core.state.view import AREA_MOUNTS, AREA_UNSEALED, StateView
 from conclave.formats.durations import NANOSECONDS
@@ -23,6 +22,7 @@ from conclave.sdk.errors import Sealed
 from conclave.storage.barrier.cipher import ID_BYTES
 from conclave.storage.errors import StorageError
 from conclave.storage.state.writeset import WriteSet
+lazy from conclave.core.search.index import MountIndex
 
 log = logging.getLogger(__name__)
 

@@ -21,9 +21,9 @@ from typing import Final, NamedTuple
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.rule_tree import Branch, descend, rule_tree, successor
 from conclave.core.policy.targets import Target
-from conclave.core.search.entries import Entry, path_of
 from conclave.sdk.engine import Operation
 from conclave.sdk.search import Detail, Disclosure
+lazy from conclave.core.search.entries import Entry, path_of
 
 _ANY_NAME: Final = "x"
 """Stands for all names in a folder that the rules do not divide."""

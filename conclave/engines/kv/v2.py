@@ -18,7 +18,6 @@ from msgspec import Meta, Raw, Struct
 
 from conclave.engines.kv import generating, previews, reports, revisions, search, upgrade
 from conclave.engines.kv.authors import describe_author
-from conclave.engines.kv.moves import VersionedMove
 from conclave.engines.kv.records import (
     REMOVED_MAX,
     VERSIONS_MAX,
@@ -73,6 +72,7 @@ from conclave.sdk.fields.bodies import bounded, merge_patch
 from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_json
 from conclave.sdk.formats import format_duration, rfc3339
 from conclave.sdk.search import Summary
+lazy from conclave.engines.kv.moves import VersionedMove
 
 DETAILED_MAX: Final = 256
 """Secrets with details in one listing; each needs the decryption of a record."""

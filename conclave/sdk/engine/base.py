@@ -29,10 +29,10 @@ from conclave.sdk.engine.risks import Reviewed
 from conclave.sdk.engine.spellings import Spelling
 from conclave.sdk.engine.storage import Storage
 from conclave.sdk.errors import InvalidRequest, unsupported_operation
-from conclave.sdk.jwt import PublicKey
 from conclave.sdk.messages import Lease, Operation
 from conclave.sdk.registry import load_modules
 from conclave.sdk.search import Searchable, Summary
+lazy from conclave.sdk.jwt import PublicKey
 
 _Route = tuple[str, str, dict[Operation, Declaration]]
 """The literal start of a pattern, the pattern, and its declarations."""

@@ -24,10 +24,10 @@ from conclave.core.policy.rules import Policy
 from conclave.core.policy.targets import Target
 from conclave.core.state.clock import rules_ahead_ns
 from conclave.sdk.names import ROOT
-from conclave.system.access.holders import Holder
 from conclave.system.access.paths import Resolved
 from conclave.system.access.policies.explain import Explanation, Query, data_targets, explain, narrowed
-from conclave.system.access.reader import Reader
+lazy from conclave.system.access.holders import Holder
+lazy from conclave.system.access.reader import Reader
 
 CACHED_MAX: Final = 1024
 """Decisions that a judge remembers. Most holders share theirs, but templates give each its own."""

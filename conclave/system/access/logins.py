@@ -13,7 +13,7 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.names import DEFAULT, login_name
-from conclave.system.access.reader import PIECE, Reader
+lazy from conclave.system.access.reader import PIECE, Reader
 
 _DIRECTORIES: Final = {
     "groups/": "directory group",  # before the users, who can name them

@@ -11,10 +11,10 @@ from msgspec import structs
 
 from conclave.core.policy.rules import Policy, Rule
 from conclave.formats.text import common_prefix
-from conclave.system.access.decisions import result_of
 from conclave.system.access.paths import Resolved
 from conclave.system.access.policies.explain import Explanation, Query, explain, for_any_entity, narrowed
-from conclave.system.access.policies.lint import may_be_kv_path
+lazy from conclave.system.access.decisions import result_of
+lazy from conclave.system.access.policies.lint import may_be_kv_path
 
 TEMPLATES_MAX: Final = 10
 """Templates that are tried for one request. Each try compiles the policies."""

@@ -5,7 +5,6 @@ from contextlib import suppress
 
 from msgspec import Struct
 
-from conclave.audit_logs.search.spellings import operation_of, path_of
 from conclave.core.context.equivalents import judged
 from conclave.core.context.request_context import RequestContext
 from conclave.core.context.targets import check_path_length, located, match_of
@@ -13,7 +12,8 @@ from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import StateView
 from conclave.sdk.engine import Declaration, Operation
 from conclave.sdk.errors import InvalidRequest, RequestError
-from conclave.system.access.policies.lint import may_be_kv_path
+lazy from conclave.audit_logs.search.spellings import operation_of, path_of
+lazy from conclave.system.access.policies.lint import may_be_kv_path
 
 
 class Resolved(Struct, frozen=True):

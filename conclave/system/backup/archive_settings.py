@@ -10,8 +10,8 @@ from msgspec import Struct, structs
 
 from conclave.core.state.local_records import ARCHIVES_KEY, read_fixed, replication_key, store_fixed
 from conclave.core.state.view import StateView
-from conclave.formats.retention import matching_schedule
 from conclave.storage.state.transaction import Transaction
+lazy from conclave.formats.retention import matching_schedule
 
 PAIRINGS_KEY: Final = replication_key("pairings")
 BREAKS_KEY: Final = replication_key("breaks of the log")

@@ -38,12 +38,12 @@ from conclave.storage.barrier.seal import (
     check_clear_records,
 )
 from conclave.storage.errors import Corrupt, Full, SnapshotMismatch, WrongKey
-from conclave.storage.snapshot.archive import new_spool
 from conclave.storage.state.ranges import Pairs
 from conclave.storage.state.writeset import KEY_BYTES_MIN
 from conclave.system.lifecycle.unseal.root_key_rotation import earlier_root_keys
 lazy from conclave.storage.archive.epochs import check_date, restored_tag
 lazy from conclave.storage.archive.replay import Replay, Replayed
+lazy from conclave.storage.snapshot.archive import new_spool
 lazy from conclave.storage.state.scratch import Scratch, no_space
 
 log = logging.getLogger(__name__)

@@ -4,10 +4,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from conclave.core.context.request_context import core_context
-from conclave.formats.retention import default_retain
 from conclave.sdk.engine import MountContext
 from conclave.sdk.engine.risks import Named, Reviewed, Risk
 from conclave.system.backup.archive_settings import read_archives
+lazy from conclave.formats.retention import default_retain
 
 
 def _names(ctx: MountContext) -> list[str]:

@@ -35,9 +35,9 @@ from conclave.core.scope import Scope
 from conclave.formats.files import sync_directory, sync_file
 from conclave.sdk.errors import RequestError, Unavailable
 from conclave.storage.errors import Corrupt, StorageError, is_corruption
-from conclave.system.backup.opening import DISK_RESERVE_BYTES
 from conclave.system.backup.snapshots import CORRUPT_HERE, Snapshots
 lazy from conclave.core.node.vault import Vault
+lazy from conclave.system.backup.opening import DISK_RESERVE_BYTES
 
 log = logging.getLogger(__name__)
 

@@ -73,11 +73,19 @@ from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import unwrap_keyring, wrap_keyring
 from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, authenticate, check_clear_records
 from conclave.storage.errors import Corrupt, SnapshotMismatch, StorageError, WrongKey, is_corruption
-from conclave.storage.snapshot.archive import SEAL_LOCATION, Server, write_file
 from conclave.storage.snapshot.stream import SNAPSHOT_ID_BYTES, Pairs
 from conclave.storage.state.store import StateReader
-from conclave.system.backup.founding import bounded, found_with
-from conclave.system.backup.opening import (
+from conclave.system.lifecycle.node import Lifecycle
+from conclave.system.lifecycle.seals.choice import Seals
+from conclave.system.lifecycle.tls.records import known_listener_ca, read_listener_ca, store_listener_ca
+from conclave.system.lifecycle.unseal.foreign_seal import open_root_key, unable_members
+lazy from conclave.core.audit.chain.table import keep_checkpoints
+lazy from conclave.core.node.vault import Vault
+lazy from conclave.storage.archive.replay import Replay, Replayed
+lazy from conclave.storage.snapshot.archive import SEAL_LOCATION, Server, write_file
+lazy from conclave.system.backup.founding import bounded, found_with
+lazy from conclave.system.backup.kept_seals import keep_seals
+lazy from conclave.system.backup.opening import (
     StateCopy,
     clear_records,
     copy_of,
@@ -90,8 +98,11 @@ from conclave.system.backup.opening import (
     unpaced,
     verify,
 )
-from conclave.system.backup.salvage import SalvageReader
-from conclave.system.backup.staging import (
+lazy from conclave.system.backup.salvage import SalvageReader
+lazy from conclave.system.backup.setbacks.audit import require_working_device
+lazy from conclave.system.backup.setbacks.report import Setbacks
+lazy from conclave.system.backup.setbacks.survey import find_setbacks
+lazy from conclave.system.backup.staging import (
     flush_new_state,
     next_chunk,
     own_records,
@@ -100,17 +111,6 @@ from conclave.system.backup.staging import (
     require_alone,
     without_events,
 )
-from conclave.system.lifecycle.node import Lifecycle
-from conclave.system.lifecycle.seals.choice import Seals
-from conclave.system.lifecycle.tls.records import known_listener_ca, read_listener_ca, store_listener_ca
-from conclave.system.lifecycle.unseal.foreign_seal import open_root_key, unable_members
-lazy from conclave.core.audit.chain.table import keep_checkpoints
-lazy from conclave.core.node.vault import Vault
-lazy from conclave.storage.archive.replay import Replay, Replayed
-lazy from conclave.system.backup.kept_seals import keep_seals
-lazy from conclave.system.backup.setbacks.audit import require_working_device
-lazy from conclave.system.backup.setbacks.report import Setbacks
-lazy from conclave.system.backup.setbacks.survey import find_setbacks
 
 log = logging.getLogger(__name__)
 

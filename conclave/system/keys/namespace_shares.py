@@ -20,7 +20,6 @@ from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.local_node import Event, LocalNode
 from conclave.core.routing.namespaces import REKEY_RESULTS, NamespaceSeal
 from conclave.core.scope import Scope
-from conclave.core.seal.namespace_seals import SHARES_MAX, unwrapped_key, with_public_key
 from conclave.core.seal.rekey_results import RESULT_SECONDS
 from conclave.core.state.view import AREA_NAMESPACES, AREA_UNSEALED, StateView
 from conclave.sdk.engine import Context, Response
@@ -30,6 +29,7 @@ from conclave.storage.errors import WrongKey
 from conclave.system.keys.namespaces import NamespaceRotation, seal_of
 from conclave.system.lifecycle.unseal.ceremonies import NOT_STARTED, NewShares, Rekey
 from conclave.system.lifecycle.unseal.pgp_keys import Backup, Backups
+lazy from conclave.core.seal.namespace_seals import SHARES_MAX, unwrapped_key, with_public_key
 
 CHANGES_MAX: Final = 4096
 """Each change adds about 50 bytes to the record of the namespace, which every request to it reads."""

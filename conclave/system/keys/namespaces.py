@@ -28,7 +28,6 @@ from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
 from conclave.core.routing.namespaces import Namespace, NamespaceSeal
 from conclave.core.scope import Scope
-from conclave.core.seal.namespace_seals import with_new_key
 from conclave.core.state.namespace_view import NAMESPACE_SEALED, NamespaceCipher, SealableDirectory
 from conclave.core.state.view import AREA_UNFINISHED_MOUNTS, AREA_UNSEALED, SEALABLE_AREAS, StateView
 from conclave.sdk.cooperative import cooperatively
@@ -37,6 +36,7 @@ from conclave.storage.barrier.keyring import KEY_BYTES
 from conclave.storage.errors import WrongKey
 from conclave.system.backup.archiving.service import Archives
 from conclave.system.keys.pacing import LOOK_SECONDS, NOT_COMMITTED, Pace
+lazy from conclave.core.seal.namespace_seals import with_new_key
 
 log = logging.getLogger(__name__)
 

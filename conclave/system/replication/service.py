@@ -21,10 +21,10 @@ from conclave.system.backup.archiving.service import Archives
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.replication.primary_time import early_expiry_seconds, expiry_warnings, pause_warnings
 from conclave.system.replication.records import Progress, idle_reason, read_progress, read_upstream
-from conclave.system.replication.settings import differences
 lazy from conclave.system.backup.archiving.status import Status
 lazy from conclave.system.replication.follower import Follower
 lazy from conclave.system.replication.promotion import promote
+lazy from conclave.system.replication.settings import differences
 
 NOT_A_SECONDARY: Final = "this cluster is not a DR secondary"
 END_UNKNOWN: Final = "the active node has not found the end of the archive yet"

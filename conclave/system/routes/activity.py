@@ -5,10 +5,10 @@
 A month is an `int` here: 12 times the year, plus 0 for January to 11 for December.
 """
 
-import calendar
 from collections import Counter
 from collections.abc import Iterable
 from typing import Annotated, Any, Final, NamedTuple
+lazy import calendar
 
 from msgspec import Meta, Struct
 

@@ -16,7 +16,6 @@ from conclave.core.request.approvals import history
 from conclave.core.request.approvals.approvers import Approvers
 from conclave.core.request.approvals.changes import OUTDATED
 from conclave.core.request.approvals.records import Decision, Ending, HeldRequest, accessors, find_request
-from conclave.core.request.approvals.review import DENIED, Find, Review, reviews
 from conclave.core.request.outcomes import json_text
 from conclave.core.state.cluster_settings import ControlGroupSettings, Settings
 from conclave.core.state.view import AREA_SETTINGS
@@ -27,6 +26,7 @@ from conclave.sdk.errors import InvalidRequest, PermissionDenied, permission_den
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_details
 from conclave.sdk.messages import REASON_CHARACTERS_MAX
+lazy from conclave.core.request.approvals.review import DENIED, Find, Review, reviews
 
 LISTED_AT_ONCE: Final = 32
 

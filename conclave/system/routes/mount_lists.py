@@ -17,7 +17,6 @@ from msgspec import Meta
 from conclave.core.context.caller import acl_of_caller, usable_token
 from conclave.core.context.request_context import RequestContext
 from conclave.core.policy.acl import Acl
-from conclave.core.request.approvals.review import approving_groups, awaited
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.router import Router
 from conclave.sdk.cooperative import cooperatively
@@ -25,6 +24,7 @@ from conclave.sdk.engine import Later, Response, Works, operation
 from conclave.sdk.listing import Page
 from conclave.sdk.names import AUTH_PREFIX
 from conclave.system.routes.preflight import described_for_clients
+lazy from conclave.core.request.approvals.review import approving_groups, awaited
 
 DESCRIBED_AT_ONCE: Final = 128
 """How many mounts are described before yielding to the event loop: about 2 ms."""

@@ -65,9 +65,9 @@ from conclave.sdk.fields.marks import (
 from conclave.sdk.fields.misspellings import convert_checked
 from conclave.sdk.hints import hints
 from conclave.sdk.names import table_path_of
-from conclave.system.access.grants.moving import check_move, check_versioning
 from conclave.system.access.grants.upkeep import adapt_grants, convert_on
 from conclave.system.lifecycle.external_keys.records import KeyTable
+lazy from conclave.system.access.grants.moving import check_move, check_versioning
 
 MIGRATIONS_MAX: Final = 32
 """How many moves of mounts are remembered for `sys/remount/status`."""

@@ -9,19 +9,19 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 
 from conclave.core.policy.language import PARSED_AT_ONCE_MAX, decode_text
-from conclave.core.policy.passwords import (
-    DIRECTORY,
-    StoredPasswordPolicy,
-    generate_password,
-    parse_password_policy,
-    unknown_keys,
-)
 from conclave.sdk.engine import Context, Later, Response, Step, Works, operation
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import MULTILINE, common
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_names
+lazy from conclave.core.policy.passwords import (
+    DIRECTORY,
+    StoredPasswordPolicy,
+    generate_password,
+    parse_password_policy,
+    unknown_keys,
+)
 
 POLICY_CHARACTERS_MAX: Final = 64 * 1024
 """The longest accepted document."""

@@ -11,10 +11,10 @@ from msgspec import Meta, Struct, to_builtins
 from conclave.core.context.request_context import RequestContext
 from conclave.core.local_node import LocalNode
 from conclave.core.search.indexes import Indexes
-from conclave.core.search.searching import Query, Search
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
+lazy from conclave.core.search.searching import Query, Search
 
 QUERY_CHARACTERS_MAX: Final = 1024
 WORDS_MAX: Final = 16

@@ -15,11 +15,11 @@ from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.context.targets import located
 from conclave.core.local_node import LocalNode
 from conclave.core.request.approvals.watches import note_arrival
-from conclave.core.request.inner.stand_ins import StandIns
 from conclave.sdk.engine import Later, MountContext, Operation, Response, Works, operation
 from conclave.sdk.engine.recovery import Move, MovingStore, Side
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import decode_fields
+lazy from conclave.core.request.inner.stand_ins import StandIns
 
 
 class MoveFields(Struct):

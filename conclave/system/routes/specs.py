@@ -23,7 +23,7 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Later, Response, Works, operation
 from conclave.sdk.errors import PermissionDenied, unsupported_path
 from conclave.sdk.fields.marks import ignored
-from conclave.system.routes import openapi
+lazy from conclave.system.routes import openapi
 
 PIECE: Final = 128
 """How many mounts are described before yielding to the event loop: about 2 ms."""

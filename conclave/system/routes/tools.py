@@ -17,7 +17,6 @@ from msgspec import Meta, Raw, Struct
 from conclave.core.context.request_context import RequestContext
 from conclave.core.request import wrapping
 from conclave.core.request.approvals.holding import approved_request, release
-from conclave.crypto.drbg import SEED_BYTES, hmac_drbg
 from conclave.formats import base64_text
 from conclave.sdk.engine import Context, Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
@@ -26,6 +25,7 @@ from conclave.sdk.fields.marks import in_path, one_of
 from conclave.sdk.fields.values import reject_long_value
 from conclave.sdk.formats import Data
 from conclave.sdk.hints import hints
+lazy from conclave.crypto.drbg import SEED_BYTES, hmac_drbg
 
 RANDOM_BYTES_DEFAULT: Final = 32
 RANDOM_BYTES_MAX: Final = 128 * 1024

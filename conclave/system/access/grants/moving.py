@@ -23,7 +23,7 @@ from conclave.core.state.view import StateView
 from conclave.sdk.errors import InvalidRequest
 from conclave.system.access.patterns import literal_start, overlap
 from conclave.system.access.policies.explain import for_any_entity
-from conclave.system.access.policies.lint import KV_V2_DIRECTORIES
+lazy from conclave.system.access.policies.lint import KV_V2_DIRECTORIES
 
 _BESIDE_READING: Final = frozenset({"list", "scan", "subscribe"})
 _DELETING: Final = ("delete/", "undelete/", "destroy/", "metadata/")

@@ -9,9 +9,9 @@ from conclave.core.request.namespace_routing import check_open
 from conclave.sdk.engine import Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.registry import load_modules
-from conclave.system.access.people import find_person
-from conclave.system.access.reader import Reader
 lazy from conclave.system.access.objects.routes import Object, object_of
+lazy from conclave.system.access.people import find_person
+lazy from conclave.system.access.reader import Reader
 lazy from conclave.system.access.show import described
 lazy from conclave.system.access.survey import Survey
 lazy from conclave.system.access.who import is_quick, judged_routes, who_can

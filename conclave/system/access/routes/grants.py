@@ -16,13 +16,13 @@ from conclave.sdk.engine import Later, Operation, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import normalized
 from conclave.sdk.registry import load_modules
-from conclave.system.access.reader import Reader, Unrestricted
 lazy from conclave.system.access.grants import granting, held
 lazy from conclave.system.access.grants.levels import checked_path
 lazy from conclave.system.access.grants.listing import listed
 lazy from conclave.system.access.grants.members import Membership
 lazy from conclave.system.access.grants.removing import Removal
 lazy from conclave.system.access.grants.subjects import Grantee, find_grantee
+lazy from conclave.system.access.reader import Reader, Unrestricted
 
 _PACKAGE: Final = "conclave.system.access.grants"
 

@@ -20,7 +20,7 @@ from conclave.core.state.view import AREA_IDENTITY
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Later, Operation, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.system.access.policies.lint import Finding, warnings_for
+lazy from conclave.system.access.policies.lint import Finding, warnings_for
 
 RULES_AT_ONCE: Final = 256
 MOUNTS_AT_ONCE: Final = 256

@@ -17,10 +17,10 @@ from conclave.core.policy.store import NAME_CHARACTERS_MAX, RESERVED
 from conclave.sdk.engine import Later, Operation, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
 from conclave.sdk.fields.marks import MULTILINE, normalized
-from conclave.system.access.reader import Reader
 from conclave.system.access.routes.policy_checks import PolicyCheck, PolicyCheckOperations
 lazy from conclave.system.access.dry_run import dry_run
 lazy from conclave.system.access.policy_holders import usage
+lazy from conclave.system.access.reader import Reader
 
 
 class PolicyName(Struct):

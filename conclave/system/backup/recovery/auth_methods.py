@@ -25,7 +25,7 @@ from conclave.sdk.engine.restores import Loss
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.listing import all_paths
 from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES
-from conclave.system.backup.recovery.rights import check_all_writes, check_write
+lazy from conclave.system.backup.recovery.rights import check_all_writes, check_write
 
 METHOD_SET_BACK: Final = (
     "The auth method is as it was in the snapshot, without its tokens, secret ids and quotas. Users, passwords, roles and "

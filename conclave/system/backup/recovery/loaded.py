@@ -19,7 +19,7 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.storage.errors import Corrupt
 from conclave.storage.follower import Follower
 from conclave.storage.state.transaction import Transaction
-from conclave.system.backup.opening import StateCopy
+lazy from conclave.system.backup.opening import StateCopy
 
 log = logging.getLogger(__name__)
 

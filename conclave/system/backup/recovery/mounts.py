@@ -46,7 +46,6 @@ from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Requ
 from conclave.sdk.listing import all_paths
 from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES
 from conclave.storage.errors import StorageError
-from conclave.system.backup.recovery.approvals import Recovered, restore_approvals
 from conclave.system.backup.recovery.auth_methods import (
     METHOD_SET_BACK,
     PastAlias,
@@ -59,6 +58,7 @@ from conclave.system.backup.recovery.auth_methods import (
 from conclave.system.backup.recovery.loaded import NOT_LOADED, LoadedSnapshot
 from conclave.system.backup.recovery.sources import Source, has_changed, is_copy
 from conclave.system.lifecycle.external_keys.records import KeyTable
+lazy from conclave.system.backup.recovery.approvals import Recovered, restore_approvals
 
 log = logging.getLogger(__name__)
 

@@ -24,9 +24,9 @@ from conclave.sdk.engine.mark_keys import OLDER_NAME_OF
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, permission_denied
 from conclave.sdk.fields.marks import FORM, marked_fields
-from conclave.system.backup.recovery.approvals import Recovered, restore_approvals
-from conclave.system.backup.recovery.rights import check_write, may_read
 from conclave.system.backup.recovery.sources import Source, is_copy, live_target, read_at
+lazy from conclave.system.backup.recovery.approvals import Recovered, restore_approvals
+lazy from conclave.system.backup.recovery.rights import check_write, may_read
 
 _CAS: Final = "cas"
 _ROLE_ID: Final = "role_id"

@@ -26,7 +26,7 @@ from conclave.core.state.view import NamespaceView, StateView
 from conclave.sdk.engine import Operation
 from conclave.sdk.engine.reports import Stored
 from conclave.sdk.errors import NotFound, PermissionDenied, permission_denied
-from conclave.system.backup.recovery.approvals import has_lost_approvals
+lazy from conclave.system.backup.recovery.approvals import has_lost_approvals
 
 NEEDS_SUDO: Final = (
     "permission denied: the mount or namespace of this path has changed since the snapshot, so it needs sudo"

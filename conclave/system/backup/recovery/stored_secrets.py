@@ -15,7 +15,6 @@ from conclave.core.context.permissions import acl_of
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.node.forwarding import Executor, Reply
 from conclave.core.request.outcomes import LOST_IN_THE_MIDST, Outcome
-from conclave.core.search.visibility import Visibility
 from conclave.sdk.engine import MountContext, Request, Response, Step
 from conclave.sdk.engine.recovery import SecretStore
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Sealed, Unavailable
@@ -23,6 +22,7 @@ from conclave.sdk.listing import Page, list_merged
 from conclave.sdk.search import Detail
 from conclave.system.backup.recovery.sources import Source, is_copy, live_target, source_path_of
 from conclave.tasks import together
+lazy from conclave.core.search.visibility import Visibility
 
 SECRETS_AT_ONCE: Final = 16
 """These share a disk sync."""

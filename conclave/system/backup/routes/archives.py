@@ -25,7 +25,6 @@ from conclave.core.state.loss import read_loss, require_no_stop, store_loss
 from conclave.core.state.role import read_role
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS, parse_duration_ns
-from conclave.formats.retention import bases_for, default_retain, format_days, kept_seconds
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
@@ -43,6 +42,7 @@ from conclave.system.backup.archive_settings import (
     store_archives,
 )
 from conclave.system.backup.archiving.service import Archives
+lazy from conclave.formats.retention import bases_for, default_retain, format_days, kept_seconds
 lazy from conclave.providers.aws.s3.settings import S3Settings
 lazy from conclave.system.backup.archiving.archiver import revoke_all_but
 lazy from conclave.system.backup.archiving.locations import checked, open_archive

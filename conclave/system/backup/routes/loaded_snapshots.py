@@ -20,13 +20,13 @@ from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
 from conclave.sdk.listing import Page, list_details
 from conclave.storage.errors import ObjectStoreError, StorageError
 from conclave.system.backup.archiving.service import Archives
-from conclave.system.backup.opening import StateCopy, open_copy, receive
 from conclave.system.backup.recovery.loaded import NOT_LOADED
 from conclave.system.backup.recovery.service import Recovery
 from conclave.system.backup.routes.snapshots import upload_to_leader
 from conclave.system.backup.snapshots import Snapshots
 lazy from conclave.storage.archive.bundle import fetch_or_advise
 lazy from conclave.storage.archive.catalog import Archive
+lazy from conclave.system.backup.opening import StateCopy, open_copy, receive
 
 type _Download = Callable[[], AsyncGenerator[bytes]]
 

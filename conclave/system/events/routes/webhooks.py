@@ -26,7 +26,6 @@ from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, TooM
 from conclave.sdk.fields.marks import MULTILINE, POLICY_NAMES, common, keeps_omitted, redacted_in_reads
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_page
-from conclave.system.events.webhooks.permissions import acls_of, may_see_nothing, with_writer
 from conclave.system.events.webhooks.records import (
     DIRECTORY,
     TIMEOUT_SECONDS,
@@ -37,10 +36,11 @@ from conclave.system.events.webhooks.records import (
     progress_of,
 )
 from conclave.system.events.webhooks.service import Webhooks
-from conclave.system.events.webhooks.urls import Url
 lazy from conclave.system.events.selection import Selection
 lazy from conclave.system.events.webhooks.messages import trial_message
+lazy from conclave.system.events.webhooks.permissions import acls_of, may_see_nothing, with_writer
 lazy from conclave.system.events.webhooks.receiver import Receiver, check_authorities
+lazy from conclave.system.events.webhooks.urls import Url
 
 NAME_CHARACTERS_MAX: Final = 128
 CA_CHARACTERS_MAX: Final = 64 * 1024

@@ -20,7 +20,7 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import keeps_omitted
 from conclave.sdk.hints import hints
 from conclave.system.keys.batch import EXPIRY_FIELD, old_keys_expiry
-from conclave.system.keys.inventory import NAMESPACES_MAX, install_times, namespace_install_times
+lazy from conclave.system.keys.inventory import NAMESPACES_MAX, install_times, namespace_install_times
 
 RevokesBatchTokens = Annotated[
     bool,

@@ -14,7 +14,6 @@ from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.events.emitting import emit_namespace
 from conclave.core.node.namespace_keys import NamespaceKeys
 from conclave.core.routing.namespaces import Namespace, NamespaceSeal
-from conclave.core.seal.namespace_seals import SHARES_MAX, with_public_key, wrapped_seal
 from conclave.core.seal.shares import Progress, parse_share
 from conclave.core.state.namespace_view import fingerprint
 from conclave.core.state.view import AREA_UNSEALED
@@ -27,6 +26,7 @@ from conclave.storage.barrier.keyring import KEY_BYTES
 from conclave.storage.barrier.seal import SealConfig
 from conclave.storage.errors import InvalidSealConfig
 from conclave.system.keys.namespace_shares import open_seal
+lazy from conclave.core.seal.namespace_seals import SHARES_MAX, with_public_key, wrapped_seal
 
 ABSENT: Final = "requested namespace does not exist"
 IN_PROGRESS: Final = "in-progress"

@@ -33,7 +33,6 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation
 from conclave.sdk.engine.external_keys import ExternalKey, HolderFailed
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
-from conclave.system.lifecycle.external_keys import signatures
 from conclave.system.lifecycle.external_keys.calls import CALL_SECONDS_MAX, Call, Holder, KeySettings
 from conclave.system.lifecycle.external_keys.hsm import WRONG_PIN, Hsm, Libraries, login_digest
 from conclave.system.lifecycle.external_keys.limits import CALLS_MAX, Forbidden, LimitedHolder
@@ -46,6 +45,7 @@ from conclave.system.lifecycle.external_keys.seal_keys import (
     suffix_of,
 )
 from conclave.system.lifecycle.external_keys.settings import Settings
+lazy from conclave.system.lifecycle.external_keys import signatures
 lazy from conclave.system.lifecycle.external_keys.transit import Transit
 
 log = logging.getLogger(__name__)

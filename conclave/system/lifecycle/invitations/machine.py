@@ -10,11 +10,11 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
-from conclave.client.invitations import port_proof
 from conclave.config.addresses import API_PORT
 from conclave.crypto.server_certificates import server_name
 from conclave.sdk.errors import InvalidRequest
 from conclave.tasks import together
+lazy from conclave.client.invitations import port_proof
 
 CALL_SECONDS_MAX: Final = 4.0
 

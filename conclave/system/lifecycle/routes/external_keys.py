@@ -32,7 +32,7 @@ from conclave.system.lifecycle.external_keys.settings import (
     secrets_of,
     shown,
 )
-from conclave.system.lifecycle.external_keys.signatures import public_key_of
+lazy from conclave.system.lifecycle.external_keys.signatures import public_key_of
 
 _CONFIG: Final = "external-keys/configs/{config}"
 _KEY: Final = _CONFIG + "/keys/{key}"

@@ -7,7 +7,6 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
-from conclave.client.invitations import SECRET_BYTES
 from conclave.cluster.errors import RemovalRejected
 from conclave.cluster.membership.roster import RUNNING_CONTACT_SECONDS_MAX
 from conclave.cluster.replica import Peer
@@ -25,11 +24,12 @@ from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.fields.marks import MULTILINE, NOT_SECRET, normalized
 from conclave.system.lifecycle.info import cluster_info_of
 from conclave.system.lifecycle.invitations import machine
-from conclave.system.lifecycle.invitations.records import Invited, add_invitation, find_invitation, use_invitation
-from conclave.system.lifecycle.invitations.seal_settings import describe_seal
 from conclave.system.lifecycle.node import Lifecycle
-from conclave.system.lifecycle.tls.issuing import fingerprint
 from conclave.system.lifecycle.tls.records import ListenerCa, read_listener_ca
+lazy from conclave.client.invitations import SECRET_BYTES
+lazy from conclave.system.lifecycle.invitations.records import Invited, add_invitation, find_invitation, use_invitation
+lazy from conclave.system.lifecycle.invitations.seal_settings import describe_seal
+lazy from conclave.system.lifecycle.tls.issuing import fingerprint
 
 TTL_SECONDS_MAX: Final = 3600
 CERTIFICATE_LIFETIME: Final = timedelta(days=1)

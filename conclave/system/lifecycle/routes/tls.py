@@ -16,8 +16,8 @@ from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import normalized
 from conclave.sdk.hints import hints
 from conclave.system.lifecycle.provided import Provided
-from conclave.system.lifecycle.tls.issuing import fingerprint, new_ca
 from conclave.system.lifecycle.tls.records import ListenerCa, known_listener_ca, read_listener_ca, store_listener_ca
+lazy from conclave.system.lifecycle.tls.issuing import fingerprint, new_ca
 
 NAMES_MAX: Final = 100
 """Each handshake carries them all."""

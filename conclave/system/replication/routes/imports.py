@@ -15,8 +15,8 @@ from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
 from conclave.system.backup.routes.snapshots import upload_to_leader
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.lifecycle.node import Lifecycle
-from conclave.system.replication.importing.marker import read_marker
 lazy from conclave.system.replication.importing.imports import ImportJob
+lazy from conclave.system.replication.importing.marker import read_marker
 
 IN_PROGRESS: Final = "another import is in progress"
 NOT_WRAPPED: Final = "the report of an import cannot be wrapped; it contains no secrets"

@@ -1,7 +1,10 @@
-"""The conditions `certificate` and `disk_space`, which come before an outage. `operator diagnose` uses the same rules.
+"""Warns before an outage: when a TLS certificate will soon expire, or a disk is almost full.
 
-The certificates are those in use, not those on disk. Workers get theirs from this process. Clients without a token can read
-conditions, so only the log and the metrics name files.
+A warning is a *condition* of the node's health (`cluster/health.py`), named `certificate` or `disk_space`. Clients without a
+token can read conditions, so only the log and the metrics name files. `operator diagnose` uses the same rules.
+
+It checks the certificates that the listeners have loaded, not the files on disk. That covers the workers, too, because they
+get their certificates from this process.
 """
 
 import asyncio
@@ -29,10 +32,11 @@ log = logging.getLogger(__name__)
 CHECK_SECONDS: Final = 10.0
 EXPIRY_NOTICE: Final = timedelta(days=30)
 LAST_PART: Final = 0.15
-"""The part of a lifetime, or of a disk, that gets a warning. cert-manager renews when a third is left."""
+"""A warning starts when only this share of a certificate's lifetime, or of a disk, is left. A certificate gets at most
+`EXPIRY_NOTICE`. cert-manager renews when a third is left, so a certificate that it renews in time causes no warning."""
 LOW_BYTES_MIN: Final = 32 << 20
 LOW_BYTES_MAX: Final = 4 << 30
-"""The bounds of that part of a disk: the log grows in steps, and large disks are often nearly full without harm."""
+"""The bounds of that share of a disk: the log grows in steps, and large disks are often nearly full without harm."""
 RECOVERY_FACTOR: Final = 1.1
 """A warning ends only this far above the limit, so that it does not flap."""
 
@@ -40,7 +44,7 @@ RECOVERY_FACTOR: Final = 1.1
 class _InUse(NamedTuple):
     """A certificate that a listener uses."""
 
-    setting: str  # that names the file
+    setting: str  # the listener's setting that names the file, such as "tls_cert_file"
     file: str
     certificate: x509.Certificate
 
@@ -51,7 +55,7 @@ class EarlyWarnings:
     Attributes:
         expiries: the first expiry in each TLS file, in Unix seconds.
         free_bytes: for each of the `written_paths`.
-        managed: the certificate that the node renews itself, if any.
+        managed: the certificate that the node renews itself, if any; the caller sets it.
     """
 
     def __init__(
@@ -62,9 +66,9 @@ class EarlyWarnings:
         self.managed: ManagedCertificate | None = None
         self._health = health
         self._listeners = listeners
-        self._paths = paths
-        self._low: set[str] = set()
-        self._measuring: set[str] = set()
+        self._paths = paths  # returns the current `written_paths`
+        self._low: set[str] = set()  # the paths whose disk is almost full
+        self._measuring: set[str] = set()  # the paths whose `statvfs` has not returned yet
         self._threads = BlockingCalls()
 
     async def run(self) -> None:
@@ -79,7 +83,7 @@ class EarlyWarnings:
                 await asyncio.sleep(CHECK_SECONDS)
 
     def check_certificates(self) -> None:
-        """Report the certificate with a problem that expires first."""
+        """Update `expiries` and the condition. Of the certificates with a problem, it names the one that expires first."""
         now = datetime.now(UTC)
         by_expiry = sorted(self._in_use(), key=lambda each: each.certificate.not_valid_after_utc)
         self.expiries = {}
@@ -144,6 +148,7 @@ class EarlyWarnings:
         self._report(Check.DISK_SPACE, message, ", ".join(sorted(self._low)))
 
     def _report(self, check: Check, message: str, path: str) -> None:
+        """Set a condition, or clear it with an empty message. A message is logged only when it is new."""
         if message not in ("", self._health.message(check)):
             log.warning("this node needs attention", extra={"reason": message, "path": path})
         self._health.report(check, message)
@@ -162,7 +167,11 @@ def validity_problem(certificate: x509.Certificate, now: datetime, notice: timed
 
 @lru_cache(maxsize=32)
 def _parsed(pem: str, *, skips_renewed: bool = False) -> Sequence[x509.Certificate]:
-    """Return the certificates of a file; with `skips_renewed`, without those whose renewal is there, too."""
+    """Return the certificates of a file.
+
+    A file of CAs may have an old certificate beside its renewal. With `skips_renewed`, only the one that expires last is
+    returned for each subject.
+    """
     try:
         found = sorted(x509.load_pem_x509_certificates(pem.encode()), key=lambda each: each.not_valid_after_utc)
         newest = {each.subject: each for each in found}

@@ -1,7 +1,7 @@
 """The server's entry point: runs before the rest of the server is imported.
 
-These imports can take more than a second on a busy machine. By then, this module has announced the process, and holds the
-signals that would otherwise kill it.
+Importing the rest can take more than a second on a busy machine. So `main` first prints that the process is starting, and
+catches the signals, such as SIGHUP, that would kill it meanwhile. `Signals` keeps them until the server can handle them.
 """
 
 import gc
@@ -21,6 +21,6 @@ def main(options: Options) -> int:
     gc.disable()  # Imports create many objects and little garbage.
     from conclave.server.main import serve  # noqa: PLC0415  (it imports every package; see above)
 
-    gc.freeze()
+    gc.freeze()  # Later collections skip the objects that exist now.
     gc.enable()
     return serve(options, signals)

@@ -1,6 +1,8 @@
-"""Puts an author's classes and packages into the registries while a server runs, with the checks of a real server.
+"""Makes the plugins under test available to a test server, with the checks of a real server.
 
-The registries belong to the process, so servers that are open at the same time share their additions.
+A plugin's author passes classes, or the names of installed packages. They go into the *registries*, in which a node looks up
+engines, auth methods and database plugins by name (`conclave/plugins.py`). The registries belong to the process. So servers
+that are open at the same time share their additions, and a plugin is removed when the last server with it closes.
 """
 
 from collections import Counter
@@ -45,10 +47,12 @@ def added(
         raise ValueError(str(error)) from None
     _users.update(points)
     try:
+        # A class has no package from which the registry could import it, so it is entered directly.
         for point, kind in classes.items():
             plugins.GROUPS[point.group].registry[point.name] = kind
-        for problem in filter(None, map(plugins.problem_of, points)):
-            raise ValueError(problem)
+        for point in points:
+            if problem := plugins.problem_of(point):  # This imports the plugin.
+                raise ValueError(problem)
         yield
     finally:
         _users.subtract(points)
@@ -66,5 +70,6 @@ def _entry(group: str, name: str, kind: type) -> tuple[EntryPoint, type]:
         plugins.check(plugins.GROUPS[group].base, name, kind)
     except Unfit as error:
         raise ValueError(f"{kind!r} cannot be a plugin in {group}: {error}") from None
-    # The id tells apart the classes that one function defines.
-    return EntryPoint(group, name, f"{kind.__module__}:{kind.__qualname__}@{id(kind)}", kind.__module__, "0.0.0"), kind
+    # A function that defines a class gives it the same name at each call. The id tells these classes apart.
+    reference = f"{kind.__module__}:{kind.__qualname__}@{id(kind)}"
+    return EntryPoint(group, name, reference, package=kind.__module__, version="0.0.0"), kind

@@ -1,4 +1,8 @@
-"""Renders templates. Every value is escaped, and an unknown name is an error. A thread compiles each at its first use."""
+"""Renders the Jinja templates of the web interface. Every value is escaped, and an unknown name is an error.
+
+A template is compiled at its first use, in a thread, so that the event loop is not blocked. So a handler only returns a
+`Page` with the template's name and values. `dispatch.py` then awaits `rendered`, which fills in the body.
+"""
 
 import asyncio
 import re
@@ -13,7 +17,7 @@ from conclave.ui.assets import asset_address
 from conclave.ui.filters import FILTERS
 
 _DIRECTORY: Final = Path(__file__).with_name("templates")
-_COMPILED: Final[set[str]] = set()  # with the templates that they use
+_COMPILED: Final[set[str]] = set()  # the templates that are compiled, together with all templates that they use
 ENVIRONMENT: Final = jinja2.Environment(
     loader=jinja2.FileSystemLoader(_DIRECTORY),
     autoescape=True,
@@ -46,7 +50,10 @@ async def rendered(response: Response) -> Response:
 
 
 def _compile(template: str) -> None:
-    ENVIRONMENT.get_template(template)
-    for used in set(re.findall(r'"([\w/-]+\.html)"', (_DIRECTORY / template).read_text("utf-8"))) - _COMPILED:
+    ENVIRONMENT.get_template(template)  # This compiles it, and the environment caches the result.
+    # Jinja would compile the templates that this one extends, includes or imports only while rendering, on the event loop.
+    # So they are compiled now, too. Each quoted name that ends in ".html" counts as one.
+    source = (_DIRECTORY / template).read_text("utf-8")
+    for used in set(re.findall(r'"([\w/-]+\.html)"', source)) - _COMPILED:
         _compile(used)
     _COMPILED.add(template)

@@ -1,6 +1,11 @@
 """Renders each template when one of its inputs changes, and delivers the output to its file or to the child program.
 
-Templates are independent: one that fails or waits for a secret does not hold back the others.
+An *input* is something that a template reads, such as a secret. A `Query` names it, and `sources.py` keeps it current. A
+`FileTemplate` is delivered to its file, and may have a command that runs after each change. An `EnvTemplate` is delivered to
+an environment variable of the child program.
+
+Templates are independent: one that fails or waits for a secret does not hold back the others. All of them are rendered in
+one thread, by `Templates.step`. Times are those of `time.time`.
 """
 
 import logging
@@ -58,8 +63,11 @@ class _Job:
 
     def note_change(self, now: float) -> None:
         """Schedule a rendering: when the inputs were quiet for `wait.min`, but after `wait.max` at the latest."""
-        wait = self.settings.wait if isinstance(self.settings, FileTemplate) and self.is_delivered else Wait()
-        self.deadline = min(self.deadline, now + (wait.max_seconds or 4 * wait.min_seconds))
+        wait = Wait()  # A variable, or a file that was never delivered, is rendered without a delay.
+        if isinstance(self.settings, FileTemplate) and self.is_delivered:
+            wait = self.settings.wait
+        max_seconds = wait.max_seconds or 4 * wait.min_seconds
+        self.deadline = min(self.deadline, now + max_seconds)
         self.due_at = min(now + wait.min_seconds, self.deadline)
 
 
@@ -81,17 +89,18 @@ class Templates(Worker):
     ) -> None:
         super().__init__()
         self._jobs = [*map(_Job, config.template), *map(_Job, config.env_template)]
-        self._gives_up = config.template_config.exit_on_retry_failure
+        self._exits_on_failure = config.template_config.exit_on_retry_failure
         self._runs_once = config.exit_after_auth
         self._restore_seconds = config.template_config.static_seconds
-        self._restore_at = 0.0
+        self._restore_at = 0.0  # when a deleted file with a command may next be restored
         self._auth = auth
         self._sources = sources
         self._commands = commands
         self._child = child
         self._metrics = metrics
-        self._variables: dict[bytes, bytes] = {}
+        self._variables: dict[bytes, bytes] = {}  # the output of each `EnvTemplate`, by its variable's name
         self._are_delivered = False
+        # A new token, or an event about an input, starts a step at once.
         auth.followers.append(self.wake)
         sources.followers.append(self.wake)
 
@@ -108,7 +117,7 @@ class Templates(Worker):
         updated = self._render_due()
         self._commands.add([each for each in updated if isinstance(each, FileTemplate)])
         self._sources.keep_only({query for job in self._jobs for query in job.used})
-        if self._gives_up:
+        if self._exits_on_failure:
             fault = self._sources.exhausted_error
             if fault:
                 raise AgentError(fault)
@@ -148,7 +157,9 @@ class Templates(Worker):
             has_changed |= self._deliver(job.settings, output)
         except (Unavailable, CommandError) as error:
             job.used |= rendering.used  # the last good output still needs its leases
+            # `Unavailable` is no failure of the template: an input has no result yet, and `Sources` fetches it again.
             if isinstance(error, CommandError):
+                # A template that does not parse never will, so with `exit_after_auth` the agent exits instead of retrying.
                 self._fail(job, error, is_fatal=self._runs_once and not rendering.is_parsed)
             return False
         job.used = rendering.used
@@ -160,6 +171,7 @@ class Templates(Worker):
         return has_changed
 
     def _deliver(self, to: FileTemplate | EnvTemplate, output: bytes) -> bool:
+        """Write the file, or keep the variable for `step` to pass on; return whether the output changed."""
         if isinstance(to, FileTemplate):
             path = Path(to.destination)
             return files.write(
@@ -178,9 +190,10 @@ class Templates(Worker):
         return output != before
 
     def _fail(self, job: _Job, error: CommandError, *, is_fatal: bool) -> None:
+        """Schedule another attempt after a failed rendering, or raise `AgentError`, which ends the agent."""
         self._metrics.count("template.failure")
         is_essential = isinstance(job.settings, EnvTemplate) or job.settings.error_fatal
-        if is_fatal or (self._gives_up and is_essential):
+        if is_fatal or (self._exits_on_failure and is_essential):
             raise AgentError(f"{job.target}: {error}")
         job.failures += 1
         job.due_at = time.time() + backoff_seconds(job.failures)

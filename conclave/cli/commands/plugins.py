@@ -1,4 +1,7 @@
-"""The plugin catalog. Conclave's lists its built-in engines, auth methods and database drivers."""
+"""The commands `plugin …`, which read the server's plugin catalog and reload plugins.
+
+The server may also be Vault or OpenBao. Conclave's catalog lists its built-in engines, auth methods and database drivers.
+"""
 
 from typing import Any, Final
 
@@ -38,12 +41,12 @@ def list_plugins(call: Call) -> int:
         data = call.client.fetch("GET", "sys/plugins/catalog").get("data") or {}
     details = [each for each in data.get("detailed") or [] if each.get("type") in types]
     names_by_type = {name: data.get(name) or [] for name in types}
-    if show_document(call, names_by_type | {"details": details}):
+    if show_document(call, names_by_type | {"details": details}):  # It has printed JSON or YAML, so no table follows.
         return EXIT_OK
     columns = {"Name": "name", "Type": "type", "Version": "version"}
     if is_detailed:
         columns |= {"Container": "container", "Deprecation Status": "deprecation_status"}
-    elif call.arguments:
+    elif call.arguments:  # All rows have the requested type.
         del columns["Type"]
     _show_table(call, columns, [each | {"container": bool(each.get("oci_image"))} for each in details])
     return EXIT_OK
@@ -63,7 +66,9 @@ def info(call: Call) -> int:
     if field:
         return show_field(call, field_of(secret_of(response), field), missing=f'Field "{field}" not present in secret')
     data = response.get("data") or {}
-    return EXIT_OK if show_document(call, data) else show_rows(call, rows_of(data))
+    if show_document(call, data):
+        return EXIT_OK
+    return show_rows(call, rows_of(data))
 
 
 @command(
@@ -107,7 +112,7 @@ def list_runtimes(call: Call) -> int:
         try:
             data = call.client.fetch("GET", "sys/plugins/runtimes/catalog").get("data") or {}
         except Missing as error:
-            if error.messages:  # without any, the list is empty
+            if error.messages:  # A 404 without a message only means that the list is empty.
                 raise
             data = {}
     runtimes = [each for each in data.get("runtimes") or [] if not kind or each.get("type") == kind]
@@ -123,4 +128,6 @@ def _type(text: str) -> str:
 
 
 def _show_table(call: Call, columns: dict[str, str], entries: list[dict[str, Any]]) -> None:
-    call.out(table(list(columns), [[cell(each.get(key, "")) for key in columns.values()] for each in entries]))
+    """Print a row for each entry. `columns` maps each heading to the key of its value in an entry."""
+    rows = [[cell(each.get(key, "")) for key in columns.values()] for each in entries]
+    call.out(table(list(columns), rows))

@@ -1,14 +1,21 @@
-"""Finds the secret parts of a text with a well-known structure, because programs parse their settings and log the parts.
+"""Finds the secret parts within a secret's value, so that `masking.py` can hide them in a program's output.
 
-It knows JSON, addresses, connection strings, lines of .env, INI and YAML files, XML, PEM and HTTP credentials, also within
-each other and in base64.
-Nothing is validated, as the parsers in `formats/` would: where dialects differ, every reading counts.
+Masking only the whole value is not enough: a program may parse a connection string, and then log just the password.
+
+The search knows JSON, addresses, connection strings, lines of .env, INI and YAML files, XML, PEM and HTTP credentials, also
+within each other and in base64. Unlike the parsers in `formats/`, it validates nothing. Where dialects differ in their quotes
+or escapes, it takes every *reading*, that is, every text that a program could make of the value (`_readings`).
 
 The search splits a text into *fields*, which are pairs of a name and a value, and then searches each value in the same way.
 So `{"url": "postgres://app:s3cret@db/shop"}` has the field `url`, whose value has the secret part "s3cret".
 
-A field is secret if its name or its value says so, or if neither looks harmless. A value without a name of its own gets
-`_SECRET` if its place proves it secret, `_CONTAINER` if it is only to be searched, or "" if the value alone decides.
+A field is secret if its name or its value says so, or if neither looks harmless (`_is_secret`). A value without a name of its
+own gets one of three stand-ins:
+
+    _SECRET       its place proves it secret, as with the password in a URL
+    _CONTAINER    it is a text that holds further fields, such as a block of YAML, and is there to be searched
+    ""            the look of the value alone decides
+
 Pure; each pattern takes linear time.
 """
 
@@ -23,9 +30,9 @@ from typing import Any, Final
 from urllib.parse import unquote, unquote_plus
 
 PARTS_MAX: Final = 1000
-"""Of one value. Each is searched in all output."""
+"""The limit of the secret parts of one value, because all output is searched for each part."""
 CHARACTERS_MAX: Final = 1 << 20
-"""Of the fields of one value together, at all depths."""
+"""The limit of the total length of the fields in one value, at all depths."""
 
 type _Fields = Iterator[tuple[str, str]]
 _SECRET: Final = "secret"  # noqa: S105  (the name for a field that is secret by its place)
@@ -63,7 +70,7 @@ _PASSWORD_OF: Final = re.compile(
     """,
     re.VERBOSE,
 )
-"""PASSWORD_DB only ends like a harmless name."""
+"""The exceptions to `_HARMLESS_NAME`: PASSWORD_DB ends in the harmless word "db", but names that database's password."""
 _HARMLESS_VALUE: Final = re.compile(
     r"""
     [A-Z]? [a-z]{1,12}          # require
@@ -233,7 +240,7 @@ _PEM_LINE_CHARACTERS: Final = 64
 
 
 def secret_parts(text: str) -> tuple[set[str], bool]:
-    """Return the parts, as written and decoded, and whether the search was complete."""
+    """Return the secret parts of a text, as written and decoded, and whether the search ended within its limits."""
     parts: set[str] = set()
     waiting = deque([text])
     seen = {text}
@@ -267,11 +274,12 @@ def _words(name: str) -> str:
 
 def _fields(text: str) -> _Fields:
     """Yield the names and values at the top level of a text."""
-    if (start := text.lstrip("\ufeff \t\r\n")).startswith(("{", "[", '"')):
-        with suppress(ValueError, RecursionError):
-            yield from _members(
-                "", json.loads(start, parse_int=str, parse_float=str, object_pairs_hook=tuple, strict=False)
-            )
+    stripped = text.lstrip("\ufeff \t\r\n")
+    if stripped.startswith(("{", "[", '"')):
+        with suppress(ValueError, RecursionError):  # If it is no JSON after all, the patterns below search it.
+            # Numbers stay as they are written, and a tuple of pairs keeps each value of a repeated key.
+            parsed = json.loads(stripped, parse_int=str, parse_float=str, object_pairs_hook=tuple, strict=False)
+            yield from _members("", parsed)
             return
     yield from _of_addresses(text)
     for pattern in _ASSIGNMENTS:
@@ -281,7 +289,7 @@ def _fields(text: str) -> _Fields:
     yield from _of_pem(text)
     if found := re.fullmatch(r"(?:Bearer|Basic|Token|ApiKey) (\S+)", text, re.IGNORECASE):
         yield _SECRET, found[1]
-    with suppress(ValueError):  # a whole file, or a key in a kubeconfig
+    with suppress(ValueError):  # The text may be base64, as for a whole file or a key in a kubeconfig.
         decoded = base64.b64decode(re.sub(r"[\r\n]", "", text), validate=True).decode()
         yield _CONTAINER, decoded
         if found := re.fullmatch(r"[\w.@$+-]+:(.+)\n?", decoded):  # HTTP's Basic, and "auth" in Docker's configuration
@@ -297,11 +305,13 @@ def _of_pem(text: str) -> _Fields:
 
 
 def _without_names(text: str) -> _Fields:
-    """Yield passwords that only their place tells, and the items of lists."""
+    """Yield the passwords that are recognised by their place instead of a name, and the items of lists."""
     for pattern in _UNNAMED:
         for written in pattern.findall(text):
             yield from ((_SECRET, each) for each in _readings(written))
-    yield from (("", each) for each in _PAIR.findall(text + "\n" + text.replace(",", "\n")))  # user:password
+    # `_PAIR` matches a whole line `user:password`. The second copy of the text finds such pairs between commas, too.
+    lines = text + "\n" + text.replace(",", "\n")
+    yield from (("", password) for password in _PAIR.findall(lines))
     if "," in text and re.fullmatch(r"[\w:, -]++\n?", text):  # several keys, as during a rotation
         yield from ((_SECRET, each) for each in text.replace(",", " ").split() if _RANDOM.fullmatch(each))
     for name, items in _LIST.findall(text):
@@ -317,6 +327,7 @@ def _without_names(text: str) -> _Fields:
 
 
 def _has_secrets(name: str) -> bool:
+    """Tell whether a name, such as "api_keys", is that of a collection in which every member is secret."""
     return _words(name).endswith(("passwords", "secrets", "tokens", "keys"))
 
 

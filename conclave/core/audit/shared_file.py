@@ -1,14 +1,25 @@
-"""Lets workers append to the file of a device. Each such device has a slot in shared memory, with a lock.
+"""Lets workers append to the file of an audit device themselves, taking turns with each other and with the main process.
 
-* A process writes only while it holds the lock. The kernel releases the lock of a process that ends.
+Each such device has a *slot* in shared memory, with a lock. A device may also have a *chain*, which links its records by
+MACs (`Chain` in `devices.py`), so each writer must know where the previous one has stopped. A *run* is an uninterrupted
+series of chained records, and its *label* names it in each record.
+
+A slot holds three things, in this order:
+
+* The *grant* permits workers to write. It names the device, the file and the run. The device is named by its *tag*, a hash
+  of its settings, by which a worker finds the slot.
+* The *tail* is the number and the MAC of the chain's last record.
+* A byte of state tells what has happened since the main process last had the lock.
+
+The rules:
+
+* A process writes only while it holds the lock, a POSIX record lock on the slot's first byte. The kernel releases the lock
+  of a process that ends.
 * The main process owns the file: it opens, rotates, checks and repairs it, and starts and ends the runs of its chain. While
-  nothing is wrong, the slot has a grant, which names the file and the run.
+  nothing is wrong, it keeps a grant in the slot.
 * A worker writes only under a grant (`workers/worker/audit_files.py`). It leaves every failure to the main process.
 
-A slot holds the grant, the *tail* of the chain (the number and MAC of its last record), and a byte of state, in this order.
-Its lock is a POSIX record lock on its first byte. A worker finds a device's slot by the device's tag, a hash of its settings.
-
-The memory has no key and no record. Why: docs/internals/adr/0038-workers-write-audit-files.md.
+The memory has no key and no record. See docs/internals/adr/0038-workers-write-audit-files.md.
 """
 
 import contextlib
@@ -39,19 +50,25 @@ STEP_SECONDS: Final = 0.025
 """The main process counts its waiting in steps, so that a pause of the whole node is no timeout."""
 
 UNUSED, WRITING, WRITTEN, OWNED = range(4)
-"""What workers have done since the main process had the lock. The next holder finds WRITING only after a failure.
+"""The states of a slot.
 
-OWNED means that the main process has the lock. A worker finds it only if that process has died, and the tail may be outdated.
+UNUSED: no worker has written since the main process had the lock.
+WRITING: a worker is in its write. The next process that takes the lock finds this only if that write has failed.
+WRITTEN: workers have completed their writes.
+OWNED: the main process has the lock. A worker finds this only if that process has died, and the tail may be outdated.
 """
 
 _GRANT: Final = struct.Struct("=16sQQ48p")  # the device's tag, the file's device and inode, the label of the run
 _TAIL: Final = struct.Struct("=Q32s")
 _STATE_AT: Final = _GRANT.size + _TAIL.size
-_FLOCK: Final = struct.Struct("hhqqi4x")  # fcntl(2)
+_FLOCK: Final = struct.Struct("hhqqi4x")  # `struct flock` of fcntl(2): type, whence, start, length, pid
 
 
 def tag_in_epoch(tag: bytes, epoch: str) -> bytes:
-    """Return the tag for the grants of a chained device. A worker with the key of another epoch finds no grant."""
+    """Return the tag for the grants of a chained device.
+
+    The `epoch` names the key of the run's MACs. It is part of the tag, so that a worker with another key finds no grant.
+    """
     return blake2s(tag + epoch.encode(), digest_size=len(tag)).digest() if epoch else tag
 
 
@@ -88,7 +105,8 @@ class Slot:
     def holder(self) -> int:
         """Return the id of the other process that has the lock; 0 if there is none."""
         found = fcntl.fcntl(self._descriptor, fcntl.F_GETLK, _FLOCK.pack(fcntl.F_WRLCK, 0, self._offset, 1, 0))
-        return int(_FLOCK.unpack(found)[-1])
+        *_, pid = _FLOCK.unpack(found)
+        return int(pid)
 
     def granted(self) -> tuple[bytes, tuple[int, int], bytes]:
         """Return the arguments of `grant`."""
@@ -109,7 +127,7 @@ class Slot:
 
     @tail.setter
     def tail(self, tail: Tail) -> None:
-        # One copy, because the main process also uses the tail of a killed worker.
+        # The number and the MAC are copied in one step: the main process also uses the tail that a killed worker has left.
         self._memory[self._offset + _GRANT.size : self._offset + _STATE_AT] = _TAIL.pack(*tail)
 
     @property
@@ -136,7 +154,7 @@ class Slots:
         return None if offset < 0 else self._slots[offset // SLOT_BYTES]
 
     def free(self, used: Collection[Slot]) -> Slot | None:
-        """Return a slot for a new device."""
+        """Reset and return a slot for a new device; None if each slot is in `used`, or locked by a worker."""
         for slot in self._slots:
             if slot not in used and slot.try_lock():
                 slot.state = UNUSED
@@ -153,7 +171,7 @@ class SharedFile:
         self._tag = tag
         self._file = file
         self._chain = chain
-        self._is_blocked = False
+        self._is_blocked = False  # whether the last call of `lock` has failed
 
     def lock(self) -> None:
         """Take the lock, and learn what workers have written.
@@ -174,6 +192,7 @@ class SharedFile:
         if chain is not None:
             chain.advance(slot.tail)
         if state == WRITING:
+            # A worker's write has failed, so its record may be in the file wholly, partly or not at all.
             self._file.suspect_torn_line()
             if chain is not None:
                 chain.end_run()
@@ -193,7 +212,10 @@ class SharedFile:
         slot.unlock()
 
     def _wait(self) -> bool:
-        for _ in range(0 if self._is_blocked else round(self._file.seconds_max / STEP_SECONDS)):
+        """Wait for the lock up to the file's time limit; return whether this process has it now."""
+        if self._is_blocked:  # An earlier call has waited in vain. Waiting again would delay every request.
+            return False
+        for _ in range(round(self._file.seconds_max / STEP_SECONDS)):
             if self.slot.wait_for_lock(STEP_SECONDS):
                 return True
             self._kill_stopped_holder()
@@ -206,6 +228,10 @@ class SharedFile:
         """
         with contextlib.suppress(OSError):
             pid = self.slot.holder()
-            if pid > 0 and Path(f"/proc/{pid}/stat").read_bytes().rpartition(b") ")[2].startswith(b"T"):
+            if pid <= 0:
+                return
+            stat = Path(f"/proc/{pid}/stat").read_bytes()  # "<pid> (<name>) <state> …"
+            _, _, after_name = stat.rpartition(b") ")
+            if after_name.startswith(b"T"):
                 log.error("a stopped worker blocks the audit log, and is killed", extra={"worker": pid})
                 os.kill(pid, signal.SIGKILL)

@@ -2,9 +2,14 @@
 
 An engine may have stored dates that are wrong after such an event; the PKI engine, for example, then refreshes its CRLs.
 
-A *round* visits all mounts, a few in each step. At its end, it stores the cluster's time minus the wall clock as `NOTIFIED`,
-and marks the last restore as handled. A round is due while that offset is outdated, or a restore is unhandled. Its position
-is only in memory, so the next leader repeats an unfinished round.
+A *round* visits all mounts, a few in each step of `scheduler.py`. Two records of `core/state/clock.py` tell if one is due:
+
+* `NOTIFIED` has the *offset*, the cluster's time minus the wall clock, as of the last round. Setting the wall clock changes
+  the present offset, so that the two differ.
+* `RESTORED` has `is_notified`, which a restore or an upgrade clears.
+
+The end of a round updates both records. The position of a round is only in memory, so the next leader repeats an unfinished
+round. When the offset changes, the scheduler replaces `ClockTasks` with a new instance.
 """
 
 from typing import Final
@@ -18,7 +23,7 @@ from conclave.core.state.view import AREA_CLUSTER, AREA_MOUNTS, AREA_NAMESPACES,
 NOTIFIED_MAX: Final = 64
 """Mounts examined by one step."""
 CHANGE_NS_MIN: Final = 2 * TOLERANCE_NS
-"""Smaller changes also result from a new leader."""
+"""The smallest change of the offset that starts a round. A new leader, with its own wall clock, can cause a smaller one."""
 
 
 class ClockTasks:
@@ -32,19 +37,20 @@ class ClockTasks:
     def __init__(self, ahead_ns: int) -> None:
         self.ahead_ns = ahead_ns
         self.is_waiting = False
-        self._restored_ns = 0
+        self._restored_ns = 0  # the time of the last restore that `step` has seen
         # The namespaces to visit next: each id with a cursor in its mounts. "" is the root namespace, and b"" the start.
         self._places = [("", b"")]
         self._cursor: bytes | None = b""  # in the list of namespaces; None at its end
 
     def step(self, root: StateView, limit: int) -> int:
-        """Examine at most `limit` mounts; return 0 if nothing is left to do now."""
+        """Examine at most `limit` mounts; return 1 if another step should follow, or 0 if nothing is left to do now."""
         restore = last_restore(root)
-        if restore.time_ns != self._restored_ns:
+        if restore.time_ns != self._restored_ns:  # A restore has replaced the mounts, so the round starts again.
             self._restored_ns = restore.time_ns
             self._places = [("", b"")]
             self._cursor = b""
         if restore.is_notified and abs(self.ahead_ns - stored_offset_ns(root, NOTIFIED)) < CHANGE_NS_MIN:
+            # No round is due.
             return 0
         if self._places:
             self._visit(root, limit)
@@ -52,12 +58,13 @@ class ClockTasks:
             ids, cursor = root.area(AREA_NAMESPACES).directory.list_piece("id", self._cursor, limit=limit)
             self._places = [(each, b"") for each in ids]
             self._cursor = cursor or None
-        else:
+        else:  # All namespaces are visited, so the round ends.
             store_offset(root, NOTIFIED, self.ahead_ns)
-            root.area(AREA_CLUSTER).put(RESTORED, Restore(restore.time_ns))
-        return int(not self.is_waiting)
+            root.area(AREA_CLUSTER).put(RESTORED, Restore(restore.time_ns, is_notified=True))
+        return 0 if self.is_waiting else 1
 
     def _visit(self, root: StateView, limit: int) -> None:
+        """Schedule the clock tasks of the next `limit` mounts of one namespace, unless an engine is still loading."""
         namespace_id, start = self._places.pop()
         self.is_waiting = False
         view = root.of(namespace_id)

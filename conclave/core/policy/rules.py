@@ -1,4 +1,9 @@
-"""A parsed policy and its rules. Pure. `language.py` reads them from a document, and `acl.py` applies them."""
+"""A parsed policy and its rules. Pure. `language.py` reads them from a document, and `acl.py` applies them.
+
+A `Policy` has rules of two sources. *Written* rules are the `path` blocks of a document. A *grant* gives its holder a level
+of access to one object, such as "read secret/shop/", and its rules are generated (`core/grants/`). A rule of either source
+can demand an *approval*: other people must authorize the request first. Vault calls that a control group.
+"""
 
 from collections.abc import Iterable, Iterator
 from functools import cached_property
@@ -15,7 +20,8 @@ ZERO_TIME_NS: Final = 1
 """The expiry of a rule whose `expiration` is 0 or before 1970. Its author may mean "never" or "long ago", and releases have
 read it both ways. So such a rule restricts, but does not grant (`acl.py`)."""
 ZERO_DENIAL_NS: Final = EXPIRES_NS_MAX
-"""The same for a denial. It is an ordinary rule, so that no narrower rule with `ZERO_TIME_NS` can lift it."""
+"""The expiry of a `deny` rule with such an `expiration`. The denial thus stays in force as an ordinary rule, so that no
+narrower rule with `ZERO_TIME_NS` can lift it."""
 ZERO_EXPIRATION: Final = "a rule whose expiration is 0 or before 1970 grants nothing, but keeps restricting"
 WARNINGS_MAX: Final = 20
 type Scalar = str | int | float | bool
@@ -62,12 +68,13 @@ class Rule(Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 APPROVERS: Final = "-approvers"
-"""Follows the name of a grant with an approval, for the name of what its approvers get."""
+"""If a grant needs an approval, its approvers get a policy with the rules `APPROVING`. That policy's name is the grant's
+name with this suffix."""
 APPROVING: Final = (Rule("sys/control-group/authorize", frozenset({"update"})),)
 
 
 class Granted(Struct, frozen=True, eq=False, dict=True):
-    """The rules of a grant. Unlike written ones, they only add (`grants.py`).
+    """The rules of a grant. They only add capabilities: unlike a written rule, they hide no wider rule (`grants.py`).
 
     Attributes:
         words: its level and path, as "read secret/shop/".
@@ -82,19 +89,22 @@ class Granted(Struct, frozen=True, eq=False, dict=True):
 
     @cached_property
     def adding(self) -> Policy:
-        """Its capabilities."""
+        """The half of the grant that permits: its rules with capabilities, stripped of the approval."""
         rules = (structs.replace(each, control_group=None) for each in self.rules if each.capabilities)
         return Policy(self.name, tuple(rules))
 
     @cached_property
     def approval(self) -> Policy:
-        """Its approval, in rules without capabilities."""
+        """The half of the grant that restricts: its rules with an approval, stripped of their capabilities."""
         rules = (Rule(each.path, frozenset(), control_group=each.control_group) for each in self.rules)
         return Policy(self.name, tuple(each for each in rules if each.control_group))
 
 
 class Policy(Struct, frozen=True, eq=False, dict=True, weakref=True):
-    """A parsed document, or a grant. No two instances are equal, so `compiling.py` finds its merged rules at once."""
+    """A parsed document, or a grant.
+
+    Instances are compared by identity, so `compiling.py` can look up the merged rules of a policy without comparing rules.
+    """
 
     name: str
     rules: tuple[Rule, ...]  # the written ones
@@ -108,7 +118,11 @@ class Policy(Struct, frozen=True, eq=False, dict=True, weakref=True):
 
     @cached_property
     def withheld(self) -> Policy:
-        """A grant for a token that does not get it: it adds nothing, but its approval still binds."""
+        """This policy without the capabilities of its grant, but with the grant's approval.
+
+        A token whose policies were chosen at its creation gets its entity's other grants in this form. Otherwise a child
+        token would be a way around an approval (`core/grants/held.py`).
+        """
         grant = self.grant and structs.replace(self.grant, rules=self.grant.approval.rules)
         return structs.replace(self, grant=grant)
 
@@ -119,7 +133,7 @@ class Policy(Struct, frozen=True, eq=False, dict=True, weakref=True):
 
     @property
     def control_groups(self) -> list[ControlGroup]:
-        """Those of its rules."""
+        """The control groups of all its rules, including those of a grant."""
         return [rule.control_group for rule in self.all_rules if rule.control_group is not None]
 
     def warnings(self) -> list[str]:

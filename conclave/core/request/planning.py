@@ -1,7 +1,16 @@
 """Planning: from the path of a request to its namespace, mount and declared operation.
 
-A request that cannot be served gets a plan, too. Its rejection waits until the token is checked, so that a client without a
-valid token learns nothing, not even whether a path exists.
+The result is a `Plan`; `core/context/plans.py` explains its fields. `Planner.route` is the entry: it finds the namespace, and
+calls `Planner.plan`, which tries three ways, the cheapest first:
+
+1. The cached plan of the same path.
+2. The cached plan of another path with the same first segment, if the handler is the same: that of `secret/data/a` also
+   serves `secret/data/b` (`_plan_like_another`).
+3. A lookup of the mount and of its engine's route (`_plan`).
+
+A request that cannot be served gets a plan, too, with a `rejection` instead of a handler. The rejection waits until the token
+is checked, so that a client without a valid token learns nothing, not even whether a path exists. In the calls below,
+`Plan(None, None, {}, …)` means: no engine, no declaration, and no values of placeholders.
 
 The path is normalised as its route declares. All later steps see only that spelling.
 """
@@ -47,11 +56,12 @@ class Planner:
     """Plans the requests of one process.
 
     Attributes:
-        places: where the routes of `sys/` work.
+        places: the `Works` flags of the routes of `sys/`, such as whether one works in a namespace or on a secondary.
         open_paths: the node's configuration serves these without a token.
         unaudited_paths: these have no audit records.
         is_secondary: whether the cluster is a secondary. Its workers plan nothing.
-        is_stopped: whether the cluster is behind its archive. Its workers then plan nothing either.
+        is_stopped: whether the cluster lacks writes that its archive has, and so serves only routes for repairs
+            (`core/standing.py`). Its workers then plan nothing either.
         plan_for_snapshot: adds the handler to the plan of a request about a loaded snapshot. Workers have none.
     """
 
@@ -61,14 +71,14 @@ class Planner:
         self.unaudited_paths: frozenset[str] = frozenset()
         self.is_secondary = self.is_stopped = False
         self.plan_for_snapshot: Callable[[Plan, Request], Plan] = lambda plan, _: plan
-        self._opened = Works.IN_ROOT
+        self._opened = Works.IN_ROOT  # the last argument of `open`, which `add_system` applies again
         self._caches = caches
         self._metrics = metrics
         self._while_sealed: dict[str, dict[Operation, Declaration]] = {}
         self._before_init: dict[tuple[str, Operation], Declaration] = {}
 
     def open(self, works: Works) -> None:
-        """Serve the routes with any of these values without a token, and no others."""
+        """Set `open_paths` to the routes of `sys/` that have any of these flags, so that they need no token."""
         self.open_paths = self.places.paths(works)
         self._opened = works
 
@@ -85,6 +95,8 @@ class Planner:
             if is_open and not (request.needs_token or request.namespace):
                 return structs.replace(self.plan(request, root), is_authenticated=False), request, root
         if not request.namespace:
+            # Most requests belong to the root namespace, so it is tried first. A plan that `may_leave` that namespace is
+            # still right if its path has a mount, and the token or lease that the request is about names no namespace.
             plan = self.plan(request, root)
             if not plan.may_leave or (plan.location.mount and not namespace_routing.target_id(request, request.path)):
                 return plan, _as_planned(request, plan), root
@@ -103,11 +115,11 @@ class Planner:
 
     def plan(self, request: Request, view: StateView) -> Plan:
         """Return the plan of a request. Impossible ones are planned as rejections, because the token is checked first."""
-        key = (view.namespace.id, request.operation, request.path, False)
+        key = (view.namespace.id, request.operation, request.path, False)  # False: the key has the whole path
         plan = self._caches.plan_at(key, view)
         if plan is None:
             plan = self._plan_like_another(request, view)
-            if BUDGET.admits():
+            if BUDGET.admits():  # When the caches are full, only a random share of the plans is kept.
                 self._caches.keep_plan(key, view, plan)
         if plan.declaration is None or plan.declaration.spellings:
             plan = _normalized(plan, request, view)
@@ -118,15 +130,22 @@ class Planner:
         return plan
 
     def _for_leader(self, plan: Plan, request: Request) -> Plan:
+        """Adapt the plan of a request that wraps its response, asks for the leader, or is about a loaded snapshot.
+
+        `writes=True` sends a request to the leader, whether its handler writes or not.
+        """
         if request.snapshot is None:
             return plan if plan.is_local else structs.replace(plan, writes=True, only_creates=False)
         # Nothing of the live handler remains, so no process can serve the request from the live state.
-        bare = Plan(None, None, {}, plan.location, plan.info, unsupported_path, writes=True, may_leave=plan.may_leave)
+        bare = Plan(
+            None, None, {}, plan.location, plan.info, rejection=unsupported_path, writes=True, may_leave=plan.may_leave
+        )
         return self.plan_for_snapshot(structs.replace(bare, target=plan.target), request)
 
     def _plan_like_another(self, request: Request, view: StateView) -> Plan:
         """Plan a new path. Most have the mount and the handler of the last one with the same first segment."""
-        key = (view.namespace.id, request.operation, request.path.partition("/")[0], True)
+        first_segment = request.path.partition("/")[0]
+        key = (view.namespace.id, request.operation, first_segment, True)  # True: the key has only the first segment
         other = self._caches.plan_at(key, view)
         plan = None if other is None else _for_path(other, request)
         if plan is None:
@@ -156,11 +175,12 @@ class Planner:
             match = engine.match(declared_path, request.operation)
         except UnsupportedOperation as error:
             unsupported = partial(UnsupportedOperation, *error.messages)
-            return Plan(engine, None, {}, location, info, unsupported)
+            return Plan(engine, None, {}, location, info, rejection=unsupported)
         if match is None:
-            return Plan(engine, None, {}, location, info, unsupported_path)
+            return Plan(engine, None, {}, location, info, rejection=unsupported_path)
         declaration = match.declaration
         writes = declaration.writes and not declaration.is_local
+        # Such an operation writes only if its record is missing. That is checked later, so it is not planned as a write.
         only_creates = writes and declaration.only_creates
         return Plan(
             engine,
@@ -252,12 +272,15 @@ class Planner:
 
 
 def is_about_system(path: str) -> bool:
-    """Tell whether a path is in `sys/`, except for the lookup of a mount, with which clients begin to read."""
+    """Tell whether a path is in `sys/`. The lookup of a mount does not count: clients send it before an ordinary read."""
     return path.startswith(SYSTEM_PATH) and not path.startswith(_PREFLIGHT_PATH)
 
 
 def _disabled_on_secondary(request: Request, places: Places) -> Plan | None:
-    """Return a secondary's rejection. It checks no token, because a client would discard one that has not arrived yet."""
+    """Return a secondary's rejection of a request; None if it serves the request.
+
+    The rejection checks no token. A valid token may not be replicated yet, and a denial would make its client discard it.
+    """
     is_served = Works.ON_SECONDARY in places.of(request.path, request.operation) and request.snapshot is None
     if is_served and not request.wrap_ttl_seconds:
         return None
@@ -273,7 +296,10 @@ def _disabled_by_stop(request: Request, places: Places) -> Plan | None:
 
 
 def _for_path(plan: Plan, request: Request) -> Plan | None:
-    """Return a plan with another path; None unless that has the same mount and handler. Mounts are not nested."""
+    """Adapt the plan of another path to a request; None unless the request has the same mount and handler.
+
+    Mounts are not nested, so a path that starts with the mount's path belongs to that mount.
+    """
     mount = plan.location.mount
     path = request.path
     if mount is None or plan.engine is None or not path.startswith(mount.path) or path.endswith("/"):
@@ -304,8 +330,10 @@ def _normalized(plan: Plan, request: Request, view: StateView) -> Plan:
     normal = normal_of(view, location, match, request.typed_path)
     if normal.location is not location:
         again = match_of(engine, normal.location.relative_path, request.operation)
-        if again is None or again.declaration is not match.declaration:  # Rules for that other route must not grant it.
-            return Plan(engine, None, {}, location, plan.info, partial(InvalidRequest, AMBIGUOUS_NAME))
+        # Policies judge the normal path. If that path belongs to another route, the rules for that route would permit
+        # this handler.
+        if again is None or again.declaration is not match.declaration:
+            return Plan(engine, None, {}, location, plan.info, rejection=partial(InvalidRequest, AMBIGUOUS_NAME))
     return structs.replace(plan, location=normal.location, arguments=normal.arguments, target=normal.target)
 
 
@@ -329,7 +357,7 @@ def _without_engine(
         {},
         location,
         info,
-        partial(NotLoaded, *messages),
+        rejection=partial(NotLoaded, *messages),
         is_authenticated=not mount.is_auth,
         lacks_engine=True,
         is_loading=is_loading,

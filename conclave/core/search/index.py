@@ -1,4 +1,4 @@
-"""The index of one mount: an entry for each of its committed secrets, only in memory.
+"""The search index of one mount: an entry for each of its committed secrets, only in memory.
 
 The *feed* is the stream of committed writes, to which `indexes.py` subscribes. It shows only storage keys, which hide the
 names. But a key starts with the id of its folder, so the index *watches* the ids of all folders of its mount. A subfolder
@@ -9,7 +9,9 @@ watch.
 steps. The first read of the mount is the same work: a folder is watched first, and then all its keys count as changed. So
 no change is missed, however the steps and the writes interleave.
 
-An engine may keep its secrets in several directories, and move a secret from one to another. The secret keeps its entry then.
+A *directory* here is one of the places in the mount's storage where the engine keeps secrets (`Searchable.directories`). A
+*folder* is such a directory, or any level below it. A secret's path is relative to its directory. So if the engine moves a
+secret from one directory to another, the path stays the same, and the secret keeps its entry.
 """
 
 from collections.abc import Iterator
@@ -34,7 +36,7 @@ class MountIndex:
         mount: its engine must be searchable.
         engine: summarizes the records.
         storage: the mount's committed records.
-        watchers: the node's indexes by the ids of the directories that they watch; this one adds and removes its own.
+        watchers: the node's indexes by the ids of the folders that they watch; this one adds and removes its own.
 
     Attributes:
         entries: complete and current after `catch_up`.
@@ -56,8 +58,11 @@ class MountIndex:
         self._markers: dict[bytes, bytes] = {}  # the ids of the folders, by the storage keys of their markers
         self._changed: set[bytes] = set()  # since the last `catch_up` began
         self._due: list[bytes] = []  # the keys that `catch_up` has yet to read
-        self._unlisted: list[tuple[bytes, bytes]] = []  # the id of a folder, and the key from which to go on
-        for directory in reversed(self._directories):  # The first is read first, so a moving secret is not missed.
+        # The folders whose keys `catch_up` has yet to list: each id with the key from which to go on, or b"" for the start.
+        self._unlisted: list[tuple[bytes, bytes]] = []
+        # A secret can move only to a later directory, so it is not missed if the directories are read in their declared
+        # order. `_unlisted` is a stack, hence the reversal.
+        for directory in reversed(self._directories):
             self._watch(directory, "")
 
     @property
@@ -97,15 +102,18 @@ class MountIndex:
     def _list_piece(self, folder_id: bytes, start: bytes) -> None:
         keys = self._storage.directory.keys_in(folder_id, start, limit=PIECE_KEYS)
         if len(keys) == PIECE_KEYS:
-            self._unlisted.append((folder_id, keys[-1] + b"\0"))
+            self._unlisted.append((folder_id, keys[-1] + b"\0"))  # the smallest key after the last one
         self._due += keys
 
     def _read(self, key: bytes) -> None:
+        """Bring the index up to date for one storage key: that of a secret or of a marker, which may be deleted."""
         folder = self._folders.get(key[:ID_BYTES])
         record = self._storage.directory.record_under(key)
         if record is None and key in self._markers:
             self._unwatch(self._markers.pop(key))
-        if record is None or folder is None:  # The latter: its folder was empty in between, and will be listed again.
+        # A record can exist in a folder that is not watched: the folder became empty, lost its watch, and was filled again.
+        # Reading its new marker will list it again.
+        if record is None or folder is None:
             self._forget(key)
             return
         directory, parent = folder
@@ -119,6 +127,7 @@ class MountIndex:
             self.entries.replace(path, Entry.of(self.mount.path, path, summary))
 
     def _forget(self, key: bytes) -> None:
+        """Remove the entry of the secret that had this key, unless the secret is now in another directory."""
         path = self._paths.pop(key, None)
         if path is None:
             return
@@ -126,10 +135,12 @@ class MountIndex:
         if moved_to is None:
             self.entries.replace(path, None)
         else:  # Its entry stays, so that no search misses it meanwhile.
-            self._watch(moved_to, path[: path.rfind("/") + 1])
+            parent = path[: path.rfind("/") + 1]  # "app/" for "app/db", and "" for "db"
+            self._watch(moved_to, parent)
             self._read(self._storage.directory.key_of(moved_to + path))
 
     def _watch(self, directory: str, path: str) -> bytes:
+        """Follow the changes in a folder, and queue its first listing, unless it is watched already; return its id."""
         folder_id = self._storage.directory.directory(directory + path).id
         if folder_id not in self._folders:
             self._folders[folder_id] = directory, path

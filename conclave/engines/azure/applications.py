@@ -1,6 +1,8 @@
-"""The life of an application that the engine creates, for a lease or for a role with `persist_app`.
+"""The life of an Azure application that the engine creates, for a lease or for a role with `persist_app`.
 
-Its record is stored before each call that may create something, and deleted only when nothing is left in Azure.
+A client logs in to Azure with the application's id and password, and gets the rights of its *service principal*. Any call to
+Azure may fail halfway, and must leave no forgotten object. So the engine keeps a record, `Application`, of all that may
+exist. It is stored before each call that may create something, and deleted only when nothing is left in Azure.
 
 A *grant* here is a role assignment or a group membership of the application's service principal (`grants.py`). *The task* is
 the application's background job, `continue_work`. *Replication* is Azure's own: a new object takes a while to show
@@ -52,13 +54,15 @@ APPLICATIONS: Final = "applications/"
 TASK_DELAY_NS: Final = 8 * NANOSECONDS
 """When the task is due. It waits for the lock if the request that has scheduled it is still running."""
 LATE_NS_MAX: Final = 30 * NANOSECONDS
-"""For this long, the task gives a restored grant again, because a delayed call may still remove it."""
+"""A role may lose a grant, and get it back at once. A delayed call for the removal can then still take the grant away. So
+for this long after `Application.restored_ns`, the task gives the grant again."""
 DENIAL_SECONDS_MAX: Final = 45
-"""For this long, a denial may come from a new principal. A missing permission looks the same, and clients wait 60 seconds."""
+"""For this long after a principal's creation, Azure's refusal to add it to a group is taken for a delay of replication.
+A permission that the mount lacks looks the same, so the limit is below the 60 seconds that clients wait for the error."""
 LEFTOVER_SECONDS_MAX: Final = 10
-"""How long a revocation spends on objects that give no access without the application."""
+"""How long a revocation spends on *leftovers*: objects that give no access once the application is deleted."""
 LEFTOVER_NS_MAX: Final = 30 * 86_400 * NANOSECONDS
-"""How long the task tries to remove them. Afterwards, nobody can restore the application."""
+"""How long the task tries to remove leftovers. Afterwards, nobody can restore the application."""
 ROLE_CHARACTERS_MAX: Final = 64
 """How much of a role's name is in the display name of its application."""
 _NOT_ALL_REMOVED: Final = "the application is deleted, but Azure has not replicated all that must be removed"
@@ -78,7 +82,7 @@ class Application(Struct, frozen=True, array_like=True):
 
     name: str  # its display name
     changed_ns: int  # the last attempt to create something
-    role: str = ""  # its owner; empty if that is a lease
+    role: str = ""  # the role with `persist_app` that owns it; empty if a lease owns it
     permanently_delete: bool = False
     object_id: str = ""
     client_id: str = ""
@@ -86,7 +90,7 @@ class Application(Struct, frozen=True, array_like=True):
     grants: list[Grant] = []
     is_revoked: bool = False  # nothing is created any more
     deleted_ns: int = 0
-    recycled: list[str] = []  # the objects that must still be deleted permanently
+    recycled: list[str] = []  # the ids of the objects in Graph's "deleted items" that must still be deleted permanently
     restored_ns: int = 0  # when a grant was last wanted again after an attempt to remove it
 
     @property
@@ -121,7 +125,7 @@ class Work:
         self.application = application
         self._azure = azure
         self._ctx = azure.ctx
-        self._is_new_until = 0.0  # by the clock of deadlines
+        self._is_new_until = 0.0  # until when the principal counts as new (`DENIAL_SECONDS_MAX`); a time of `clock`
 
     # -- creation --
 
@@ -141,7 +145,7 @@ class Work:
         graph = self._azure.graph
         try:
             reply = graph.checked(await graph.call("POST", "/applications", fields), "creating an application")
-        except InvalidRequest, NotSent:
+        except InvalidRequest, NotSent:  # The call was rejected or never sent, so nothing exists in Azure.
             await self._forget()
             raise
         created = reply.read(Registration)
@@ -179,6 +183,7 @@ class Work:
                 await self._save(grants=[given if each == grant else each for each in self.application.grants])
 
     async def _want(self, role: Role, **more: Any) -> None:
+        """Store a role's grants as the wanted ones, and mark the others for removal. `more` is passed to `_save`."""
         withdrawn = {each.id for each in self.application.grants if not each.is_wanted}
         wanted = grants.planned(self.application.grants, role, self._ctx.random)
         if any(each.is_wanted and each.id in withdrawn for each in wanted):
@@ -221,7 +226,9 @@ class Work:
                 await self._withdraw(assignments)
             raise
         try:
-            with within(seconds_left() if self.application.recycled else LEFTOVER_SECONDS_MAX):
+            # A permanent deletion may take all the remaining time. Role assignments alone can be left to the task.
+            seconds_max = seconds_left() if self.application.recycled else LEFTOVER_SECONDS_MAX
+            with within(seconds_max):
                 await self.remove_leftovers()
         except RequestError as error:
             # As in Vault, the permanent deletion of the application itself is part of its revocation.
@@ -253,7 +260,7 @@ class Work:
     async def _delete(self) -> None:
         """Delete the application. That also deletes its service principal and passwords, and so ends all access."""
         graph = self._azure.graph
-        if not self.application.object_id:
+        if not self.application.object_id:  # The response to its creation may have been lost.
             query = {"$filter": f"displayName eq {literal(self.application.name)}"}
             found = await graph.items("/applications", Registration, query)
             if found:
@@ -277,6 +284,7 @@ class Work:
     async def _purge(self, object_id: str) -> bool:
         """Delete an object permanently; return whether it is certainly gone."""
         is_recent = self._is_recent(self.application.deleted_ns)
+        # Only the application itself is worth waiting for, because `remove` fails while it is left.
         is_awaited = is_recent and object_id == self.application.object_id
         was_found = await self._delete_object(f"/directory/deletedItems/{object_id}", is_recent=is_awaited)
         if is_recent and not was_found:
@@ -285,7 +293,7 @@ class Work:
         return True
 
     async def _delete_object(self, path: str, *, is_recent: bool) -> bool:
-        """Delete an object of Graph; return False if it is not found."""
+        """Delete an object of Graph; return False if it is not found. With `is_recent`, retry while Graph may not show it."""
         reply = await self._azure.graph.call("DELETE", path, retry_on=(NOT_FOUND, DENIED) if is_recent else ())
         if is_missing(reply):
             return False
@@ -310,6 +318,7 @@ class Work:
     # -- the record --
 
     async def _save(self, *, is_scheduled: bool = False, **changes: Any) -> None:
+        """Change fields of the record, and store it. With `is_scheduled`, also schedule the task."""
         application = structs.replace(self.application, **changes)
 
         def save(step: MountContext) -> None:
@@ -335,13 +344,15 @@ async def revoke(azure: Session, name: str) -> None:
 async def persist(azure: Session, name: str, role: Role, before: Role) -> Role:
     """Create or change the application of a role, and return the role with it. The caller holds the role's lock.
 
-    If the caller does not store that role, the task restores the application of the stored one.
+    `role` has the new settings, and `before` the stored ones. If the caller then fails to store the returned role, the task
+    makes the application match the stored role again.
     """
     ctx = azure.ctx
     application = await latest(ctx, APPLICATIONS + before.application, Application) if before.application else None
     if application is None or application.is_revoked:
         display_name = f"vault-{name[:ROLE_CHARACTERS_MAX]}-{new_uuid(ctx.random)}"
-        work = Work(azure, Application(display_name, ctx.now_ns, name, role.permanently_delete))
+        new = Application(display_name, changed_ns=ctx.now_ns, role=name, permanently_delete=role.permanently_delete)
+        work = Work(azure, new)
         await work.create(role)
     else:
         work = Work(azure, structs.replace(application, permanently_delete=role.permanently_delete))
@@ -366,7 +377,7 @@ async def release(azure: Session, name: str) -> None:
     """
     if application := await latest(azure.ctx, APPLICATIONS + name, Application):
         work = Work(azure, structs.replace(application, is_revoked=True))
-        await work.plan(Role())
+        await work.plan(Role())  # An empty role wants no grants. This also stores `is_revoked`, and schedules the task.
         await work.remove()
 
 
@@ -382,7 +393,8 @@ async def continue_work(azure: Session, name: str) -> None:
         if application.deleted_ns:
             await Work(azure, application).remove_leftovers()
             return
-        if not application.role:  # Release 0.2.0 has handed out credentials before their grants.
+        if not application.role:
+            # A lease owns it. Release 0.2.0 handed out a lease's credentials first, and left its grants to this task.
             if application.object_id and not application.is_revoked:
                 await Work(azure, application).complete()
             return

@@ -1,4 +1,12 @@
-"""The connections, roles and leases of a database mount of Vault or OpenBao. No password changes during the import."""
+"""Imports the connections, roles and leases of a database mount from a snapshot of Vault or OpenBao (the *source*).
+
+No password changes during the import. If the source was in the middle of a rotation, the database may have the old password
+or the new one. Both are imported then, and a task finishes the rotation later.
+
+Two kinds of `with` block swallow errors here. `ctx.item` imports one object: after an error such as `Unsupported`, it leaves
+the object out, and reports that. `noting_rejection` runs a check: after a failure, it keeps the object, and adds a note to
+the report. The report also names each field that was not read, unless `Record.ignore` drops it on purpose.
+"""
 
 from typing import Final, override
 
@@ -33,6 +41,7 @@ from conclave.sdk.importing.external import (
 )
 
 _DETAILS: Final = ("password", *(name for name in WriteConnection.__struct_fields__ if name not in OWN_FIELDS))
+"""The fields of a connection that the source stores within `connection_details`."""
 _KEEP_SOURCE: Final = "keep the old server for this database"
 
 
@@ -62,7 +71,7 @@ class DatabaseImporter(Importer):
 
     @override
     def import_lease(self, ctx: ImportContext, lease: SourceLease) -> ImportedLease:
-        held = Record(lease.internal_data)
+        held = Record(lease.internal_data)  # what the source has stored in order to revoke the lease
         username = held.text("username")
         role_name = held.text("role")
         role = ctx.source.record(f"role/{role_name}") or Record({})
@@ -71,6 +80,8 @@ class DatabaseImporter(Importer):
         if not (username and db_name):
             raise Unsupported("it does not say which account in which database it has", remedy)
         connection = _connection(ctx, db_name, remedy)
+        # In MySQL and MongoDB, the user name alone does not identify an account. Only the role's creation statements have
+        # the rest (`hosts_of`), and they tell nothing if the role now uses another connection.
         creation = _statements(role, "creation") if role.text("db_name") == db_name else []
         hosts = plugin_class(connection.plugin).hosts_of(creation) if connection else []
         statements = statement_list(held.get("revocation_statements"), "revocation_statements")
@@ -83,8 +94,10 @@ def _import_connection(ctx: ImportContext, name: str, record: Record) -> None:
     if plugin not in DATABASES:
         raise Unsupported(f"Conclave has no plugin {plugin}", _KEEP_SOURCE)
     details = record.child("connection_details")
-    unused = set(TLS_FIELDS) - set(plugin_class(plugin).tls_fields)  # the source stores any field
-    fields = details.take(*(field for field in _DETAILS if field not in unused)) | record.take(
+    # The source stores any field that it was sent, even a TLS setting that only other plugins use. Those are not taken.
+    unused = set(TLS_FIELDS) - set(plugin_class(plugin).tls_fields)
+    fields = details.take(*(field for field in _DETAILS if field not in unused))
+    fields |= record.take(
         "plugin_name",
         "allowed_roles",
         "password_policy",
@@ -98,9 +111,10 @@ def _import_connection(ctx: ImportContext, name: str, record: Record) -> None:
     connection = changed_connection(None, convert_fields(WriteConnection, fields))
     ctx.storage.put(path, connection)
     import_root_schedule(ctx, RootPassword(name), record)
+    # The following calls are only checks, so their results are not used.
     with noting_rejection(ctx, path):
         open_plugin(structs.replace(settings_of(ctx, connection), is_new=True))  # this does not connect
-        account_name(ctx, connection, "role", "name")
+        account_name(ctx, connection, role="role", display_name="name")  # a trial of the username template
     with noting_rejection(ctx, path):
         check_driver(plugin)
     with noting_rejection(ctx, path):
@@ -108,6 +122,7 @@ def _import_connection(ctx: ImportContext, name: str, record: Record) -> None:
 
 
 def _plugin(ctx: ImportContext, name: str) -> type[Plugin]:
+    """Return the plugin of the connection with this name; the base class if there is no such connection."""
     connection = CONNECTIONS.get(ctx, name)
     return Plugin if connection is None else plugin_class(connection.plugin)
 
@@ -125,10 +140,10 @@ def _connection(ctx: ImportContext, name: str, remedy: str) -> Connection | None
 
 
 def _role(ctx: ImportContext, record: Record) -> Role:
-    """Return the fields that both kinds of role have."""
+    """Convert a dynamic role, or those fields of a static role that a dynamic one has, too."""
     record.ignore("name")
-    _connection(ctx, record.text("db_name"), _KEEP_SOURCE)
-    if record.integer("credential_type"):
+    _connection(ctx, record.text("db_name"), _KEEP_SOURCE)  # It raises if the role's connection was left out.
+    if record.integer("credential_type"):  # 0 is a password
         remedy = "create the role again with credential_type=password, or keep the old server for it"
         raise Unsupported("Conclave's database accounts have passwords, and no keys or certificates", remedy)
     return Role(
@@ -144,7 +159,11 @@ def _role(ctx: ImportContext, record: Record) -> Role:
 
 
 def _statements(role: Record, kind: str, older_kind: str = "") -> list[str]:
-    """Return the statements of a kind. Old versions stored one text, and some versions store both forms."""
+    """Return a role's statements of one kind, such as "creation".
+
+    The source has a list under the name `kind`. Its old versions stored one text under `<kind>_statements` instead, and some
+    versions store both. Pass `older_kind` if that older name starts with another word.
+    """
     statements = role.child("statements")
     field = f"{older_kind or kind}_statements"
     older = statements.get(field)
@@ -184,12 +203,14 @@ def _import_static_role(ctx: ImportContext, name: str, record: Record) -> None:
 
 
 def _is_on_schedule(schedule: str, time_ns: int) -> bool:
+    """Tell whether a schedule, as Conclave reads it, has a rotation at exactly this time."""
     just_before_ns = time_ns - 1
     return next_ns(schedule, just_before_ns) == time_ns
 
 
 def _resume_root_rotation(ctx: ImportContext, name: str, rotation: Record) -> None:
     connection = ctx.storage.get(CONNECTIONS.path(name), Connection)
+    # The rotation is unfinished only if the connection still has the password from before it.
     if connection is not None and connection.password == rotation.text("OldPassword"):
         ctx.storage.put(CONNECTIONS.path(name), structs.replace(connection, next_password=rotation.text("NewPassword")))
         ctx.schedule(ROOT_TASK + name, ctx.now_ns, target=name)

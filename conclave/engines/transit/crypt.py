@@ -10,8 +10,12 @@ Each operation has a function for one item, and one of three runners calls it:
     internal    batch          batches.run        the same
     external    either         external.run       _external_encrypt, _external_decrypt, _external_rewrap
 
-These functions are built from *seal* (bytes to "vault:v1:…") and *open* (the reverse). Those for an external key only check
-the item, and return the call to the key's holder; `external.py` says why.
+An *item* is one value with its settings: an entry of `batch_input`, or the request's own fields. A key is *external* if
+another system, its *holder*, keeps it and encrypts with it (`sys/external-keys`).
+
+These functions are built from *seal* (bytes to "vault:v1:…") and *open* (the reverse); neither concerns the node's seal.
+Those for an external key do not encrypt yet. They check the item, and return a function that calls the holder; `external.py`
+says why. The runners for internal keys get an estimate in microseconds, by which they move slow work to a thread.
 """
 
 import base64
@@ -168,8 +172,8 @@ class CryptOperations(Engine):
     @override
     def exists(self, ctx: Context, path: str) -> bool | None:
         """Tell create from update, because encrypting can create a missing key."""
-        area, _, name = path.partition("/")
-        if area not in ("encrypt", "keys") or not name or "/" in name:
+        first_segment, _, name = path.partition("/")
+        if first_segment not in ("encrypt", "keys") or not name or "/" in name:
             return None
         return keyset.find(ctx, name) is not None
 
@@ -177,12 +181,12 @@ class CryptOperations(Engine):
     def encrypt(self, ctx: MountContext, name: str, body: Encrypt) -> Response | Later:
         """Encrypt a value, or a batch of them. A missing key is created, unless the mount has `disable_upsert`."""
         _reject_nonce(body.nonce)
-        items = _items_of(ctx, body, "plaintext", "encrypt")
+        items = _items_of(ctx, body, required="plaintext", purpose="encrypt")
         if items is None and body.plaintext == MISSING:
             raise InvalidRequest("missing plaintext to encrypt")
         found = keyset.find(ctx, name)
         if found is not None or mount_config(ctx).disables_upsert:
-            return _encrypted(ctx, body, items, keyset.checked(found))
+            return _encrypted(ctx, body, items, keyset.checked(found))  # `checked` rejects a missing key.
         key = _new_key(ctx, name, body, items)
         result = _encrypted(ctx, body, items, key)
         if isinstance(result, Response):
@@ -195,12 +199,12 @@ class CryptOperations(Engine):
     @operation("decrypt/{name}", update=Decrypt, writes=False)
     def decrypt(self, ctx: MountContext, name: str, body: Decrypt) -> Response | Later:
         """Decrypt a value, or a batch of them."""
-        items = _items_of(ctx, body, "ciphertext", "decrypt")
+        items = _items_of(ctx, body, required="ciphertext", purpose="decrypt")
         if items is None and body.ciphertext == MISSING:
             raise InvalidRequest("missing ciphertext to decrypt")
         key = keyset.usable(ctx, name)
         item = Item(ciphertext=body.ciphertext, context=body.context, associated_data=body.associated_data)
-        on_error = {"plaintext": ""}
+        on_error = {"plaintext": ""}  # added to the result of each item that fails
         if key.kind is EXTERNAL:
             prepare = partial(_external_decrypt, ctx, key, body.padding_scheme)
             return external.run(ctx, items, item, prepare, failure_code=_failure_code(ctx, body), on_error=on_error)
@@ -221,7 +225,7 @@ class CryptOperations(Engine):
     def rewrap(self, ctx: MountContext, name: str, body: Rewrap) -> Response | Later:
         """Encrypt data again with a newer version of its key, without showing the plaintext."""
         _reject_nonce(body.nonce)
-        items = _items_of(ctx, body, "ciphertext", "decrypt")
+        items = _items_of(ctx, body, required="ciphertext", purpose="decrypt")
         if items is None and body.ciphertext in (MISSING, ""):
             raise InvalidRequest("missing ciphertext to decrypt")
         key = keyset.usable(ctx, name)
@@ -268,7 +272,7 @@ class CryptOperations(Engine):
 def _new_key(ctx: Context, name: str, body: Encrypt, items: list[Item] | None) -> Key:
     """Return the new key for an encryption; it is not stored yet."""
     kind = keyset.kind_named(body.type)
-    if not kind.encrypts or kind.is_slow:
+    if not kind.encrypts or kind.is_slow:  # A slow kind takes too long to generate within a handler.
         raise InvalidRequest(keyset.NOT_FOUND)
     contexts = [body.context] if items is None else [item.context for item in items]
     is_derived = any(contexts)
@@ -311,6 +315,7 @@ def _encrypted(ctx: MountContext, body: Encrypt, items: list[Item] | None, key: 
             item_microseconds=microseconds,
             failure_code=failure_code,
         )
+    # The body serves as the item. It has its own `padding_scheme`, so it needs no default.
     return batches.run_one(ctx, partial(_encrypt, ctx, key, "", body), microseconds=microseconds)
 
 
@@ -329,6 +334,7 @@ async def _encrypted_later(ctx: MountContext, body: Encrypt, items: list[Item] |
 
 
 def _encrypt(ctx: Context, key: Key, padding: str, item: Item | Encrypt) -> dict[str, Any]:
+    """Encrypt one item. `padding` is the request's padding scheme, the default for an item without its own."""
     plaintext = batches.decoded(item.plaintext)
     return _seal(ctx, key, plaintext, item, item.padding_scheme or padding)
 
@@ -411,11 +417,12 @@ def _external_seal(
 ) -> Callable[[bytes], Awaitable[dict[str, Any]]]:
     _reject_nonce(item.nonce)
     number = key.version_for(item.key_version, "encryption")
-    held = _external_cipher(ctx, key, number, padding)
+    cipher = _external_cipher(ctx, key, number, padding)
     associated = batches.decoded(item.associated_data)
 
     async def seal(plaintext: bytes) -> dict[str, Any]:
-        sealed = await held.encrypt(plaintext, associated, owner=key.versions[number].hmac_key)
+        # `owner` must be a stored random value, and the same at decryption (`ExternalKey.encrypt`). The HMAC key is one.
+        sealed = await cipher.encrypt(plaintext, associated, owner=key.versions[number].hmac_key)
         return {"ciphertext": keyset.join(number, sealed), "key_version": number}
 
     return seal
@@ -425,8 +432,8 @@ def _external_open(ctx: MountContext, key: Key, item: Item, padding: str) -> Cal
     number, payload = key.split(item.ciphertext, "ciphertext")
     sealed = batches.decoded(payload, "invalid ciphertext: ")
     associated = batches.decoded(item.associated_data)
-    held = _external_cipher(ctx, key, number, padding)
-    return partial(held.decrypt, sealed, associated, owner=key.versions[number].hmac_key)
+    cipher = _external_cipher(ctx, key, number, padding)
+    return partial(cipher.decrypt, sealed, associated, owner=key.versions[number].hmac_key)
 
 
 def _external_cipher(ctx: MountContext, key: Key, number: int, padding: str) -> ExternalKey:
@@ -438,9 +445,13 @@ def _external_cipher(ctx: MountContext, key: Key, number: int, padding: str) -> 
     return ctx.external_key(version.external_ref)
 
 
-def _items_of(ctx: Context, body: Encrypt | Decrypt | Rewrap, field: str, purpose: str) -> list[Item] | None:
-    """Return the items of a batch. As in Vault, they do not inherit the request's context or version."""
-    items = batches.parse_items(body.batch_input, Item, [(field, purpose)])
+def _items_of(ctx: Context, body: Encrypt | Decrypt | Rewrap, *, required: str, purpose: str) -> list[Item] | None:
+    """Return the items of a batch; None if the request has a single value.
+
+    Each item must have the field `required`; `purpose` is for the message if one does not. As in Vault, the items do not
+    inherit the request's context or version.
+    """
+    items = batches.parse_items(body.batch_input, Item, [(required, purpose)])
     if items is None:
         return None
     for name in ("context", "associated_data", "key_version"):

@@ -1,7 +1,10 @@
-"""Applies the nodes of a template to data.
+"""Renders a template of Go's text/template: `Template.parse` turns the text into nodes, and `render` applies them to data.
 
-Limits: the template's budget, and `CALLS_MAX` nested calls of templates. A `ValueError` in a function becomes an error of
-the template, with its position.
+A client may have written the template, so its work is limited: by `CALLS_MAX` nested calls of templates, and by a *budget* of
+steps and characters, which a `Meter` counts down (`budget.py`). A `ValueError` in a function becomes an error of the
+template, with its position.
+
+Two values mean "nothing": None is Go's nil, and `MISSING` is the value of a key that a map lacks (`values.py`).
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -17,7 +20,7 @@ from conclave.formats.gotemplate.values import MISSING, Receiver, Record, is_not
 
 CALLS_MAX: Final = 100
 _VARIABLES_PER_STEP: Final = 16
-"""Variables are searched one by one."""
+"""A lookup searches the variables one by one, so it costs one step of the budget for this many of them."""
 _NONE_GIVEN: Final = sentinel("_NONE_GIVEN")
 
 
@@ -31,7 +34,10 @@ class _Continued(Exception):
 
 @dataclass(frozen=True)
 class Template:
-    """A parsed template. Rendering does not change it."""
+    """A parsed template. Rendering does not change it.
+
+    `bodies` has the nodes of the template itself under `name`, and those of each template that it defines under that name.
+    """
 
     name: str
     text: str
@@ -54,7 +60,7 @@ class Template:
         """Parse a template.
 
         Args:
-            functions: in addition to the built-in ones; see `functions`.
+            functions: in addition to the built-in ones; see `functions.py`.
             name: for messages.
             delimiters: around actions; an empty one means the default.
             is_strict: a missing key of a map is an error instead of `<no value>`.
@@ -143,7 +149,7 @@ class _Run:
                 self._write(node.text)
             case nodes.Action():
                 value = self._pipe(node.pipe, dot)
-                if not node.pipe.variables:
+                if not node.pipe.variables:  # `{{$x := 1}}` and `{{$x = 1}}` print nothing.
                     self._write("<no value>" if is_nothing(value) else printed(value))
             case nodes.If() | nodes.With():
                 known = len(self._variables)
@@ -166,14 +172,14 @@ class _Run:
         known = len(self._variables)
         names = node.pipe.variables
         value = self._pipe(node.pipe, dot, sets_variables=False)
-        if not node.pipe.is_assignment:
+        if not node.pipe.is_assignment:  # `:=` declares the loop's variables; `=` uses existing ones.
             self._variables += [(name, None) for name in names]
-        inner = len(self._variables)
+        known_in_loop = len(self._variables)
         is_empty = True
         for key, element in self._elements(node, value):
             is_empty = False
             self._step()
-            if names:
+            if names:  # `range $element := …`, or `range $key, $element := …`
                 self._set(names[-1], element)
             if len(names) > 1:
                 self._set(names[0], key)
@@ -184,7 +190,7 @@ class _Run:
             except _Broken:
                 break
             finally:
-                del self._variables[inner:]
+                del self._variables[known_in_loop:]  # `break` and `continue` skip the cleanup in `_body`.
         if is_empty:
             self._body(node.otherwise, dot)
         del self._variables[known:]
@@ -242,10 +248,12 @@ class _Run:
         if isinstance(first, nodes.Function):
             return self._function(first, arguments, dot, last, command)
         if arguments or last is not _NONE_GIVEN:
+            # Apart from functions, only methods take arguments: in `$a.b.Set 1`, `Set` is a method of the receiver `$a.b`.
             if isinstance(first, (nodes.Field, nodes.Variable, nodes.Chain)) and first.names:
                 name = first.names[-1]
                 receiver = self._fields(first, self._base(first, dot), first.names[:-1])
-                return self._apply(name, self._method(first, receiver, name), first, arguments, dot, last, command)
+                method = self._method(first, receiver, name)
+                return self._apply(name, method, first, arguments, dot, last, whole=command)
             self._fail(first, f"can't give argument to non-function {first}")
         if isinstance(first, nodes.Nil):
             self._fail(first, "nil is not a command")
@@ -263,8 +271,8 @@ class _Run:
             case nodes.Field() | nodes.Variable() | nodes.Chain():
                 return self._fields(node, self._base(node, dot), node.names)
             case nodes.Function():
-                return self._function(node, [], dot, _NONE_GIVEN, node)
-        return self._pipe(node, dot)
+                return self._function(node, arguments=[], dot=dot, last=_NONE_GIVEN, whole=node)
+        return self._pipe(node, dot)  # a pipeline in parentheses
 
     def _base(self, node: nodes.Field | nodes.Variable | nodes.Chain, dot: Any) -> Any:
         """Return the value in front of the node's field names."""
@@ -282,11 +290,14 @@ class _Run:
         return declare({name: method})[name]
 
     def _fields(self, node: nodes.Operand, value: Any, names: tuple[str, ...]) -> Any:
+        """Follow a chain of names from a value, as in `.a.b.c`. Each is a key, or a method without arguments."""
         for depth, name in enumerate(names):
             if isinstance(value, Receiver) and name in value.methods():
-                value = self._apply(name, self._method(node, value, name), node, [], None, _NONE_GIVEN, node)
+                method = self._method(node, value, name)
+                value = self._apply(name, method, node, arguments=[], dot=None, last=_NONE_GIVEN, whole=node)
                 continue
-            if value is MISSING or (value is None and not depth):
+            # nil at the start of the chain counts as missing data. Further down, it is always an error.
+            if value is MISSING or (value is None and depth == 0):
                 if self._is_strict:
                     self._fail(node, f'nil data; no entry for key "{name}"')
                 return MISSING
@@ -308,7 +319,7 @@ class _Run:
         whole: nodes.Command | nodes.Function,
     ) -> Any:
         if node.name in LAZY:
-            return self._decide(node, arguments, dot, last)
+            return self._and_or(node, arguments, dot, last)
         return self._apply(node.name, self._functions[node.name], node, arguments, dot, last, whole)
 
     def _apply(
@@ -321,10 +332,14 @@ class _Run:
         last: Any,
         whole: nodes.Command | nodes.Operand,
     ) -> Any:
-        given = len(arguments) + (last is not _NONE_GIVEN)
+        """Evaluate the arguments, convert them to the types of the parameters, and call a function or method."""
+        given = len(arguments)
+        if last is not _NONE_GIVEN:
+            given += 1
         if given < function.required or (given > len(function.parameters) and function.rest is None):
             wanted = f"at least {function.required}" if function.rest is not None else f"{len(function.parameters)}"
             self._fail(node, f"wrong number of args for {name}: want {wanted} got {given}")
+        # The type for each argument. `rest` is that of all arguments beyond the declared parameters.
         kinds = function.parameters + (function.rest,) * (given - len(function.parameters))
         values = []
         for argument, kind in zip(arguments, kinds, strict=False):
@@ -347,8 +362,8 @@ class _Run:
         except ValueError as error:
             self._fail(node, str(error))
 
-    def _decide(self, node: nodes.Function, arguments: list[nodes.Operand], dot: Any, last: Any) -> Any:
-        """Return the first false argument of `and`, the first true one of `or`, or the last."""
+    def _and_or(self, node: nodes.Function, arguments: list[nodes.Operand], dot: Any, last: Any) -> Any:
+        """Return the first false argument of `and`, the first true one of `or`, or the last; evaluate no later one."""
         if not arguments and last is _NONE_GIVEN:
             self._fail(node, f"wrong number of args for {node.name}: want at least 1 got 0")
         value = last

@@ -1,8 +1,11 @@
 """The status of the KMS plugin: the id of the key's latest version, or the reason why the key cannot be used.
 
-A bad status makes every API server unready at once, although each can go on with the keys in its memory. So a failure is
-reported only when it has lasted. One thread makes all checks, and no node serves stale reads: a version never follows a newer
-one, whichever nodes respond.
+Kubernetes' API servers poll this status. A bad status makes all of them unready at once, although each can go on with the
+keys in its memory. So a failure is reported only when it has lasted for `GRACE_SECONDS`.
+
+A *check* asks the vault for the latest version of the transit key, and tries that version (`transit_key.py`). One thread
+makes all checks, one after the other, and no node serves stale reads. So whichever nodes respond, the status never falls
+back to an older version, unless the key itself was replaced or restored.
 """
 
 import logging
@@ -56,10 +59,10 @@ class KeyStatus(Worker):
         self._metrics = metrics
         self._checked = threading.Condition()
         self._current: Current | None = None
-        self._uses: Counter[Version] = Counter()
+        self._uses: Counter[Version] = Counter()  # how often each version has become the latest one
         self._failure = "the vault has not responded yet"
-        self._failures = 0
-        self._failing_since = 0.0
+        self._failures = 0  # the checks that have failed since the last success
+        self._failing_since = 0.0  # a time of `time.monotonic`, like `_due_at`
         self._begun = self._finished = self._wanted = 0  # numbers of checks
         self._due_at = 0.0
         metrics.add_counter("key.check.failure", "Failed trials of the key.")
@@ -78,7 +81,8 @@ class KeyStatus(Worker):
             self.wake()
             wait_seconds = min(WAIT_SECONDS_MAX if self._current else CHECK_SECONDS_MAX, deadline - time.monotonic())
             self._checked.wait_for(lambda: self._finished >= wanted, wait_seconds)
-            if self._current is None or (self._failures and time.monotonic() - self._failing_since >= GRACE_SECONDS):
+            has_failed_for_long = self._failures > 0 and time.monotonic() - self._failing_since >= GRACE_SECONDS
+            if self._current is None or has_failed_for_long:
                 raise AgentError(self._failure)
             self.reported = self._current
             return self._current
@@ -90,8 +94,9 @@ class KeyStatus(Worker):
     @override
     def step(self) -> float:
         with self._checked:
-            if self._wanted <= self._begun and time.monotonic() < self._due_at:
-                return time.time() + self._due_at - time.monotonic()
+            is_requested = self._wanted > self._begun
+            if not is_requested and time.monotonic() < self._due_at:
+                return time.time() + self._due_at - time.monotonic()  # `Worker` expects a time of the wall clock.
             self._begun += 1
         began_at = time.monotonic()
         outcome: Version | CommandError
@@ -100,21 +105,25 @@ class KeyStatus(Worker):
         except CommandError as error:
             outcome = error
         with self._checked:
-            pause_seconds = (
-                self._fail(outcome, began_at) if isinstance(outcome, CommandError) else self._succeed(outcome)
-            )
+            if isinstance(outcome, CommandError):
+                pause_seconds = self._fail(outcome, began_at)
+            else:
+                pause_seconds = self._succeed(outcome)
             self._finished = self._begun
             self._due_at = time.monotonic() + pause_seconds
             self._checked.notify_all()
         return time.time() + pause_seconds
 
     def _fail(self, error: CommandError, began_at: float) -> float:
-        """Record a failure, and return the pause. It is short, or two elections could look like one long outage."""
+        """Record a failure, and return the pause before the next check.
+
+        The pause is short. With a long one, two checks could each meet a brief election, and look like one long outage.
+        """
         self._metrics.count("key.check.failure")
         if not self._failures:
             self._failing_since = began_at
         self._failure = " ".join(str(error).split())
-        if not self._failures % 30:  # about once a minute
+        if self._failures % 30 == 0:  # at the first failure, and then about once a minute
             log.warning("cannot use the key", extra={"reason": self._failure})
         self._failures += 1
         return backoff_seconds(self._failures, longest_seconds=RETRY_SECONDS_MAX)

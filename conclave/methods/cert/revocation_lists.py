@@ -45,15 +45,16 @@ LENIENT_BYTES_MAX: Final = 512 * 1024
 REFRESH_SECONDS_MIN: Final = 60
 REFRESH_SECONDS_MAX: Final = 3600
 """A list is fetched when it expires, or after this time."""
-_FIELD_COUNTS: Final = 3, 7
-"""Of a list and of its signed part, with the optional ones."""
+_LIST_FIELDS: Final = 3
+_SIGNED_FIELDS: Final = 7
+"""How many fields RFC 5280 gives a list, and its signed part, including the optional ones."""
 
 
 class RevocationList(Struct, frozen=True, array_like=True):
     """A stored list. New fields come last, with defaults.
 
     Attributes:
-        serials: decimal numbers, each between spaces. One string loads much faster than a set.
+        serials: decimal numbers, each between spaces, as in " 12 345 ". One string loads much faster than a set.
         url: its source; empty for a pasted list.
         issued_seconds: its `thisUpdate`.
         expires_seconds: its `nextUpdate`; 0 if it has none.
@@ -98,7 +99,7 @@ class RevocationListOperations(Engine):
                 raise InvalidRequest(f"a mount has at most {LISTS_MAX} CRLs")
             step.storage.put(LISTS.path(name), found)
             schedule_refresh(step, LISTS.path(name), found)
-            health_of(step, self.type).forget(LISTS.path(name))
+            health_of(step, self.type).forget(LISTS.path(name))  # `sys/health` may still report a failed refresh.
             return Response()
 
         return write
@@ -126,10 +127,11 @@ class RevocationListOperations(Engine):
         before = ctx.storage.get(task, RevocationList)
         if before is None or not before.url:
             return None
-        with health_of(ctx, self.type).watching(task):
+        with health_of(ctx, self.type).watching(task):  # It notes a failure for `sys/health`, and raises it again.
             found = await _fetched(ctx, before.url, issued_seconds_min=before.issued_seconds)
 
         def keep(step: MountContext) -> Response:
+            # An operator may have replaced or deleted the list during the fetch. That change wins.
             if step.storage.get(task, RevocationList) == before:
                 if found != before:
                     step.storage.put(task, found)
@@ -156,7 +158,7 @@ def schedule_refresh(step: MountContext, path: str, found: RevocationList) -> No
 
 
 async def _fetched(ctx: Context, url: str, *, issued_seconds_min: int) -> RevocationList:
-    """Return the list at an address, or raise `Unavailable`."""
+    """Return the list at an address, or raise `Unavailable`; also if it was issued before `issued_seconds_min`."""
     async with aclosing(HttpClients()) as clients:
         reply = await with_retries(lambda: clients.call("GET", url), is_idempotent=True)
     if not reply.is_success:
@@ -173,6 +175,7 @@ async def _fetched(ctx: Context, url: str, *, issued_seconds_min: int) -> Revoca
 def _read(content: bytes, url: str) -> RevocationList:
     """Return the list in a PEM or DER file, or raise `InvalidRequest`."""
     try:
+        # A pasted list is always PEM. A fetched one may be DER, which starts with the tag of a SEQUENCE.
         is_der = url and content.startswith(b"\x30")
         der = content if is_der else pem.der_of(pem.revocation_list(content, "crl"))
         try:
@@ -197,7 +200,9 @@ def _lenient(der: bytes, url: str) -> RevocationList:
         raise InvalidRequest(f"a CRL that is not strict DER has at most {LENIENT_BYTES_MAX} bytes")
     crl = CertificateList.load(der, strict=True)
     signed = crl["tbs_cert_list"]
-    if (len(crl), len(signed)) != _FIELD_COUNTS:  # The parser appends what it cannot place, which may be the entries.
+    # The parser does not reject a field that it cannot place, but appends it as an extra one. If that happened to the
+    # entries, the list would seem to revoke nothing.
+    if (len(crl), len(signed)) != (_LIST_FIELDS, _SIGNED_FIELDS):
         raise ValueError("it has unknown fields")
     entries = signed["revoked_certificates"]
     serials = (int(entry["user_certificate"].native) for entry in entries)
@@ -208,7 +213,12 @@ def _record(serials: Iterable[int], count: int, url: str, issued: datetime, expi
     if count > SERIALS_MAX:
         raise InvalidRequest(f"a CRL has at most {SERIALS_MAX} entries; use OCSP for more")
     text = " ".join(map(str, serials))
-    return RevocationList(f" {text} ", url, int(issued.timestamp()), int(expires.timestamp()) if expires else 0)
+    return RevocationList(
+        serials=f" {text} ",
+        url=url,
+        issued_seconds=int(issued.timestamp()),
+        expires_seconds=int(expires.timestamp()) if expires else 0,
+    )
 
 
 def _stored(ctx: Context, name: str) -> RevocationList:

@@ -1,8 +1,13 @@
-"""Copies objects: compare with the target, write, and read back.
+"""Copies objects, such as roles and policies, from one running server (the *source*) to Conclave (the *target*).
 
-A number above a limit is lowered, and a setting that Conclave lacks or rejects is omitted alone. But if that setting may be a
-restriction, the object is left out (`Kind.optional`); and one that reads back differently is removed again. An object that
-the target already has is not changed, unless it has only defaults.
+For each object, `Copier` reads the source, compares with the target, writes, and reads the result back. The object's `Kind`
+says how to read and write it (`kinds.py`). The target may not accept the object as it is:
+
+* A number above one of Conclave's limits is lowered.
+* A setting that Conclave lacks or rejects is omitted, and the rest is copied. But that must not grant more than the source
+  did. So unless `Kind.optional` allows the omission, the whole object is left out.
+* An object that reads back differently is a failure. A new member of a collection is then removed again.
+* An object that the target already has is not changed, unless it has only defaults.
 
 Each object has an `Outcome`, whose `result` stays empty if the object is left out. `note` adds a remark to the report, `skip`
 reports something that stays behind, and `fail` also makes the command exit with an error.
@@ -34,6 +39,7 @@ NAMED_MAX: Final = 10
 _DESCRIBING: Final = frozenset(
     {"name", "id", "namespace_id", "namespace_path", "creation_time", "last_update_time", "next_vault_rotation"}
 )
+"""The fields in a read of any kind that describe the object, and do not configure it."""
 _BUILT_IN: Final[dict[str, Fields]] = {
     "sys/policies/acl/default": {"policy": DEFAULT_POLICY},
     "sys/policies/acl/default-ceiling": {"policy": CEILING_POLICY},
@@ -65,7 +71,7 @@ class Copied(Outcome):
 
 
 class Copier:
-    """The state of one run. Paths start with the namespace, relative to the one of each server's client.
+    """The state of one run. A path starts with its namespace, relative to the namespace of each server's client.
 
     Attributes:
         new_ids: the target's accessors and ids, by those of the source.
@@ -80,17 +86,20 @@ class Copier:
         self.target = target
         self.show_progress = show_progress
         self.is_dry_run = is_dry_run
-        # The source's names are in memory anyway, and later steps rely on each finding.
+        # The report has no limit: the source's names are in memory anyway, and later steps rely on each finding.
         self.report = Report(sys.maxsize)
         self.new_ids: dict[str, str] = {}
         self.has_failed = False
         self.is_repeated = False
-        self._written: dict[str, list[str]] = {}  # names by folder
+        self._written: dict[str, list[str]] = {}  # some names of the written objects, by folder
 
     # -- in the main thread --
 
     def ask[T](self, path: str, question: Callable[[str], T], consequence: str = "") -> T | None:
-        """Return the source's answer about a path; None after reporting a refusal."""
+        """Return `question(path)`, a call to the source; None if the source refuses it.
+
+        A refusal is reported as a failure, with the sentence `consequence`, unless the source just lacks the feature.
+        """
         try:
             return question(path)
         except Refused as error:
@@ -117,6 +126,7 @@ class Copier:
             yield copied
 
     def record(self, outcome: Outcome, kind: str) -> None:
+        """Add an outcome to the report, where it is counted under the name `kind`, and `watch` it."""
         outcome.add_to(self.report, kind)
         self.watch(outcome, is_evidence=kind not in ("settings", "mounts") and _built_in(outcome.path) is None)
 
@@ -131,11 +141,15 @@ class Copier:
         if outcome.result in ("created", "updated"):
             folder, _, name = outcome.path.rstrip("/").rpartition("/")
             names = self._written.setdefault(folder + "/", [])
-            if len(names) <= NAMED_MAX:
+            if len(names) <= NAMED_MAX:  # One name beyond the limit shows that there are more.
                 names.append(name)
 
     def note_repeated_writes(self) -> None:
-        """Name what a repeated run has written: it cannot tell an interruption from a later deletion on the target."""
+        """Name the objects that a repeated run has written.
+
+        The earlier run may have been interrupted before them. But an operator may also have deleted them from the target on
+        purpose, and this run cannot tell which.
+        """
         if not self.is_repeated:
             return
         for folder, names in self._written.items():
@@ -180,8 +194,13 @@ class Copier:
             return error.is_denied or error.is_unsupported
 
     def put(self, kind: Kind, fields: Fields, outcome: Copied, *, is_ours: bool = False) -> None:
-        """Write an object of the source to the outcome's path; `is_ours` if the target's has defaults of a new mount."""
+        """Write an object of the source to the outcome's path, and record the result in `outcome`.
+
+        `is_ours` allows overwriting the target's object. Pass it for the settings of a mount that the copy has created,
+        which are only that mount's defaults.
+        """
         fields = with_new_ids(fields, self.new_ids)
+        # Remarks on single settings are collected apart, and are reported only if the object is not left out.
         remarks = Outcome(outcome.path)
         if kind.prepare:
             kind.prepare(fields, remarks)
@@ -201,15 +220,20 @@ class Copier:
             _remark_on_losses(kind, fields, remarks)
             outcome.skipped += remarks.skipped
             outcome.notes += remarks.notes
-        elif not (outcome.stored and outcome.is_failure):  # A difference names its own consequence.
+            return
+        # `kind.consequence` is about a missing object. If the target has it with other values, the failure says so itself.
+        has_other_values = outcome.stored and outcome.is_failure
+        if not has_other_values:
             outcome.explain(kind.consequence)
 
     def _put(self, kind: Kind, fields: Fields, outcome: Copied, remarks: Outcome, *, is_ours: bool) -> None:
+        """Compare with the target, write if that is needed and allowed, and read back; raise `Refused` like the target."""
         path = outcome.path
         derived = {name: fields.get(name) for name in kind.derived}
         found = outcome.stored = kind.read(self.target, path)
         options = kind.options(found) if kind.options else {}
         settings = settings_of(kind, fields)
+        # `fitted` lowers or omits settings until they pass. Here it only checks locally; `write_fitted` asks the target.
         settings, changes, rejection = fitted(settings, partial(_check, kind, options), kind.optional(settings))
         for change in changes:
             remarks.note(change, _CHECK_CHANGE)
@@ -231,7 +255,8 @@ class Copier:
 
     def _read_back(self, kind: Kind, wanted: Fields, outcome: Copied) -> None:
         outcome.stored = kind.read(self.target, outcome.path)
-        if different := differences(kind, wanted, outcome.stored or dict.fromkeys(wanted)):
+        stored = outcome.stored or dict.fromkeys(wanted)  # A missing object is compared as one without any values.
+        if different := differences(kind, wanted, stored):
             is_removed = kind.is_collection and outcome.result == "created"
             if is_removed:
                 self.target.delete(outcome.path)
@@ -253,7 +278,7 @@ def write_fitted(kind: Kind, settings: Fields, write: Callable[[Fields], object]
     """Write settings, lowering or omitting those that the target rejects, and return the written ones.
 
     Raises:
-        Refused: that does not help.
+        Refused: the target refuses the write even then.
     """
     refusals = []
 
@@ -305,7 +330,10 @@ def differences(kind: Kind, wanted: Fields, found: Fields) -> str:
 
 
 def unknown_restrictions(kind: Kind, fields: Fields, outcome: Outcome) -> str:
-    """Return the names in a read that have a value, but no field in Conclave's write; only note the optional ones."""
+    """Return, as a text, the settings of the source's object that Conclave lacks, and that may be restrictions.
+
+    Empty settings do not count. Those that may be omitted (`Kind.optional`) only get a note in `outcome`.
+    """
     known = {name for field in kind.fields for name in (field.name, field.read_name, field.set_if)}.union(kind.derived)
     unknown = {name for name in fields.keys() - known - kind.described - _DESCRIBING if not is_empty(fields[name])}
     if omitted := kind.optional(unknown):
@@ -345,6 +373,7 @@ def _hidden_secrets(kind: Kind, fields: Fields) -> list[str]:
 
 
 def _built_in(path: str) -> Fields | None:
+    """Return the default settings if a path is that of a built-in object, in any namespace; otherwise None."""
     return next((fields for end, fields in _BUILT_IN.items() if f"/{path}".endswith(f"/{end}")), None)
 
 

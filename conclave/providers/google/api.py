@@ -2,6 +2,10 @@
 
     account = await Google(ctx, access).get("iam", f"v1/{name}", ServiceAccount)
 
+`Google` adds the mount's access token to each call. It gets that token with the key of a service account from the mount's
+configuration: it signs a JWT, the *assertion*, and exchanges that at the *token address*. Without a key, it uses the node's
+*default credentials*, which Google's library finds in the node's environment.
+
 Rules it enforces:
 
 * A call goes to the service's own host, or to the mount's `custom_endpoint`. Paths are percent-encoded.
@@ -31,21 +35,24 @@ from conclave.sdk.engine import MountContext
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.formats import NANOSECONDS
 
-Bearer = Annotated[str, Meta(pattern=r"\A[!-~]+\Z")]
+Bearer = Annotated[str, Meta(pattern=r"\A[!-~]+\Z")]  # a token that is safe in a header: only visible ASCII
 
 TARGET: Final = "google"
-"""The target that leases and tasks wait for while Google is unreachable."""
+"""The name of the external system for leases and tasks. Those with this target wait while Google is unreachable."""
 SETTLE_SECONDS: Final = 600
 """How long a change may be invisible. Google names 60 seconds for accounts and keys, and 7 minutes for policies."""
 LAG_SECONDS: Final = 50
-"""How long a call waits for a new object. A mistake looks the same, and Vault's clients wait 60 seconds for its error."""
+"""How long a call waits for Google to show a new object. A wrong name looks the same as such a delay, so the limit is below
+the 60 seconds that Vault's clients wait for the error."""
 ATTEMPTS_MAX: Final = 6
-"""For server errors and broken connections."""
+"""The limit of attempts after server errors and broken connections."""
 ACCOUNT_PAGES_MAX: Final = 100
 TOKEN_MARGIN_SECONDS: Final = 300
+"""An access token is replaced this long before it expires."""
 DEFAULT_TOKEN_SECONDS: Final = 120
 """How long a token of the default credentials is used. One that the platform shares may have only minutes left."""
 _HOSTS: Final = {"api": "www", "crm": "cloudresourcemanager"}
+"""The services whose host under googleapis.com differs from their key in `custom_endpoint`."""
 _ASSERTION_SECONDS: Final = 3600
 _RATE_LIMIT: Final = re.compile(rb'"(rateLimitExceeded|userRateLimitExceeded)"')
 """The reasons with which Compute Engine and BigQuery throttle; their status is 403."""
@@ -86,12 +93,15 @@ class Access(Struct, frozen=True, array_like=True):
 
     @property
     def own_names(self) -> tuple[str, ...]:
-        """The address and the id of the account in `credentials`."""
+        """The email address and the id of the account in `credentials`."""
         return (self.credentials.client_email, self.credentials.client_id) if self.credentials else ()
 
     @property
     def token_uri(self) -> str:
-        """The `token_uri` of new keys. A custom endpoint may be reachable only from this server."""
+        """The `token_uri` to put into new keys: that of the mount's own key, or else Google's public address.
+
+        It is never the mount's custom endpoint, which may be reachable only from this server.
+        """
         configured = self.credentials.token_uri if self.credentials else ""
         return TOKEN_ADDRESS if configured in ("", self.token_address(None)) else configured
 
@@ -124,7 +134,7 @@ class Rejected(InvalidRequest):
 
 
 class _Nothing(Struct, frozen=True):
-    """The connections need no settings."""
+    """The settings of the mount's connections for `ctx.resource`; they need none."""
 
 
 class SharedToken:
@@ -134,7 +144,8 @@ class SharedToken:
         self._lock = asyncio.Lock()
         self._text = ""
         self.expires_ns = 0
-        self.default_account: str | None = None  # that of the node's credentials, after their first use
+        # The account of the node's default credentials; None until their first use.
+        self.default_account: str | None = None
 
     async def current(self, now_ns: int, fetch: Callable[[], Awaitable[tuple[str, int]]]) -> str:
         """Return the token. `fetch` gives a new one, and the seconds for which to use it."""
@@ -145,7 +156,7 @@ class SharedToken:
             return self._text
 
     async def aclose(self) -> None:
-        """Nothing is open."""
+        """Do nothing: each resource of a mount must have this method, but a token has nothing to close."""
 
 
 def is_temporary(reply: Reply) -> bool:
@@ -217,7 +228,11 @@ def assertion_claims(account: str, scopes: Sequence[str], wall_ns: int, subject:
 async def exchange_assertion(
     clients: HttpClients, address: str, assertion: str, is_awaited: Callable[[], bool] = lambda: False
 ) -> AccessToken:
-    """Get an access token for signed claims, or raise `Rejected`. An unknown key is tried again while it `is_awaited`."""
+    """Get an access token for signed claims, or raise `Rejected`.
+
+    Google responds with `invalid_grant` while it does not know a new key yet. As long as `is_awaited()` is true, that
+    response is taken for such a delay, and the call is repeated for up to `LAG_SECONDS`.
+    """
     form = {"grant_type": "urn:ietf:params:oauth:grant-type:jwt-bearer", "assertion": assertion}
 
     def is_late(reply: Reply) -> bool:
@@ -236,6 +251,7 @@ class Google:
     def __init__(self, ctx: MountContext, access: Access) -> None:
         self.access = access
         self.ctx = ctx
+        # These two belong to the mount, and outlive this request. The token is replaced when `access` changes.
         self._clients = ctx.resource("google", _Nothing(), lambda _: HttpClients())
         self._token = ctx.resource("google token", access, lambda _: SharedToken())
 
@@ -255,15 +271,17 @@ class Google:
         reply = await self.call("GET", "iam", f"v1/{name}")
         if reply.status != HTTPStatus.FORBIDDEN:
             return reply.status == HTTPStatus.NOT_FOUND
+        # A 403 can mean a deleted account, or a missing permission. Only a complete list of the project's accounts that
+        # lacks this one proves that it is gone.
         parent, _, wanted = name.rpartition("/")
         query = {"pageSize": "100"}
         for _ in range(ACCOUNT_PAGES_MAX):
             try:
                 page = await self.get("iam", f"v1/{parent}", _Accounts, query)
             except Rejected:
-                break
+                return False
             if any(wanted.lower() in (each.email.lower(), each.unique_id) for each in page.accounts):
-                break
+                return False
             if not page.next_page_token:
                 return True
             query["pageToken"] = page.next_page_token
@@ -321,7 +339,7 @@ class Google:
         return await self._token.current(self.ctx.now_ns, self._new_token)
 
     async def own_names(self) -> tuple[str, ...]:
-        """Return the names of the service account that the mount acts as; none if it has no credentials.
+        """Return the names of the service account that the mount acts as; only "" if it has no credentials.
 
         Raises:
             Unavailable: the node's default credentials do not work, so their account is unknown.
@@ -329,8 +347,8 @@ class Google:
         if self.access.credentials:
             return self.access.own_names
         if self._token.default_account is None:
-            with suppress(InvalidRequest):
-                await self.token()
+            with suppress(InvalidRequest):  # The mount cannot use the node's credentials.
+                await self.token()  # Fetching a token sets `default_account`.
         return (self._token.default_account or "",)
 
     async def exchange(
@@ -341,7 +359,12 @@ class Google:
         is_new: bool = False,
         is_stored: Callable[[], bool] = lambda: True,
     ) -> AccessToken:
-        """Get an access token with a key, or raise `Rejected`. A key that `is_new` is awaited while it `is_stored`."""
+        """Get an access token with a key, or raise `Rejected`.
+
+        Args:
+            is_new: Google may not know the key yet, so its rejection is retried for a while.
+            is_stored: tells whether the mount still has the key. Once a rotation has replaced it, the retries end.
+        """
         if not key.private_key:
             raise InvalidRequest("the credentials in config have no usable key")
         assertion = await self.ctx.call(

@@ -1,7 +1,19 @@
 """The fields of a request as its handler takes them, for the parameter rules of policies. Pure.
 
-A rule must judge the meaning of a value, not its spelling: 1 and "true" are one boolean, "a,b" is a list, "1h" is 3600, and
-`policies` is `token_policies`. The field's type gives most of that, and its marks give the rest (`marks.py`).
+A policy's `allowed_parameters` and `denied_parameters` must judge the meaning of a value, not its spelling. Otherwise a
+client could avoid a denial: 1 and "true" are one boolean, "a,b" is a list, "1h" is 3600, and `policies` is `token_policies`.
+
+So `decoded_fields` pairs each sent value with a function that returns its meaning. `core/policy/parameter_rules.py` applies
+that function to the sent value and to the values in a rule, and compares the results.
+
+The field's type gives most of the meaning. Its *marks*, which are annotations in its declaration, give the rest (`marks.py`):
+
+    NORMALIZED       a function that maps all spellings of a value to one
+    DENIED_AS        the same, but only for denials
+    OLDER_NAME_OF    the field is another name of a field
+    IMPLIED_BY       other fields of the request can give this field values
+    IN_PATH          another route of the handler takes the value from a placeholder in its path
+    NULL_MEANS       null empties the field
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -23,6 +35,7 @@ ENTRIES_MAX: Final = 50_000
 POLICY_FIELDS: Final = frozenset({"policies", "token_policies"})
 """These have names of policies even without a mark, or without a declaration."""
 _POLICY_NAMES: Final[Callable[[str], Any]] = (POLICY_NAMES.extra or {})[NORMALIZED]
+"""The function with which the mark `POLICY_NAMES` normalises the name of a policy."""
 
 
 class Decoded(Struct, frozen=True):
@@ -32,10 +45,10 @@ class Decoded(Struct, frozen=True):
         sent: its plain JSON value.
         decode: gives the meaning of that value, or of a value in a rule.
         names: the field's other names.
-        loose_decode: like `decode`, for further spellings that are denied together; None if there are none.
-        implied: further spellings of its value, for denials.
+        loose_decode: like `decode`, but it treats more spellings as one value. Only denials use it. None without `DENIED_AS`.
+        implied: further spellings of its value. A denial of one of them holds for the field, but they need not be allowed.
         is_in_path: whether it was not sent as a field, but as a segment of the path or in another field.
-        placeholder: that of this segment.
+        placeholder: the name of the route's placeholder, if the value comes from the path.
     """
 
     sent: Any
@@ -57,6 +70,8 @@ class _Meaning(NamedTuple):
 
 def decoded_fields(request: Request, declared: Declaration | None, arguments: Mapping[str, str]) -> dict[str, Any]:
     """Return the fields of a request: the declared ones as `Decoded`, the others as plain values.
+
+    `arguments` has the values of the placeholders in the request's path.
 
     Raises:
         InvalidRequest: the body is not a JSON object.
@@ -104,7 +119,8 @@ def with_other_names(
 ) -> dict[str, Any]:
     """Let the denials of fields that name an object hold for its other names; see `Engine.other_names`.
 
-    It changes `fields`, and returns it.
+    Each item of `others` is another way to name the request's object, as values by placeholder. They are added to `implied`
+    of the fields that stand for these placeholders. This changes `fields`, a result of `decoded_fields`, and returns it.
     """
     marked = () if declared.fields is None else marked_fields(declared.fields, IN_PATH)
     for named in others:
@@ -115,7 +131,7 @@ def with_other_names(
 
 
 def undeclared(name: str, value: Any) -> Decoded | None:
-    """Return the meaning of a field that only its name gives; None for most."""
+    """Decode a field that has no declaration. That is possible only for `POLICY_FIELDS`; for any other, return None."""
     return Decoded(value, partial(_decode, name, _unchanged, _POLICY_NAMES)) if name in POLICY_FIELDS else None
 
 

@@ -94,18 +94,20 @@ class Record:
 
 def seconds_of(duration_ns: int) -> int:
     """Return a stored duration in seconds; a fraction is rounded up, because 0 often means unlimited."""
-    return -(-duration_ns // NANOSECONDS)
+    return -(-duration_ns // NANOSECONDS)  # Division rounds down, so dividing the negative rounds up.
 
 
 def time_ns_of(text: str) -> int:
     """Return a stored time in nanoseconds since 1970; 0 if it is not set."""
-    if not text or text.startswith("0001-"):
+    if not text or text.startswith("0001-"):  # Go writes an unset time as the year 1.
         return 0
+    # `datetime` keeps only microseconds, so the fraction is parsed apart: "…:05.25+02:00" is "…:05+02:00" and 250,000,000 ns.
     whole, dot, rest = text.partition(".")
     if not dot:
         return _seconds_at(text) * NANOSECONDS
     zone = rest.lstrip("0123456789")
-    return _seconds_at(whole + zone) * NANOSECONDS + int(rest.removesuffix(zone)[:9].ljust(9, "0"))
+    fraction = rest.removesuffix(zone)
+    return _seconds_at(whole + zone) * NANOSECONDS + int(fraction[:9].ljust(9, "0"))
 
 
 def _seconds_at(text: str) -> int:

@@ -1,15 +1,22 @@
-"""Adds the revocations of the leases that a restore drops to the restored state, before it is staged.
+"""Makes a restore revoke the leases that it drops.
 
-A database user that was created after the snapshot has no lease in the restored state, so nothing would ever remove it.
+A database user that was created after the snapshot has no lease in the restored state, so nothing would ever remove it. A
+restore first prepares a copy of the snapshot, and this file adds the revocations to that copy before it is staged to replace
+the live state.
 
 The snapshot may also lack the lease's mount, connection or password. So the mount's live records are copied into a disabled
-mount with a new id (`core/leases/disabled_mounts.py`), and each lease becomes a rollback job of that mount. The jobs are
-committed with the restored state: a failed restore revokes nothing, and after a successful one, every leader retries until
-the account is gone. Then the copy is deleted. Earlier releases run these jobs, too. If the snapshot has all of the mount's
-live records, the jobs use the mount itself, and so get its new password after a later rotation.
+mount with a new id (`core/leases/disabled_mounts.py`), and each lease becomes a rollback job of that mount: a background
+job that removes the lease's account. The jobs are committed with the restored state. So a failed restore revokes nothing,
+and after a successful one, every leader retries until the account is gone. Then the mount's copy is deleted. Earlier releases
+run these jobs, too.
+
+If the snapshot has all of the mount's live records, the mount is not copied. The jobs then use the mount itself, and so get
+its new password after a later rotation.
 
 The copy of a namespace's mount never lies in the root namespace, whose mounts may use the node's own credentials. It keeps
 the key of a sealable namespace.
+
+A generator of `None` here yields between short steps of its work, so that its caller can let other requests run.
 """
 
 from collections.abc import Generator, Iterable, Iterator
@@ -39,7 +46,8 @@ class DroppedLeases:
 
     def __init__(self, restored: StateView) -> None:
         self._restored = restored
-        self._copies: dict[str, tuple[Namespace, str]] = {}  # the place and id of each, by the id of the live mount
+        # By the uuid of a live mount: the namespace and the uuid of the mount that revokes its leases in the restored state.
+        self._copies: dict[str, tuple[Namespace, str]] = {}
 
     def add(self, live: StateView, mount: Mount, lease: LeaseRecord) -> Iterator[None]:
         """Plan the revocation of a lease, in short steps; `live` is the namespace of its mount."""
@@ -50,6 +58,7 @@ class DroppedLeases:
         plan_rollback(view, encrypted(view, structs.replace(lease, mount_uuid=uuid)))
 
     def _copy(self, live: StateView, mount: Mount) -> Iterator[None]:
+        """Fill in `_copies` for a live mount, copying its records unless the snapshot has all of them."""
         view = with_key(self._restored, self._namespace_for(live))
         source = live.mount_storage(mount.uuid)
         restored = view.mount_storage(mount.uuid)
@@ -67,26 +76,35 @@ class DroppedLeases:
         self._copies[mount.uuid] = view.namespace, copy.uuid
 
     def _namespace_for(self, live: StateView) -> Namespace:
-        """Return a mount's namespace in the restored state, or the nearest ancestor with the same key."""
-        for namespace in reversed(live.namespaces.lineage(live.namespace)):
+        """Return the namespace of the restored state in which the copy of a mount of `live` goes.
+
+        That is the same namespace, or else its nearest ancestor with the same key, but never the root namespace instead of
+        another. If the snapshot has no such namespace, a substitute is created.
+        """
+        for namespace in reversed(live.namespaces.lineage(live.namespace)):  # upwards, ending below the root namespace
             if restored := self._restored.namespaces.get(namespace.id):
                 return restored
-            if namespace.seal is not None:
+            if namespace.seal is not None:  # Its ancestors have another key.
                 break
         return self._substitute(namespace)
 
     def _substitute(self, lost: Namespace) -> Namespace:
-        """Add a namespace that is being deleted. It gets another path, because the snapshot may use that of the lost one."""
+        """Add a namespace with the id and the key of one that the snapshot lacks, and begin its deletion at once.
+
+        It gets another path, because the snapshot may use that of the lost one.
+        """
         root = self._restored
         key = keys_of(lost.seal, root.namespace_keys[lost.id]) if lost.seal else None
-        namespace = create(root, f"dropped-{lost.id}", {}, lost.seal, key, ids=(lost.id, ""))
-        if key is not None:
+        new_ids = (lost.id, "")  # the same id, and a new uuid
+        namespace = create(root, f"dropped-{lost.id}", metadata={}, seal=lost.seal, key=key, ids=new_ids)
+        if key is not None:  # A namespace with a seal starts sealed. This record unseals it.
             root.area(AREA_UNSEALED).put(lost.id, fingerprint(key))
         begin_deletion(with_key(root, namespace))
         return namespace
 
 
 def _has_all(storage: Records, wanted: Records) -> Generator[None, None, bool]:
+    """Return whether `storage` has each record of `wanted`, with the same value."""
     for path in paths_below(wanted):
         if storage.get(path) != wanted.get(path):
             return False
@@ -98,6 +116,7 @@ def with_key(root: StateView, namespace: Namespace) -> StateView:
     """Return a namespace of a snapshot, with the key that this node holds today, even if it was sealed at that time."""
     if not namespace.seal_ids:
         return root.within(namespace)
+    # The key that encrypts a namespace's data is that of the nearest namespace with a seal: itself, or one above it.
     seal_id = namespace.seal_ids[-1]
     owner = root.namespaces.get(seal_id) or namespace
     return NamespaceView(root, namespace, keys_of(owner.seal, root.namespace_keys.get(seal_id, b"")))
@@ -109,7 +128,10 @@ def paths_at(storage: Records, path: str) -> Iterable[str]:
 
 
 def paths_below(storage: Records, directory: str = "", *, skipped: str | tuple[()] = ()) -> Iterator[str]:
-    """Yield the paths of all records below a directory, unordered, but for those that start with `skipped`."""
+    """Yield the paths of all records below a directory, unordered.
+
+    Names directly in `directory` that start with `skipped` are left out. The default, an empty tuple, matches no name.
+    """
     cursor = b""
     while True:
         names, cursor = storage.directory.list_piece(directory, cursor, limit=PIECE_NAMES)

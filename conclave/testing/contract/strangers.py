@@ -1,4 +1,7 @@
-"""The contract of operations without authentication: a stranger adds nothing to the log, unless `storage_bound` is declared.
+"""Tests that a *stranger*, a client without valid credentials, cannot fill the cluster's storage.
+
+The contract: an operation without authentication adds no entry to the replicated log for a stranger. The exception is an
+operation that declares `storage_bound`, a text that says what it stores, and what limits that.
 
 Each such operation gets requests with no fields, with plausible ones and with all. Each is sent without a token, with an
 invalid one and with a wrapping token, and with and without the wrapping header. Values that responses reveal, such as the
@@ -90,7 +93,7 @@ class _Stranger:
         self._vault = vault
         self._mount = mount
         self._values = values
-        self._learned: dict[str, str] = {}
+        self._learned: dict[str, str] = {}  # the values that responses have revealed, by name
         wrapped = vault.send("POST", "sys/wrapping/wrap", {"a": "b"}, vault.token, WRAP_SECONDS)
         assert isinstance(wrapped, Response), wrapped
         assert wrapped.wrap_info is not None, "the root token can wrap"
@@ -99,12 +102,18 @@ class _Stranger:
     def walk(self) -> set[str]:
         """Return the routes that have stored something within their bound."""
         routes = self._vault.public_routes(self._mount)
+        # Finish the background work that is due, so that its writes are not blamed on a request.
         self._vault.advance(0)
-        learning = [(declared, "no token", 0) for declared in routes]
-        trials = itertools.chain(learning, itertools.product(routes, self._tokens, (0, WRAP_SECONDS)))
-        return {route for trial in trials for route in self._try(*trial)}
+        stored: set[str] = set()
+        # A first pass learns values from all routes, because a route may need one that only a later route reveals.
+        for declared in routes:
+            stored.update(self._try(declared, sender="no token", wrap_seconds=0))
+        for declared, sender, wrap_seconds in itertools.product(routes, self._tokens, (0, WRAP_SECONDS)):
+            stored.update(self._try(declared, sender, wrap_seconds))
+        return stored
 
     def _try(self, declared: Declaration, sender: str, wrap_seconds: int) -> Iterator[str]:
+        """Send each body to one route, and yield the route whenever it stores something. `sender` is a key of `_tokens`."""
         vault = self._vault
         known = {**self._learned, **self._values}
         method = _METHODS.get(declared.operation, declared.operation.value.upper())
@@ -115,7 +124,7 @@ class _Stranger:
             title = f"{route} with {sender}{header} and the fields {[*fields]}"
             before = vault.log_index
             outcome = vault.send(method, path, fields, self._tokens[sender], wrap_seconds)
-            vault.advance(0)
+            vault.advance(0)  # Background work that the request has caused counts, too.
             if isinstance(outcome, Response):
                 if outcome.wrap_info is not None:
                     raise AssertionError(f"{title} stores a wrapping token")
@@ -128,7 +137,10 @@ class _Stranger:
 
 
 def _bodies(declared: Declaration, known: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Return no fields, the known and required ones, and all that have a simple type; without repetitions."""
+    """Return up to three different bodies: an empty one, one with the known and required fields, and one with all fields.
+
+    A field is left out if its value is not known, and its type is not simple enough for `_example`.
+    """
     if declared.fields is None:
         return [{}, dict(known)] if declared.operation is Operation.UPDATE else [{}]
     described = inspect.type_info(declared.fields)

@@ -1,13 +1,14 @@
-"""Config sync: the keys and settings that a worker needs; complete each time, except for the rate limits.
+"""Config sync: how the main process gives a worker the keys and settings that it needs.
 
-It has a private socket. The main process sends a `WorkerConfig` before it shows its generation in the lease page. A worker
-that finds a newer generation there waits for it before it reads a request. So a seal, a new certificate or a new audit device
-takes effect in all processes at the same moment.
+After each change, the main process sends a complete `WorkerConfig` over a private socket. Only the rate limits are sent as
+changes. Each configuration has a rising number, its *generation*. A frame has the generation and the length (8 bytes each),
+and then the pickled configuration.
+
+A seal, a new certificate or a new audit device must take effect in all processes at the same moment. So after sending a
+configuration, the main process shows its generation in the *lease page*, the shared memory of `lease_page.py`. A worker that
+finds a newer generation there than its own waits for that configuration before it reads a request.
 
 Workers get the keyring, but neither the root key nor the unseal key.
-
-A *generation* here is the number of a configuration, which rises with each change. The lease page is the shared memory of
-`lease_page.py`. A frame has the generation and the length (8 bytes each), and then the pickled configuration.
 """
 
 import pickle
@@ -40,13 +41,15 @@ class VaultRules(Struct, frozen=True):
     http: HttpSettings
     default_lease_ttl_seconds: int
     max_lease_ttl_seconds: int
-    records_uses: bool = False
-    cluster_version: int = 0  # A version below `PROTOCOL` can become outdated.
-    leader_address: str = ""
+    records_uses: bool = False  # whether reads of secrets and uses of roles are recorded
+    # The lowest protocol that a member may run; 0 if the worker may not serve. A version below this program's `PROTOCOL` can
+    # rise at any time, so a worker then leaves requests that depend on it to the main process.
+    cluster_version: int = 0
+    leader_address: str = ""  # empty if no leader is known
     engine_ids: frozenset[tuple[bool, str]] = frozenset()  # `is_auth` and key of each engine to import
 
     def __repr__(self) -> str:
-        return "VaultRules()"
+        return "VaultRules()"  # The default would show the keys.
 
 
 class WorkerConfig(Struct, frozen=True):
@@ -58,18 +61,23 @@ class WorkerConfig(Struct, frozen=True):
     log_level: int
     cache_bytes: int
     plugins: Sequence[EntryPoint] = ()
-    traces: tuple[Traces, str] | None = None  # with the node's id
-    prepares_writes: bool = True
+    traces: tuple[Traces, str] | None = None  # the settings of tracing, and the node's id
+    prepares_writes: bool = True  # if not, the worker prepares only costly writes
 
     def __repr__(self) -> str:
         return "WorkerConfig()"
 
 
 def rules_of(vault: Vault, known_revision: int | None = None) -> VaultRules:
-    """Return a node's current keys and settings, for a worker that knows this revision of the rate limits."""
+    """Return a node's current keys and settings.
+
+    Of the rate limits, it has only the changes after `known_revision`, which the worker has already; all of them for None.
+    """
     devices = vault.audit_broker.devices
     pipeline = vault.pipeline
     leader = vault.replica.leader
+    # A worker gets no keyring, and so relays every request, if the list of audit devices cannot be read, if the node may
+    # not serve its state now (`core/state/gate.py`), or if the cluster is a DR secondary.
     may_serve = devices is not None and vault.store.gate.is_serving and not vault.role.is_secondary
     return VaultRules(
         keyring=vault.keys.barrier.keyring if vault.keys and may_serve else None,

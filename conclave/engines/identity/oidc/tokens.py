@@ -88,7 +88,8 @@ class TokenOperations(Engine):
             )
         claims = filled([role.template], template_entity(ctx, entity), ctx.wall_ns)
         claims |= standard_claims(ctx, token_issuer(ctx), entity.id, role.client_id, role.ttl_seconds)
-        return Response({"client_id": role.client_id, "token": key.pairs[0].sign(claims), "ttl": role.ttl_seconds})
+        current_pair = key.pairs[0]  # The other pair is the next one, which is published but does not sign yet.
+        return Response({"client_id": role.client_id, "token": current_pair.sign(claims), "ttl": role.ttl_seconds})
 
     @operation("oidc/introspect", update=Introspect, writes=False)
     @hints(title="Verify an identity token")
@@ -102,7 +103,9 @@ class TokenOperations(Engine):
 
 
 def _configured(ctx: Context, name: str, body: WriteRole) -> Role:
-    role = updated(Role.find(ctx, name) or Role(name, new_base62(ctx.random, 26)), body)
+    """Return the stored role, or a new one, with the request's changes. It is checked, but not stored."""
+    before = Role.find(ctx, name) or Role(name, client_id=new_base62(ctx.random, 26))
+    role = updated(before, body)
     if not role.key:
         raise InvalidRequest("the key parameter is required")
     key = Key.find(ctx, role.key)
@@ -114,6 +117,7 @@ def _configured(ctx: Context, name: str, body: WriteRole) -> Role:
 
 
 def _verify(ctx: RequestContext, text: str, client_id: str) -> None:
+    """Raise `BadToken` unless the key of some role has signed the token, its claims hold, and its entity is enabled."""
     token = read_token(text)
     keys = (public_key(jwk) for jwk in keys_used_by(ctx, Role) if jwk["kid"] == token.header.kid)
     claims = verified_claims(token, keys, ALGORITHMS)

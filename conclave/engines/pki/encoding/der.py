@@ -1,7 +1,16 @@
-"""The DER of CRLs, signing requests and OCSP responses: first the bytes to be signed, then the whole. Pure.
+"""Encodes CRLs, signing requests and OCSP responses as DER. Pure.
 
-The builders of `cryptography` cannot wait for an external key. That of CRLs also holds the interpreter's lock while it
-encodes all entries; here an entry is encoded once, at its revocation.
+Each takes two calls, and the caller signs in between. The first call returns the *content*, the bytes to be signed. The
+second adds the signature:
+
+    signing request    request_content, signed
+    OCSP response      ocsp_content, ocsp_response
+    CRL                unsigned_crl, UnsignedCrl.frame
+
+The builders of `cryptography` do both in one call, so they cannot wait for the signature of an external key. Its CRL builder
+also holds the interpreter's lock while it encodes all entries. Here, an entry is encoded once, at its revocation.
+
+Times are seconds since 1970. A `Scheme` is a signature algorithm with its parameters.
 
 A DER value is a tag, a length and the content. The tag `_EXPLICIT + n` is the one that the RFCs write as `[n]`.
 
@@ -31,15 +40,17 @@ _SET: Final = 0x31
 _EXPLICIT: Final = 0xA0
 _NULL: Final = b"\x05\x00"
 _TRUE: Final = b"\x01\x01\xff"
-_VERSION_2: Final = b"\x02\x01\x01"
+_VERSION_2: Final = b"\x02\x01\x01"  # the INTEGER 1, because versions count from 0
 _UTF8_TAG: Final = b"\x0c"
 _ASCII_TAGS: Final = (b"\x13", b"\x16")  # PrintableString, IA5String
 _EXTENSION_REQUEST: Final = "1.2.840.113549.1.9.14"
 _BASIC_RESPONSE: Final = "1.3.6.1.5.5.7.48.1.1"
-_SUCCESSFUL = b"\x0a\x01\x00"
+_SUCCESSFUL = b"\x0a\x01\x00"  # the status of an OCSP response
+# The three statuses of a certificate in OCSP. Two are complete values; `_REVOKED` is a tag, whose content is the time.
 _GOOD = b"\x80\x00"
 _UNKNOWN = b"\x82\x00"
 _REVOKED: Final = _EXPLICIT + 1
+# The tags of other fields in an OCSP response.
 _RESPONDER_BY_NAME: Final = _EXPLICIT + 1
 _RESPONDER_BY_KEY: Final = _EXPLICIT + 2
 _NEXT_UPDATE: Final = _EXPLICIT
@@ -60,18 +71,22 @@ _ED25519: Final = "1.3.101.112"
 
 
 def signed(content: bytes, scheme: Scheme, signature: bytes) -> bytes:
-    """Return a certificate or signing request."""
+    """Return a content with its signature: a certificate, a signing request, or the inner part of an OCSP response."""
     return _sequence(content, _signature(scheme, signature))
 
 
 def request_content(subject: x509.Name, key: PublicKey, extensions: Sequence[Extension]) -> bytes:
     """Return the part of a signing request that is signed."""
     attribute = _sequence(_oid(_EXTENSION_REQUEST), _tagged(_SET, _extensions(extensions))) if extensions else b""
-    return _sequence(asn1.encode_der(0), subject.public_bytes(), public_der(key), _tagged(_EXPLICIT, attribute))
+    version_1 = asn1.encode_der(0)
+    return _sequence(version_1, subject.public_bytes(), public_der(key), _tagged(_EXPLICIT, attribute))
 
 
 def ocsp_status(request: ocsp.OCSPRequest, revoked_at: int | None, *, has_issuer: bool) -> bytes:
-    """Return the id and the status of the requested certificate."""
+    """Return the id and the status of the requested certificate, for `ocsp_content`.
+
+    Unless it is revoked, the status is "good" if the mount has the issuer that the request names, and otherwise "unknown".
+    """
     identity = _sequence(
         _digest(request.hash_algorithm.name),
         _tagged(OCTETS, request.issuer_name_hash),
@@ -131,7 +146,10 @@ def unsigned_crl(
     entries: Sequence[bytes],
     extensions: Sequence[Extension],
 ) -> UnsignedCrl:
-    """Encode a CRL. An item of `entries` may hold several."""
+    """Return the part of a CRL that is signed.
+
+    `validity` has its `thisUpdate` and `nextUpdate`. Each item of `entries` is a result of `crl_entry`, or several joined.
+    """
     entry_bytes = sum(map(len, entries))
     fields = _VERSION_2 + algorithm(scheme) + issuer_name + b"".join(map(_time, validity))
     entries_header = _header(_SEQUENCE, entry_bytes) if entry_bytes else b""  # A CRL without entries omits their list.
@@ -147,7 +165,7 @@ def text(value: str) -> bytes:
 
 
 def read_text(encoded: bytes) -> str:
-    """Return the text in the value of an other name."""
+    """Return the text in the value of an `otherName`, a kind of subject alternative name."""
     if encoded.startswith(_ASCII_TAGS):  # The library decodes a `str` only from a UTF8String, which includes ASCII.
         encoded = _UTF8_TAG + encoded[1:]
     try:
@@ -182,6 +200,7 @@ def _digest(name: str) -> bytes:
 
 
 def _signature(scheme: Scheme, signature: bytes) -> bytes:
+    # The first byte of a BIT STRING is the number of unused bits at its end.
     return algorithm(scheme) + _tagged(_BIT_STRING, b"\0" + signature)
 
 
@@ -195,6 +214,7 @@ def _extension(each: Extension) -> bytes:
 
 
 def _time(seconds: int) -> bytes:
+    # RFC 5280 demands UTCTime for the years that its two digits can express.
     time = moment(seconds)
     return asn1.encode_der(asn1.UTCTime(time) if 1950 <= time.year < 2050 else asn1.GeneralizedTime(time))
 
@@ -218,6 +238,7 @@ def _tagged(tag: int, content: bytes) -> bytes:
 
 
 def _header(tag: int, length: int) -> bytes:
+    # A length below 128 is one byte. A larger one starts with 0x80 plus the number of its bytes: 300 is 82 01 2C.
     if length < 0x80:
         return bytes((tag, length))
     size = (length.bit_length() + 7) // 8

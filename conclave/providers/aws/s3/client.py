@@ -1,4 +1,4 @@
-"""Signs and sends the requests to one bucket.
+"""Signs and sends the requests to one bucket of Amazon S3 or a compatible server. `store.py` builds them, as `Call`s.
 
 * Each body has `Content-MD5`. Object Lock requires a checksum, and this is the one that all servers know.
 * Throttled, failed and cut requests are repeated within one deadline, which a download extends while it makes progress.
@@ -38,7 +38,7 @@ FIRST_PAUSE_SECONDS: Final = 0.1
 THROTTLED_PAUSE_SECONDS: Final = 0.5
 """The first pause after throttling. Cloudflare R2 and Google take one write a second for each name."""
 EARLY_SECONDS_MAX: Final = 2.0
-"""The wait for a response to a request without its body."""
+"""How long `_last_attempt` waits for a rejection after it has sent only the headers of a request."""
 NOT_S3: Final = "the response is not that of S3"
 NO_BOTOCORE: Final = f"without an access key, S3 needs the library botocore; {install_advice('s3')}"
 _TRANSIENT_CODES: Final = frozenset(
@@ -49,11 +49,12 @@ _OLD_KEY_CODES: Final = frozenset({"ExpiredToken", "InvalidAccessKeyId", "Invali
 
 
 class Call(NamedTuple):
-    """A request for a key, or for the bucket.
+    """A request for the object with the name `key`, or for the bucket if that is empty.
 
     Attributes:
         failure: begins the message of its errors.
-        work_bytes: it gets the time of a body that is this much longer.
+        dialect: the provider's names in the signature.
+        work_bytes: extends the deadline, as if the body were this much longer.
         withholds_body: only its headers are sent.
         sha256: of the body, if it is known.
     """
@@ -72,6 +73,7 @@ class Call(NamedTuple):
     def rejection(self, reply: Reply) -> str:
         """Return the message for a response that reports an error."""
         parts = [f"{self.failure}: status {reply.status}", *error_codes(reply.body)[:1]]
+        # A request for the wrong region gets a redirect or a 400. A 400 counts only if it names the region.
         region = reply.headers.get("x-amz-bucket-region", "")
         if 300 <= reply.status <= 400 and re.fullmatch("[a-z0-9-]{1,40}", region):
             parts.append(f"the bucket is in the region {region}")
@@ -93,7 +95,7 @@ class S3Client:
     def __init__(self, settings: S3Settings, environment: Mapping[str, str]) -> None:
         self._endpoint = endpoint = bucket_endpoint(settings, environment)
         self._http = HttpSettings(endpoint.origin, _authorities(environment), trusts_system=True, keeps_body=False)
-        self._key = fixed_key(settings, environment)
+        self._key = fixed_key(settings, environment)  # the access key; if None, botocore finds the node's credentials
         sts_region = endpoint.region if endpoint.is_amazon else environment.get("AWS_REGION", "")
         self._new_credentials = partial(NodeCredentials, sts_region)
         self._node = self._new_credentials()
@@ -111,7 +113,13 @@ class S3Client:
         return reply
 
     async def send(self, call: Call) -> Reply:
-        """Return the last response, cut short if it is longer than any segment; raise `ObjectStoreError` without one."""
+        """Send a request, with retries, and return the last response, even if its status is an error.
+
+        A body is cut short once it exceeds `SEGMENT_BYTES_MAX`, the size of the longest segment of an archive.
+
+        Raises:
+            ObjectStoreError: there is no response, or a successful status does not really confirm the request.
+        """
         async with deadline(call.failure, len(call.body) + call.work_bytes) as timeout:
             sums = await asyncio.to_thread(_sums, call) if len(call.body) > PIECE_BYTES else _sums(call)
             try:
@@ -120,7 +128,8 @@ class S3Client:
                 reason = "the server does not speak TLS" if "WRONG_VERSION_NUMBER" in str(error) else error
                 raise ObjectStoreError(f"{call.failure}: {reason}") from None
         codes = _codes(call, reply)
-        if codes & _OLD_KEY_CODES:  # botocore reads a profile's key only once, but another program may renew it.
+        # botocore reads a profile's key only once, but another program may renew it. So the next call reads it again.
+        if codes & _OLD_KEY_CODES:
             self._node = self._new_credentials()
         if reply.is_success and call.method == "PUT" and codes:
             raise ObjectStoreError(call.rejection(reply))
@@ -148,8 +157,8 @@ class S3Client:
     async def _last_attempt(self, call: Call, sums: _Sums, limit: asyncio.Timeout) -> Reply:
         """Return any response. If the connection is lost during a large body, look for a rejection that explains it.
 
-        A server may reject a request by its headers, and close the connection. Writing on loses that response, so the
-        headers are then sent once more, without the body.
+        A server may reject a request by its headers, and close the connection. The client is still writing the body then,
+        and gets a broken connection instead of that response. So the headers are sent once more, without the body.
         """
         try:
             return await self._attempt(call, sums, limit)
@@ -178,9 +187,8 @@ class S3Client:
         content = _Withheld() if call.withholds_body else call.body
         with shared_client(self._http) as http:
             async with http.stream(call.method, target, content, headers) as response:
-                return Reply(
-                    response.status, "", await _received(response.content.iter_any(), limit), headers_of(response)
-                )
+                body = await _received(response.content.iter_any(), limit)
+                return Reply(status=response.status, reason="", body=body, headers=headers_of(response))
 
 
 class _Withheld:
@@ -193,12 +201,13 @@ class _Withheld:
 
     async def __anext__(self) -> bytes:
         if self._has_begun:
-            await asyncio.Future()
+            await asyncio.Future()  # This waits until it is cancelled.
         self._has_begun = True
         return b""
 
 
 async def _received(source: AsyncIterator[bytes], limit: asyncio.Timeout) -> bytes:
+    """Return the body of a response. After each `PIECE_BYTES`, the download gets a new deadline."""
     pieces = []
     size_bytes = 0
     step_end = PIECE_BYTES
@@ -226,11 +235,15 @@ def is_unsupported(reply: Reply) -> bool:
 
 
 def _codes(call: Call, reply: Reply) -> set[str]:
-    """The response to a change can report an error with the status 200."""
+    """Return the error codes in a response.
+
+    The response to a change can report an error even with the status 200. A successful GET is not searched: its body is data.
+    """
     return set() if reply.is_success and call.method == "GET" else set(error_codes(reply.body))
 
 
 def _is_foreign(call: Call, reply: Reply) -> bool:
+    """Tell whether a successful response is not from S3: an HTML page, or the response to a PUT without an ETag."""
     is_page = call.method != "GET" and re.search(rb"(?i)<(?:!doctype )?html", reply.body) is not None
     return is_page or (call.method == "PUT" and "etag" not in reply.headers)
 

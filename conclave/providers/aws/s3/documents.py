@@ -15,15 +15,17 @@ from conclave.storage.archive.objects import Stamp
 
 _NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
 _NOT_IN_XML: Final = re.compile(r"[\x00-\x08\x0b-\x1f\ufffe\uffff]|&#(?:x0*1?[0-9a-fA-F]|0*(?:[12]?\d|3[01]));")
-"""Control characters, which a server sends if it ignores `encoding-type`."""
+"""Control characters, literal or as references such as `&#1;`. A server that ignores `encoding-type` sends them in the names
+of objects. Most are invalid in XML, so `parse` replaces them, or one such name would make a whole listing unreadable."""
 _COLD_CLASSES: Final = frozenset({"DEEP_ARCHIVE", "GLACIER"})
+"""An object in these storage classes is *cold*: it cannot be read until it is restored."""
 TIERED_SECONDS_MIN: Final = 90 * 86_400
 TIERED_BYTES_MIN: Final = 128 << 10
 """From this age and size, Intelligent-Tiering can move an object to an archive tier. No listing shows whether it has."""
 
 
 class Page(NamedTuple):
-    """The objects by their keys, and the token of the next page; empty after the last."""
+    """One page of a listing: the size and time of each object, by its key, and the next page's token; "" on the last page."""
 
     stamps: dict[str, Stamp]
     token: str
@@ -34,13 +36,14 @@ class NotS3(Exception):
 
 
 def parse(body: bytes, tag: str) -> ET.Element:
-    """Return the root of a document, or raise `NotS3`."""
+    """Return the root of a document; raise `NotS3` unless it is XML, and the root's name starts with `tag`."""
     text = _NOT_IN_XML.sub(lambda found: " " if found[0] == "\r" else "\ufffd", body.decode(errors="replace").strip())
     try:
         root = ET.fromstring(text)  # noqa: S314  (expat limits entities, and loads no files)
     except ET.ParseError, ValueError:
         raise NotS3 from None
-    if not root.tag.rpartition("}")[2].startswith(tag):
+    _, _, name = root.tag.rpartition("}")  # ElementTree gives "{namespace}name".
+    if not name.startswith(tag):
         raise NotS3
     return root
 
@@ -56,7 +59,10 @@ def parse_page(body: bytes, now_seconds: float) -> Page:
         raise NotS3 from None
     token = root.findtext("{*}NextContinuationToken", "")
     truncated = root.findtext("{*}IsTruncated")
-    if root.tag.endswith("ListAllMyBucketsResult") or (truncated == "true" and not token):
+    # Either of these would otherwise pass for a complete listing, although objects are missing from it.
+    lists_buckets = root.tag.endswith("ListAllMyBucketsResult")
+    lacks_next_token = truncated == "true" and not token
+    if lists_buckets or lacks_next_token:
         raise NotS3
     return Page(stamps, "" if truncated == "false" else token)
 
@@ -69,7 +75,8 @@ def _stamp(found: ET.Element, now_seconds: float) -> Stamp:
         is_cold = size_bytes >= TIERED_BYTES_MIN and now_seconds - modified >= TIERED_SECONDS_MIN
     else:
         is_cold = storage_class in _COLD_CLASSES and not found.findtext("{*}RestoreStatus/{*}RestoreExpiryDate")
-    return Stamp(size_bytes, max(0, round(modified * 1000)) * 1_000_000, is_cold)
+    modified_milliseconds = max(0, round(modified * 1000))
+    return Stamp(size_bytes, stored_ns=modified_milliseconds * 1_000_000, is_cold=is_cold)
 
 
 def error_codes(body: bytes) -> list[str]:

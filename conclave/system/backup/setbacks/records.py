@@ -1,12 +1,18 @@
-"""Attributes the differing records to mounts and API paths, and names those that matter outside the cluster.
+"""Tells the operator what a restore sets back, from the records in which the live state and the snapshot differ.
 
-Engines declare which of their records these are (`Engine.compared`, `Engine.searchable`).
+Throughout, `now` is the live state, and `then` is the snapshot. `differences.py` finds the differing records, and the results
+go into `Setbacks`, the report. Two things happen to a record:
 
-Each area or mount has one iterator of differing paths, which does two jobs. Advancing it *attributes* a record: it counts the
-record under the mount's path. Its consumer *names* the record if that matters, as for a revoked certificate that becomes
-valid again. If the naming ends early, the rest of the iterator is still counted (`_part`).
+* It is *attributed*: counted under the API path of its mount or area. An *area* is a part of the core's own storage, such as
+  the policies.
+* It is *named* in the report if it matters outside the cluster, as does a revoked certificate that becomes valid again.
+  Engines declare which of their records these are (`Engine.compared`, `Engine.searchable`).
 
-Throughout, `now` is the live state, and `then` is the snapshot.
+Each area or mount has one iterator of differing paths, which serves both jobs. Advancing it attributes a record, and its
+consumer names the record. If the naming ends early, the rest of the iterator is still counted (`_part`).
+
+The work is a generator of short steps (`walks.py`). `yield None` ends a step, and `yield mount` has that mount's engine
+imported before the next step. In an iterator of paths, None also only ends a step.
 """
 
 from collections.abc import Iterator, Sequence
@@ -57,8 +63,8 @@ _ENTITIES: Final = Compared(
     Loss.DISABLED_ENTITIES,
     "entity/",
     Entity,
-    lambda entity: [not entity.is_disabled],
-    lambda _, entity: f"entity/name/{entity.name}",
+    values=lambda entity: [not entity.is_disabled],  # An enabled entity has the value True; a disabled one has none.
+    name=lambda _, entity: f"entity/name/{entity.name}",
 )
 
 
@@ -73,7 +79,9 @@ class RecordSurvey:
         self._differences = differences
         self._setbacks = setbacks
         self._tolerating = partial(tolerating, setbacks)
-        self._visited: set[str] = set()  # A mount can move between namespaces, also during a dry run.
+        # The uuids of the mounts that are done. A mount can move between namespaces, also during a dry run, so the walk
+        # may meet it twice.
+        self._visited: set[str] = set()
 
     def steps(self) -> Steps:
         yield from self._differences.count_all()
@@ -84,7 +92,7 @@ class RecordSurvey:
             self._setbacks.record_count = self._differences.count
 
     def _namespaces(self) -> Iterator[tuple[StateView | None, StateView | None]]:
-        """Yield each namespace in the live and in the restored state."""
+        """Yield each namespace as a pair of views, live and restored; None for a state that lacks it."""
         live = self._live
         restored = self._restored
         seen = set()
@@ -136,7 +144,11 @@ class RecordSurvey:
             yield path
 
     def _part(self, prefix: str, paths: Iterator[str | None], naming: Steps) -> Steps:
-        """Name the records, and attribute the rest if that ends early: without a plugin, or in a sealed namespace."""
+        """Run `naming`, which consumes `paths`. Then consume the remaining paths, so that they are attributed, too.
+
+        Paths remain if the naming fails, as without the mount's plugin, or if it stops, as in a sealed namespace.
+        `tolerating` swallows an error, and reports the part as not compared.
+        """
         yield from self._tolerating(prefix, naming)
         yield from self._tolerating(prefix, (None for _ in paths))
 
@@ -152,8 +164,8 @@ class RecordSurvey:
             yield None
 
     def _mount(self, mount: Mount, prefix: str, paths: Iterator[str | None]) -> Steps:
-        now = _home(self._live, mount)
-        then = _home(self._restored, mount) if self._restored else None
+        now = _namespace_of(self._live, mount)
+        then = _namespace_of(self._restored, mount) if self._restored else None
         if then:
             then = with_key(then.root, then.namespace)
         if (now and now.is_sealed) or (then and then.is_sealed):
@@ -168,12 +180,14 @@ class RecordSurvey:
         for path in paths:
             if path:
                 if engine is None:
-                    yield mount
+                    yield mount  # Only a mount with differences needs its engine imported.
                     engine = self._live.engines_of(mount).require(mount.engine_key)
                 namer.compare_secret(engine.searchable, path)
                 if covering := [each for each in _compared_in(engine) if each.covers(path)]:
                     yield from namer.compare(covering, path)
-                else:  # Each rotation changes a static role, so only its credentials are compared.
+                else:
+                    # A record that `compared` covers is never named as a changed role. A static role changes with each
+                    # rotation, so only its credentials are compared, above.
                     namer.compare_role(engine, path)
             yield None
 
@@ -187,7 +201,7 @@ class _Namer:
         self._now = now
         self._then = then
         self._now_ns = now_ns
-        self._owners: dict[Compared, dict[str, str]] = {}
+        self._owners: dict[Compared, dict[str, str]] = {}  # the results of `Compared.owners`: names by subdirectory
 
     def compare_secret(self, searchable: Searchable | None, path: str) -> None:
         """Name a secret whose changes are lost, or that comes back."""
@@ -217,7 +231,9 @@ class _Namer:
             return
         for roles in (each for each in engine.reported if isinstance(each, Stored) and each.is_role):
             for directory in filter(path.startswith, roles.directories):
-                if self._then.get(path) not in (None, self._now.get(path)):
+                then = self._then.get(path)
+                now = self._now.get(path)
+                if then is not None and then != now:
                     self._setbacks.add(Kind.ROLES, self._prefix + roles.area + path.removeprefix(directory))
 
     def compare(self, declared: Sequence[Compared], path: str) -> Iterator[None]:
@@ -227,11 +243,15 @@ class _Namer:
         id, is only in the snapshot.
         """
         for compared in declared:
+            # The snapshot may bring back a rotated credential, such as a static role's, whose record was deleted since.
             if compared.rotated and self._then and not (self._now and self._now.exists(path)):
                 deleted = self._then.get(path, compared.record_type)
                 if compared.values_of(deleted, self._now_ns):
                     self._setbacks.add(Kind.DELETED_CREDENTIALS, self._prefix + compared.name_of(path, deleted))
-            having, lacking = (self._then, self._now) if compared.loss.works_again else (self._now, self._then)
+            if compared.loss.works_again:
+                having, lacking = self._then, self._now
+            else:
+                having, lacking = self._now, self._then
             if having is None or not compared.covers(path):
                 continue
             record = having.get(path, compared.record_type)
@@ -240,7 +260,11 @@ class _Namer:
                 yield from self._add(compared, having, path, record)
 
     def _add(self, compared: Compared, storage: Records, path: str, record: object) -> Iterator[None]:
-        """Name a record. One that lies in a directory of an owner is named by that owner, and not at all without one."""
+        """Name a record in the report.
+
+        Some records lie in a subdirectory that belongs to an *owner*, such as a role (`Compared.owners`). The report then has
+        the owner's name instead of the record's path. If the owner no longer exists, the record is not named.
+        """
         named_path = path
         if compared.owners is not None:
             if compared not in self._owners:
@@ -254,14 +278,17 @@ class _Namer:
                 return
             named_path = compared.path + owner
         name = self._prefix + compared.name_of(named_path, record)
-        if name not in self._setbacks.superseded:
+        if name not in self._setbacks.superseded:  # A credential is no loss if the snapshot has a newer one.
             self._setbacks.add(compared.loss, name)
 
 
 def _compared_in(engine: Engine) -> Sequence[Compared]:
-    """A role that trusts an external identity has no credential: it admits clients as soon as it exists again."""
+    """Return the declarations of an engine's records that matter outside the cluster."""
     if isinstance(engine, RoleMethod):
-        return (*engine.compared, Compared(Loss.OLD_LOGINS, "role/", engine.role_type, lambda _: [True]))
+        # A role that trusts an external identity has no credential: it admits clients as soon as it exists again. So each
+        # role gets the same one value, and only its existence is compared.
+        roles = Compared(Loss.OLD_LOGINS, "role/", engine.role_type, values=lambda _: [True])
+        return (*engine.compared, roles)
     return engine.compared
 
 
@@ -283,7 +310,7 @@ def _regained_access(now: Records, then: Records, path: str) -> Iterator[tuple[K
                     yield Kind.ENFORCEMENTS, f"mfa/login-enforcement/{name}"
 
 
-def _home(root: StateView, mount: Mount) -> StateView | None:
+def _namespace_of(root: StateView, mount: Mount) -> StateView | None:
     """Return the namespace of a mount; None if this state lacks the mount."""
     view = view_of_mount(root, mount.uuid)
     return view if mount.uuid in view.router.by_uuid else None

@@ -1,4 +1,10 @@
-"""The namespaces of OpenBao, with their ids, because tokens and leases end in them."""
+"""Imports the namespaces from a snapshot of OpenBao (the *source*).
+
+Each namespace keeps its id, because its tokens and lease ids end with that id. A namespace with its own seal keeps its key
+shares. It is unsealed during the import, so that its records can be written. `restore_seals` seals it afterwards if needed.
+
+An *obstacle* is an object of this cluster that is in the way. Any obstacle rejects the import as a whole (`target.py`).
+"""
 
 from typing import Final
 
@@ -17,7 +23,8 @@ NAMESPACES: Final = "core/namespaces/"
 
 def import_namespaces(run: Import, obstacles: Obstacles) -> None:
     """Create all namespaces, and fill `run.namespaces`."""
-    root = run.namespaces[""] = NamespaceImport(run, run.source, run.view)
+    root = NamespaceImport(run, run.source, run.view)
+    run.namespaces[""] = root  # "" is the id of the root namespace.
     _import_children(root, obstacles)
 
 
@@ -35,10 +42,11 @@ def restore_seals(run: Import) -> None:
 def _import_children(parent: NamespaceImport, obstacles: Obstacles) -> None:
     for _, record in parent.source.records(NAMESPACES):
         name = record.text("path").rstrip("/").rpartition("/")[2]
-        child = None
         if obstacle := _obstacle_of(parent.view, name, record.text("id")):
             obstacles.add(obstacle)
             continue
+        # If `_create` fails, `item` reports the namespace as skipped and swallows the error, so `child` stays None.
+        child = None
         with parent.item(f"sys/namespaces/{name}", "namespaces", record):
             child = _create(parent, name, record)
         if child is not None:
@@ -47,6 +55,7 @@ def _import_children(parent: NamespaceImport, obstacles: Obstacles) -> None:
 
 
 def _obstacle_of(view: StateView, name: str, namespace_id: str) -> str:
+    """Return words for the namespace or mount that has a new namespace's name or id; "" if there is none."""
     if other := view.namespaces.child(view.namespace, name) or view.namespaces.get(namespace_id):
         return f"the namespace {other.path}"
     mount_path = view.router.in_the_way(f"{name}/")
@@ -60,15 +69,15 @@ def _create(parent: NamespaceImport, name: str, record: Record) -> NamespaceImpo
         raise Unsupported("it was being created or deleted", "to keep it, take a new snapshot once it is created")
     metadata = record.text_map("custom_metadata")
     ids = (record.text("id"), uuid)
-    own = run.header.namespace_keys.get(record.text("id"))
+    own = run.header.namespace_keys.get(record.text("id"))  # its own seal and key, if it has them
     if own is None:
         created = namespace_lifecycle.create(parent.view, name, metadata, ids=ids)
     else:
-        record.ignore("manually_sealed")
+        record.ignore("manually_sealed")  # `restore_seals` takes that from the key's `is_sealed`.
         seal = NamespaceSeal(own.shares, own.threshold, own.wrapped_key, term=run.view.barrier.keyring.active)
         created = namespace_lifecycle.create(parent.view, name, metadata, seal, own.key, ids=ids)
-        run.view.area(AREA_UNSEALED).put(created.id, fingerprint(own.key))
-    if unlock_key := record.text("unlock_key"):
+        run.view.area(AREA_UNSEALED).put(created.id, fingerprint(own.key))  # This record unseals it.
+    if unlock_key := record.text("unlock_key"):  # The namespace's API is locked, which is independent of a seal.
         created = structs.replace(created, lock=lock_of(unlock_key))
         run.view.namespaces.put(created)
     return NamespaceImport(run, run.source.below(f"namespaces/{uuid}/"), run.view.within(created))

@@ -1,5 +1,8 @@
 """sys/replication: the status, and the promotion of a secondary.
 
+The primary cluster writes its log to an *archive*, a bucket or directory, and a DR secondary replays the log from there.
+`system/replication/service.py` does the work; this file has only the routes.
+
 Source: Vault's API pages "/sys/replication" and "/sys/replication/dr".
 """
 
@@ -53,13 +56,16 @@ class ReplicationOperations:
     @operation("replication/dr/status", read=True, authenticated=False, works=Works.ON_SECONDARY | Works.WITHOUT_AUDIT)
     def read_dr_status(self, ctx: RequestContext) -> Response | Later:
         """Show this cluster's role, its position in the archive, and its lag."""
-        return self._status(ctx, dict)
+        return self._status(ctx, shape=dict)  # the status as it is
 
     def _status(self, ctx: RequestContext, shape: Callable[[dict[str, Any]], dict[str, Any]]) -> Response | Later:
-        """Without replication, any node responds. With it, only the active node knows the archive."""
+        """Respond with the status, which `shape` turns into the response's data.
+
+        Without replication, any node responds. With it, only the active node knows the archive.
+        """
         if self.replication.vault.role.mode is Mode.DISABLED:
             return Response({"mode": "disabled"})
-        if ctx.attempt is None:
+        if ctx.attempt is None:  # The request runs as a read. `NeedsLeader` has it run again as a write, on the leader.
             raise NeedsLeader
 
         async def later() -> Response:
@@ -72,12 +78,15 @@ class ReplicationOperations:
         """Replay the archive to its end, become its only writer, and start to serve as the primary."""
         progress, warnings = await self.replication.promote(is_forced=body.force, ignores_claim=body.ignore_claim)
         assert ctx.attempt is not None, "the leader executes writes"
-        ctx.attempt.is_concluded = True  # A further step would need the token, which can end with the promotion.
+        # A coroutine usually ends with a last step, which checks the token again. The promotion can make that token invalid,
+        # so the last step is marked as done.
+        ctx.attempt.is_concluded = True
         data = position_of(progress)
+        # `is_final` means that the old primary was demoted and its last write is replayed, so nothing is lost.
         risks = await find_risks(self.replication.vault, is_lossless=progress.is_final)
-        lost = (
-            "" if progress.is_final else MAYBE_LOST.format(time=data["last_remote_time"] or "this cluster's demotion")
-        )
+        lost = ""
+        if not progress.is_final:
+            lost = MAYBE_LOST.format(time=data["last_remote_time"] or "this cluster's demotion")
         return Response(
             data | {"writes_may_be_lost": not progress.is_final, "at_risk": risks.describe()["setbacks"]},
             warnings=[str(it) for it in (*ctx.warnings, *warnings, lost, *risks.warnings()) if it],

@@ -1,4 +1,12 @@
-"""pki: certificates by expiry, the issuers, and the forms that issue, sign and revoke."""
+"""The web pages of a pki mount: its certificates by expiry, its issuers, and the forms that issue, sign and revoke.
+
+`@page` serves a GET, and `@action` a submitted form. A handler with both shows its form, and submits it if `ctx.is_post`.
+All data comes from the API, with the person's token. `Rights` tells what that token may do; its paths are relative to the
+mount, unless they start with a slash.
+
+`Form.of` builds a form from the fields that the API declares for a path. `without` drops fields, `extra` adds or replaces
+some, and `first` names those that are not folded away.
+"""
 
 import re
 import time
@@ -24,7 +32,7 @@ from conclave.ui.routing import action, page
 CERTIFICATES_SHOWN: Final = 25
 ROLES_SHOWN: Final = 6
 ISSUERS_SHOWN: Final = 6
-"""The tabs list all roles and issuers."""
+"""The start page shows only this many roles and issuers. Their tabs list all of them."""
 ROOT_SECONDS: Final = 10 * 365 * 86_400
 """The proposed lifetime of a root."""
 STATES: Final = ("unexpired", "valid", "expired", "revoked", "all")
@@ -40,7 +48,7 @@ _EXTERNAL_INTERMEDIATE: Final = "intermediate/generate/kms"
 _EXTERNAL_KEYS: Final = f"/{external_keys.CONFIGS}/"
 _IMPORT: Final = "issuers/import/bundle"
 _FORMAT_FIELDS: Final = ("format", "pkcs12_password", "pkcs12_encoder", "jks_password", "jks_private_key_alias")
-"""These pages show PEM."""
+"""The forms omit these fields, because the pages always show PEM."""
 _KEY_TYPE: Final = Field("key_type", description="The type of the new key.", choices=("ec", "rsa", "ed25519", "mldsa"))
 _KEY_FIELDS: Final = (
     "private_key_format",
@@ -69,7 +77,7 @@ class Issuer(NamedTuple):
 
 
 class Certificates(NamedTuple):
-    """One page of the list."""
+    """One page of the list, filtered by `state` and `name`. `next_after` is the next page's cursor; "" on the last."""
 
     state: str
     name: str
@@ -84,7 +92,7 @@ class Certificates(NamedTuple):
 
 @page("", engine="pki")
 async def start(ctx: PageContext) -> Response:
-    ctx.follow(f"{ctx.mount.path}*")
+    ctx.follow(f"{ctx.mount.path}*")  # The open page is updated after each event in the mount.
     paths = ["certs/", "issuers/", "keys/", _GENERATE_ROOT, _GENERATE_INTERMEDIATE, _IMPORT]
     paths += [_EXTERNAL_ROOT, _EXTERNAL_INTERMEDIATE]
     overview = await overview_of(ctx, ROLES, paths=paths, limit=ROLES_SHOWN)
@@ -101,6 +109,7 @@ async def start(ctx: PageContext) -> Response:
 
 
 async def _certificates(ctx: PageContext) -> Certificates | None:
+    """Return the page of certificates that the address asks for; None if the token may not list them."""
     state = ctx.query.get("state") or STATES[0]
     name = clean_value(ctx.query.get("name", ""))
     query = {"order": "expiry", "state": state, "name": name, "after": ctx.query.get("after", "")}
@@ -123,6 +132,7 @@ async def _issuer_details(ctx: PageContext) -> dict[str, Any]:
 
 
 async def _issuers(ctx: PageContext, known: dict[str, Any]) -> list[Issuer]:
+    """Return the issuers that the start page shows; `known` is the result of `_issuer_details`."""
     default_first = sorted(known, key=lambda each: (not known[each]["is_default"], known[each]["serial_number"]))
     ids = default_first[:ISSUERS_SHOWN]
     rights = await Rights.of(ctx, (f"issuer/{each}" for each in ids))
@@ -152,6 +162,7 @@ async def certificate(ctx: PageContext, serial: str) -> Response:
     summary = described.summary
     ctx.follow(f"{ctx.mount.path}cert/{summary.serial}")
     may_revoke = (await Rights.of(ctx, ["revoke"])).allows("revoke", "update")
+    # The path `revoke` does not revoke the certificate of one of the mount's own issuers.
     issuer_serials = [each["serial_number"] for each in (await _issuer_details(ctx)).values()] if summary.is_ca else []
     is_revocable = summary.state(now) not in ("revoked", "expired") and summary.serial not in issuer_serials
     return ctx.render(
@@ -179,7 +190,8 @@ async def issue(ctx: PageContext, role: str) -> Response:
     extra = []
     without = [*_FORMAT_FIELDS, "cert_metadata", "issuer_ref", "key_type"]
     first = ["common_name", "alt_names", "ttl"]
-    if key_type in ("any", None):  # None if the token may not read the role
+    # The form asks for the key's type if the role leaves it open, or if the token may not read the role (None).
+    if key_type in ("any", None):
         extra.append(_KEY_TYPE)
     else:
         without.append("key_bits")
@@ -223,6 +235,7 @@ async def _request_certificate(ctx: PageContext, role: Item, use: Use, form: For
 
 
 async def _address_if_stored(ctx: PageContext, reply: Reply) -> str:
+    """Return the address of a new certificate's page; "" if the certificate cannot be read there."""
     path = f"{ctx.mount.path}cert/{reply.data['serial_number']}"
     with suppress(RequestError):  # No failure may cost the private key, which exists only in this response.
         await ctx.api.read(path)
@@ -235,6 +248,8 @@ async def _address_if_stored(ctx: PageContext, reply: Reply) -> str:
 @page(_EXTERNAL_ROOT, engine="pki")
 @action(_EXTERNAL_ROOT, "generate", engine="pki")
 async def generate_root(ctx: PageContext) -> Response:
+    # The mount's max lease TTL limits a root's lifetime. If the token may tune the mount, this page raises that limit as
+    # far as the root needs, unless the person ticks `_KEEP_LIMIT`.
     generation = f"/{ctx.path}"
     tune = f"/{ctx.mount.tuning_path}"
     rights = await Rights.of(ctx, [generation, tune, _EXTERNAL_KEYS])
@@ -270,7 +285,10 @@ async def request_intermediate(ctx: PageContext) -> Response:
 
 
 async def _issuer_form(ctx: PageContext, *extra: Field, **saved: Any) -> Form:
-    """Return the form of the page's path, with either the type of a new key or an external key."""
+    """Return the form of the page's path, with either the type of a new key or an external key.
+
+    `extra` are further fields, and `saved` are initial values. The fields of both are not folded away.
+    """
     path = ctx.path.removeprefix(ctx.mount.path)
     without = [*_FORMAT_FIELDS, *_KEY_FIELDS]
     if path == _GENERATE_ROOT:
@@ -298,9 +316,9 @@ async def _write_root(ctx: PageContext, form: Form, values: dict[str, Any], max_
     as `max_seconds`, the mount's limit stays as it is.
     """
     if values.get("not_after") and not form.controls["ttl"].is_changed:
-        del values["ttl"]
+        del values["ttl"]  # The person's date replaces the proposed lifetime.
     seconds = 0
-    with suppress(ValueError):  # the API names the fault
+    with suppress(ValueError):  # An invalid lifetime is sent as it is, so that the form shows the API's message.
         seconds = parse_seconds(values.get("ttl", 0))
     notice = "The root certificate is generated."
     if max_seconds is None or seconds <= max_seconds:

@@ -1,4 +1,11 @@
-"""The login form: the methods that it offers, the one that it shows, and the choices that come back."""
+"""The login form: the methods that it offers, the one that it shows, and the choices that come back.
+
+A *kind* is the type of an auth method, such as "ldap", or `BY_TOKEN` for a pasted token. An *offer* is a mounted method that
+the server lists to clients without a token. A person picks an offer, or picks a kind and may type its mount's path. The
+choices are kept in an `Attempt` (`attempts.py`).
+
+`blank` renders the page for a new login, and `rejected` after a failed one.
+"""
 
 import secrets
 from typing import Final, NamedTuple
@@ -25,9 +32,10 @@ REASONS: Final = {
     "entity": "Your token belongs to no person, so the application cannot use it. Sign in with another method.",
     "denied": "Your session is not valid for this application. Sign in again.",
 }
-"""Why the OpenID provider does not use the present session."""
+"""The messages for `?reason=`: why Conclave, as an application's OpenID provider, does not use the present session."""
 
 _ALIASES: Final = {"jwt": "oidc"}
+"""The types of methods that the form treats as another kind."""
 
 
 class Offer(NamedTuple):
@@ -85,7 +93,7 @@ async def blank(ctx: PageContext, problem: RequestError | None = None) -> Respon
 
 
 def _named_choice(wanted: str, offers: dict[str, Offer]) -> _Choice:
-    """Read `?with=` as a type, or else as a path, which Vault ends with a slash."""
+    """Read `?with=` as a type, such as "ldap", or else as a mount's path, which Vault ends with a slash: "corp/"."""
     mount = wanted.strip("/")
     kind = _ALIASES.get(wanted, wanted)
     if kind in KINDS:
@@ -102,7 +110,8 @@ def _usual_choice(ctx: PageContext, offers: dict[str, Offer]) -> _Choice:
     if remembered.get("kind") or not offers:
         return _Choice(remembered.get("kind", ""), remembered.get("mount", ""), role)
     # Beside single sign-on, userpass is usually only for administrators, so it comes last.
-    mount = min(offers, key=lambda path: offers[path].kind == "userpass")
+    preferred = [path for path, offer in offers.items() if offer.kind != "userpass"]
+    mount = next(iter(preferred or offers))
     return _Choice(offers[mount].kind, mount, role)
 
 
@@ -126,7 +135,7 @@ async def _offers(ctx: PageContext, attempt: Attempt) -> tuple[dict[str, Offer],
     try:
         listed = (await attempt.client(ctx).read("sys/internal/ui/mounts"))["auth"]
     except RequestError as error:
-        if PATH_DISABLED in error.messages:
+        if PATH_DISABLED in error.messages:  # A DR secondary serves no logins, so an error page replaces the form.
             raise
         return {}, error  # the form stays usable, for example with another namespace
     offers = {}
@@ -161,6 +170,7 @@ async def _render(
         kinds=KINDS,
         error=explained(error) if error else "",
         reason=REASONS.get(ctx.query.get("reason", ""), ""),
+        # With this nonce, the page asks which number to tap in Okta Verify while the login waits (`methods.py`).
         nonce=secrets.token_hex(16) if attempt.kind == "okta" else "",
         username=clean_value(ctx.form.get("username", "")),
     )

@@ -1,4 +1,9 @@
-"""Keeps the session of an open page alive (`static/login.js`), and ends a session."""
+"""Keeps the session of an open page alive, and ends a session.
+
+A *session* is the person's token in an encrypted cookie (`ui/session.py`). An open page calls `keep_alive` regularly
+(`static/login.js`). A sign-out revokes the token if the session's login has created it. That also revokes the token's
+*dependents*, the credentials that were obtained with it, so the person is asked first if there are any.
+"""
 
 from typing import Final
 
@@ -21,7 +26,7 @@ async def keep_alive(ctx: PageContext) -> Response:
     kept = await session.keep_alive(ctx.session, ctx.api, ctx.cookies)
     try:
         limits = await ctx.api.using(namespace="").read(session.LIMITS_PATH)
-    except PermissionDenied:
+    except PermissionDenied:  # Every valid token may read that path, so this one has expired or was revoked.
         return JSONResponse(None)
     return JSONResponse({"began": int(kept.began_seconds * 1000), "seconds": limits["ttl"]})
 
@@ -29,6 +34,8 @@ async def keep_alive(ctx: PageContext) -> Response:
 @action(LOGIN_PATH, "logout", authenticated=False, while_sealed=True)
 async def log_out(ctx: PageContext) -> Response:
     """End the session. A sealed node cannot read the cookie, so it only removes it, and the token expires by itself."""
+    # The form of `logout_page` sends "confirmed", and also "keep" if the person wants to keep the dependents. The token is
+    # then not revoked.
     if ctx.session and "confirmed" not in ctx.form and session.dependents(ctx.session, ctx.cookies):
         return ctx.redirect(address_of(_LOGOUT_PATH))
     ctx.cookies.delete(session.COOKIE)

@@ -28,6 +28,7 @@ _LABELS: Final = {
 
 @page(JOIN_PATH, authenticated=False, while_sealed=True)
 async def join_page(ctx: PageContext) -> Response:
+    # A node that cannot join now, as after it has joined or was initialised, gets the page that it needs instead.
     if address := address_after(ctx, await progress_of(ctx), JOIN_PATH):
         return ctx.redirect(address)
     return _render(ctx, _form())
@@ -37,14 +38,17 @@ async def join_page(ctx: PageContext) -> Response:
 async def join(ctx: PageContext) -> Response:
     form = _form()
     values = form.take(ctx)
-    if values is None:
+    if values is None:  # A field is invalid, and the form shows why.
         return _render(ctx, form)
     try:
         await node_api(ctx).write(JOIN_PATH, values)
     except InvalidRequest as error:
         form.reject(error)
-    except InternalError as error:  # Vault's status for a cluster that does not respond
-        form.reject(InvalidRequest(filters.message(error).replace(NO_CHALLENGE, "cannot join")), _ADDRESS)
+    except InternalError as error:
+        # Like Vault, the API responds with 500 if the cluster does not respond. The form shows that at the address field,
+        # with plainer words in place of Vault's.
+        message = filters.message(error).replace(NO_CHALLENGE, "cannot join")
+        form.reject(InvalidRequest(message), _ADDRESS)
     else:
         return ctx.redirect(step_address(ctx, UNSEAL_PATH))
     return _render(ctx, form)

@@ -1,6 +1,7 @@
-"""The WebSocket of a subscription, with the sans-I/O protocol of `websockets`; a `streaming.Framing`.
+"""Turns the messages of a subscription to events into the bytes of a WebSocket, with the sans-I/O protocol of `websockets`.
 
-The server only sends. It answers pings, and ignores the client's messages. Source: RFC 6455.
+`streaming.py` has the connection, and its `Framing` describes the methods and attributes here. Each method returns the bytes
+to write. The server only sends. It answers pings, and ignores the client's messages. Source: RFC 6455.
 """
 
 import logging
@@ -20,13 +21,14 @@ from conclave.sdk.errors import Gone, NotFound, PermissionDenied, RequestError, 
 MESSAGE_BYTES_MAX: Final = 4096
 """Of a client's message."""
 CURSOR_TOO_OLD: Final = 4410
+"""Our own close code for HTTP's 410: the client wants to resume at a position (its cursor) that is too old."""
 _CLOSE_CODES: Final = {
     PermissionDenied: CloseCode.POLICY_VIOLATION,
     NotFound: CloseCode.POLICY_VIOLATION,
     Gone: CURSOR_TOO_OLD,
     TooManyRequests: CloseCode.TRY_AGAIN_LATER,
 }
-_REASON_BYTES_MAX: Final = 123
+_REASON_BYTES_MAX: Final = 123  # A close frame has at most 125 bytes, and the code takes two.
 _HANDSHAKE: Final = (b"connection", b"upgrade", b"sec-websocket-key", b"sec-websocket-version")
 _SILENT: Final = logging.Logger(__name__, logging.CRITICAL)  # noqa: LOG001  # At its debug level, the library logs messages.
 _messages_of = msgspec.msgpack.Decoder(list[bytes]).decode
@@ -38,10 +40,13 @@ class WebSocket:
     def __init__(self, headers: Headers) -> None:
         self._protocol = ServerProtocol(state=State.OPEN, max_size=MESSAGE_BYTES_MAX, logger=_SILENT)
         self.head = _handshake(self._protocol, headers)
-        self.is_over = not self.head.is_streamed
+        self.is_over = not self.head.is_streamed  # A rejected handshake starts no stream.
 
     def framed(self, piece: bytes) -> bytes:
-        """Return the frames for a list of messages; an empty one is a ping. JSON is sent as text, protobuf as binary."""
+        """Return the frames for a piece of the stream, which is a msgpack list of messages.
+
+        An empty message becomes a ping. JSON is sent as text, protobuf as binary.
+        """
         protocol = self._protocol
         for message in _messages_of(piece) if protocol.state is State.OPEN else ():
             if not message:
@@ -55,17 +60,19 @@ class WebSocket:
     def received(self, data: bytes) -> bytes:
         if not self.is_over:
             self._protocol.receive_data(data)
-            self._protocol.events_received()
+            self._protocol.events_received()  # This drops the client's messages, which the library would keep.
         return self._output()
 
     def ending(self, reason: RequestError | None) -> bytes:
         if self._protocol.state is State.OPEN:
             code = CloseCode.GOING_AWAY if reason is None else _CLOSE_CODES.get(kind_of(reason), CloseCode.GOING_AWAY)
-            text = " ".join(" ".join(reason.messages if reason else ()).split())
+            sentences = " ".join(reason.messages) if reason else ""
+            text = " ".join(sentences.split())  # on one line
             self._protocol.send_close(code, text.encode()[:_REASON_BYTES_MAX].decode(errors="ignore"))
         return self._output()
 
     def release(self) -> None:
+        # The library's parser is a generator that refers back to the protocol, and so does the traceback of its error.
         self._protocol.parser.close()
         self._protocol.parser_exc = None
 

@@ -1,7 +1,11 @@
 """The data that the Raft core stores and sends: entries, hard state, configurations, snapshots and messages.
 
+The *core* is the pure algorithm in `core.py`. A *configuration* is the set of members: voters, and learners, which get the
+log but do not vote. While several voters change at once, the configuration is *joint*: a decision needs a majority of both
+the new voters and the former (*outgoing*) ones.
+
 Rules: Every type is an immutable msgspec array, which is small on the wire and can be shared without copies. New fields go
-last and have defaults. The numbers of an enum never change. This module has no logic.
+last and have defaults. The numbers of an enum never change. This module has no logic of Raft.
 
 Source: the extended Raft paper, figure 2, and the message contract of etcd's Raft library. `sequence` and `RESIGNED` are
 additions (docs/internals/adr/0001-own-raft-instead-of-raftos.md).
@@ -79,7 +83,10 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class MessageKind(IntEnum):
-    """Kinds of messages. Those from `STORAGE_APPEND_RESPONSE` on never leave the node."""
+    """Kinds of messages. Those from `STORAGE_APPEND_RESPONSE` on never leave the node.
+
+    With `RESIGNED`, a leader that steps down tells the others, so that they can elect a new one without waiting.
+    """
 
     APPEND = 1
     APPEND_RESPONSE = 2
@@ -111,12 +118,14 @@ class Message(msgspec.Struct, frozen=True, array_like=True, gc=False):
             unknown).
         index: the entry before `entries` (APPEND), the last entry of the candidate (VOTE), the last matching or the rejected
             entry (APPEND_RESPONSE), the read index (READ_INDEX_RESPONSE).
-        commit: the commit index for the receiver; in votes and their responses, only if it has that entry.
+        commit: the commit index for the receiver. From a vote or its response, the receiver adopts it only if its own log
+            has the entry with that index and `commit_term`.
         reject_hint: the last entry of the follower that may match.
         sequence: the leader's heartbeat number (HEARTBEAT and its response), or the caller's number of a read
             (READ_INDEX and its response).
         commit_term: term of the entry at `commit` (votes and their responses).
-        forced: the leader requested this election, so stickiness to that leader does not apply.
+        forced: the leader requested this election. So even a node that has recently heard from that leader may vote,
+            which it otherwise refuses to do (`Raft.is_sticky`).
     """
 
     kind: MessageKind

@@ -1,7 +1,10 @@
-"""Completes paths of the versioned key/value engine, so that `secret/app` means `secret/data/app`.
+"""What the agent works out from the mount of a path: the complete path, and the events that concern it.
 
-It also names the events that concern a path, as a `Subject`. The *section* of a path is the segment after its mount, such as
-`data` or `metadata`. A secret can change through several sections, so subjects and the names of events have `+` in that
+The *section* of a path is the segment after its mount, such as `data` or `metadata`. Users may omit it for the versioned
+key/value engine, so `secret/app` is *completed* to `secret/data/app`.
+
+The agent subscribes to the server's events, to learn when something that it has read changes. A `Subject` says which events
+concern one read. A secret can change through several sections, so subjects and the names of events have `+` in that
 place: a read of `secret/data/app` has the pattern `secret/+/app`, which also matches an event at `secret/destroy/app`.
 """
 
@@ -27,10 +30,11 @@ class Subject(NamedTuple):
     is_nested: bool = False
 
     def covers(self, name: str) -> bool:
-        """Tell whether a name with `+` as its section belongs to this subject."""
+        """Tell whether an event belongs to this subject. Its `name` is its path, with `+` as the section."""
         return any(name.startswith(each[:-1]) if each.endswith("*") else name == each for each in self.patterns)
 
     def includes(self, other: Subject) -> bool:
+        """Tell whether every event of another subject also belongs to this one."""
         return (self.is_nested or not other.is_nested) and all(map(self.covers, other.patterns))
 
 
@@ -54,11 +58,11 @@ class Mount(NamedTuple):
 
     def data_path(self, path: str) -> str:
         """Return the path that reads or writes a secret."""
-        return self._completed(path, "data/", ("data/", "metadata/", "subkeys/"))
+        return self._completed(path, "data/", complete=("data/", "metadata/", "subkeys/"))
 
     def list_path(self, path: str) -> str:
         """Return the path that lists a directory."""
-        return self._completed(path, "metadata/", ("metadata/",), end="/")
+        return self._completed(path, "metadata/", complete=("metadata/",), end="/")
 
     def subject(self, path: str, *, is_list: bool = False) -> Subject | None:
         """Return the subject of a complete path; None unless it is that of key/value secrets or a static credential."""
@@ -73,8 +77,8 @@ class Mount(NamedTuple):
         pattern = (self.path + rest).rstrip("/")
         if is_list:
             pattern += "/*"
-        # "a/b/" may be the mount "b/" of the namespace "a/", whose events say "b/". So there is a pattern for each
-        # number of leading segments that may be namespaces.
+        # The mount "a/b/" may really be the mount "b/" of the namespace "a/", whose events say "b/". So there is a pattern
+        # for each number of leading segments that may be namespaces: "a/b/+/app" and "b/+/app".
         depth = self.path.count("/")
         patterns = tuple(pattern.split("/", skipped)[-1] for skipped in range(depth))
         return Subject(patterns, is_nested=depth > 1)
@@ -84,7 +88,9 @@ class Mount(NamedTuple):
         return self.is_kv and (not self.is_versioned or self._below(path).startswith("data/"))
 
     def _below(self, path: str) -> str:
-        return f"/{path}/".partition(f"/{self.path}")[2].strip("/")
+        # The part after the mount: "data/app" of "team/secret/data/app". The added slashes let only whole segments match.
+        _namespace, _mount, rest = f"/{path}/".partition(f"/{self.path}")
+        return rest.strip("/")
 
     def _completed(self, path: str, section: str, complete: tuple[str, ...], end: str = "") -> str:
         """Insert `section` after a versioned mount, unless the path already continues with one of `complete`.

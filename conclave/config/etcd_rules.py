@@ -12,7 +12,9 @@ from conclave.formats.text import variable
 
 DEFAULT_ENDPOINT: Final = "127.0.0.1"
 DEFAULT_PORT: Final = 2379
-_ENDPOINT: Final = re.compile(r"(?:(https?)://)?(\[[0-9a-f:.]+\]|[\w.-]+)(?::(\d{1,5}))?/?", re.IGNORECASE | re.ASCII)
+_ENDPOINT: Final = re.compile(
+    r"(?:(?P<scheme>https?)://)?(?P<host>\[[0-9a-f:.]+\]|[\w.-]+)(?::(?P<port>\d{1,5}))?/?", re.IGNORECASE | re.ASCII
+)
 
 
 def complete_etcd(storage: EtcdStorage, environment: Mapping[str, str], warn: Callable[[str], None]) -> EtcdStorage:
@@ -45,7 +47,10 @@ def _with_variables(storage: EtcdStorage, environment: Mapping[str, str]) -> Etc
     fields = {field.encode_name: field for field in structs.fields(EtcdStorage)}
     for name, key in ETCD_ENVIRONMENT.items():
         found, value = variable(environment, name)
-        if not found or (key == "etcd_api" and storage.etcd_api):  # As in Vault, this one key overrides its variable.
+        if not found:
+            continue
+        # A variable overrides its key in the file. As in Vault, `etcd_api` is the one exception: there, the file wins.
+        if key == "etcd_api" and storage.etcd_api:
             continue
         try:
             storage = structs.replace(storage, **{fields[key].name: convert(fields[key], value)})
@@ -58,7 +63,7 @@ def _url(text: str, number: int, has_tls: bool) -> str:
     if text.startswith("unix://") and text != "unix://":
         return text
     found = _ENDPOINT.fullmatch(text)
-    if found is None or not 0 < int(found[3] or DEFAULT_PORT) <= PORT_MAX:
+    if found is None or not 0 < int(found["port"] or DEFAULT_PORT) <= PORT_MAX:
         # The text is not shown, because it may contain a password.
         advice = "; a login belongs in username and password" if "@" in text else ""
         raise WrongValue(f"address: entry {number} is not a URL like https://10.0.0.1:2379{advice}")

@@ -1,8 +1,10 @@
 """Reads configuration files and environment variables into a `ServerConfig`.
 
-The fields of the Structs in `schema.py` define the keys; this module only knows the grammar, and the labelled blocks. It
-warns of unknown and ineffective keys, and rejects invalid values and ignored restrictions (`restrictions.py`), each with
-file and line. Later files override earlier ones; listeners, audit devices and seals are combined.
+The fields of the Structs in `schema.py` define the keys; this module only knows the grammar, and the blocks with a *label*,
+such as "raft" in `storage "raft" { … }`. Later files override earlier ones; listeners, audit devices and seals are combined.
+
+An invalid value is an error, and an unknown or ineffective key causes a warning, each with file and line. The exception is
+a *restriction*, a key that closes something (`restrictions.py`). Ignoring it would leave that open, so it is an error, too.
 
 `values.py` converts single values, `formats/text.py` decodes files.
 """
@@ -59,7 +61,7 @@ from conclave.formats.text import (
 FILE_SUFFIXES: Final = (".hcl", ".json")
 """The files that are read from a directory."""
 ENVIRONMENT_PREFIXES: Final = ("BAO_", "VAULT_")
-"""The first one that is set counts."""
+"""Each variable can have either prefix. If both forms are set, the first counts."""
 WARNINGS_MAX: Final = 50
 """Further warnings are only counted, because such a file is hardly a configuration."""
 
@@ -79,17 +81,21 @@ _BLOCKS: Final[Mapping[str, _Kinds]] = {
 }
 """Blocks with a label, and the type for each label."""
 _VARIABLE_BLOCKS: Final = {"RAFT": RaftStorage, "PG": PostgreSqlStorage}
-"""The block of a variable, by the first word of its name. All others belong to the top level."""
+"""The block whose key a variable overrides, by the first word after its prefix. All other variables are for the top level."""
 _ALIASES: Final = {"backend": "storage", "ha_backend": "ha_storage"}
 _BLOCK_ADDRESSES: Final = {"redirect_addr": "api_addr", "advertise_addr": "api_addr", "cluster_addr": "cluster_addr"}
-"""Keys of `storage` and `ha_storage`, in order of precedence, and the missing key of the top level that each supplies."""
+"""Addresses that may also stand in `storage` or `ha_storage`, in order of precedence, each with its key at the top level.
+
+Such an address is used only if that key is not set.
+"""
 _READ_LAST: Final = frozenset({"ha_storage", *(f"storage.{key}" for key in _BLOCK_ADDRESSES)})
-"""Keys that are no fields. They complete others, once all files are read."""
+"""Valid keys without a field in the schema. `_fields` skips them, and `finish` fills other fields from them."""
 _COMBINED: Final = ("listener", "audit", "seal", "initialize")
 """Blocks that are combined from all files."""
 _RESTRICTED: Final = ("", "listener.", "listener.telemetry.", "telemetry.", "user_lockout.")
 """The blocks in which a restriction is expected. In the others, a key such as `tls_min_version` is about a client."""
 _MIGRATED: Final = ("storage_source", "storage_destination")
+"""The two storage blocks in the file of `operator migrate`."""
 _RESERVED_HEADERS: Final = "x-vault-"
 _SECRETS_OF_INIT: Final = frozenset({"unseal_keys_b64", "keys_base64", "recovery_keys_b64", "root_token"})
 """Keys in the output of `operator init -format=json`, which people save beside the configuration."""
@@ -211,23 +217,25 @@ class _Reader:
         self._warnings_count = 0
         self._source = ""  # the file that errors and warnings name
         self._storage_blocks: dict[str, _StorageBlock] = {}  # the last `storage` and `ha_storage`
-        self._unknown_seal: HclError | None = None  # raised unless there are plugins, which a later file may name
+        # The error about the first `seal` block with an unknown label. A plugin may provide that seal, and a later file may
+        # name the plugin. So `finish` raises the error, and only if there are no plugins.
+        self._unknown_seal: HclError | None = None
 
     def _overrides(self, kind: type[Struct]) -> dict[str, Any]:
         """Return the values of the variables for one kind of block. Those for other kinds are not looked at."""
         values: dict[str, Any] = {}
         fields = {field.encode_name: field for field in structs.fields(kind)}
         for name, target in ENVIRONMENT.items():
-            key = target.rpartition(".")[2]
+            key = target.rpartition(".")[2]  # "path" of "storage.path"
             if kind is not _VARIABLE_BLOCKS.get(name.partition("_")[0], ServerConfig):
                 continue
-            found, value = variable(self._overriding, *(prefix + name for prefix in ENVIRONMENT_PREFIXES))
-            if not found or fields[key].name in values:
+            set_name, value = variable(self._overriding, *(prefix + name for prefix in ENVIRONMENT_PREFIXES))
+            if not set_name or fields[key].name in values:  # Of several variables for one key, the first counts.
                 continue
             try:
-                values[fields[key].name] = convert(fields[key], value, partial(self._warn_at, found))
+                values[fields[key].name] = convert(fields[key], value, partial(self._warn_at, set_name))
             except WrongValue as error:
-                raise ConfigError(f"{found}: {error}") from error
+                raise ConfigError(f"{set_name}: {error}") from error
         return values
 
     def _open(self, file: Path) -> Object:
@@ -250,6 +258,7 @@ class _Reader:
             if name in values:
                 values[name] = self._values.get(name, ()) + values[name]
         self._values |= values
+        # Keep the storage blocks as they are written, because `finish` takes the keys of `_READ_LAST` from them.
         given = Object(tuple(item for item in body.items if not is_empty(item.value)), body.line)
         for key in ("backend", "storage", "ha_backend", "ha_storage"):
             for block in self._blocks(given, key, labels=1):
@@ -327,7 +336,7 @@ class _Reader:
         return addresses
 
     def _with_ha_storage(self, storage: Storage) -> Storage:
-        """Enable HA if there is an `ha_storage` block. Its type does not matter, because that system is never called."""
+        """Enable HA if there is an `ha_storage` block. Its label does not matter: the system that it names is not used."""
         found = self._storage_blocks.get("ha_storage")
         if found is None:
             return storage
@@ -385,12 +394,12 @@ class _Reader:
         """Return the value of a field from all items with its key. Of several plain values, the last one counts."""
         key = field.encode_name
         kind = plain_type(field)
-        inner = f"{prefix}{key}."
+        inner = f"{prefix}{key}."  # the prefix of the keys within its blocks
         body = Object(tuple(items), items[0].line)
         if key in _BLOCKS:
             spellings = dict.fromkeys(item.key for item in items)  # the key and its `_ALIASES`
             blocks = [block for spelling in spellings for block in self._blocks(body, spelling, labels=1)]
-            if get_origin(kind) is Mapping:
+            if get_origin(kind) is Mapping:  # The field has its blocks by label, as `user_lockout` does.
                 return {block.labels[0].lower(): self._labelled(key, block, inner) for block in blocks}
             return self._one_or_all(kind, key, [self._labelled(key, block, inner) for block in blocks], items)
         if key == "audit":
@@ -399,7 +408,7 @@ class _Reader:
             return tuple(self._initialize(block, inner) for block in self._blocks(body, key, labels=1))
         is_repeated = get_origin(kind) is tuple
         struct = get_args(kind)[0] if is_repeated else kind
-        if isinstance(struct, type) and issubclass(struct, Struct):
+        if isinstance(struct, type) and issubclass(struct, Struct):  # a block without a label
             blocks = self._without_discovery(self._blocks(body, key, labels=0), inner)
             found_blocks = [self._block(struct, block, inner) for block in blocks]
             return self._one_or_all(kind, key, found_blocks, items)
@@ -411,7 +420,7 @@ class _Reader:
         for block in blocks:
             items = {item.key: item for item in block.value.items if not is_empty(item.value)}
             if block.key == "retry_join" and "auto_join" in items and "leader_api_addr" not in items:
-                self._warn_of(items["auto_join"], prefix, ())
+                self._warn_of(items["auto_join"], prefix, fields=())
             else:
                 kept.append(block)
         return kept
@@ -437,6 +446,7 @@ class _Reader:
         return self._block(kind, block, prefix)
 
     def _plugin_seal(self, block: Item) -> PluginSeal:
+        # Only `disabled` is a key of every seal. The other keys are the plugin's own, so they are kept as text.
         common = Object(tuple(item for item in block.value.items if item.key == "disabled"), block.line)
         own = {item.key: _plain(item.value) for item in block.value.items if item.key != "disabled"}
         try:
@@ -455,8 +465,8 @@ class _Reader:
             raise HclError(f'{key} "{label}" is not supported: use {known}', block.line, self._source)
         return kinds[label]
 
-    def _block(self, kind: type[Struct], block: Item, prefix: str, **known: str) -> Struct:
-        values = self._fields(kind, block.value, prefix) | known
+    def _block(self, kind: type[Struct], block: Item, prefix: str, **from_labels: str) -> Struct:
+        values = self._fields(kind, block.value, prefix) | from_labels
         names = {field.name for field in structs.fields(kind)}
         for field in structs.fields(kind):
             if field.name not in values and field.default is NODEFAULT and field.default_factory is NODEFAULT:
@@ -505,6 +515,8 @@ class _Reader:
         if prefix not in _RESTRICTED:
             return
         value = _plain(item.value)
+        # A key of Vault or OpenBao that this server lacks is *unsupported*. Its `silent_values` ask for what the server
+        # does anyway. Any other key here is unknown, and may be a misspelt or misplaced restriction.
         unsupported = unsupported_key(prefix + item.key)
         if unsupported is None:
             error = ignored_restriction(item.key, value, restricting=OF_SERVERS, known=fields, given=given)
@@ -526,7 +538,7 @@ class _Reader:
 
         warning = f"{self._place(item)}: unknown key, ignored"
         if self._warnings_count < WARNINGS_MAX:  # Further warnings are not shown, so they need no suggestion.
-            near = get_close_matches(item.key, fields, 1, SIMILARITY_MIN)
+            near = get_close_matches(item.key, fields, n=1, cutoff=SIMILARITY_MIN)
             if near:
                 warning += f"; did you mean {near[0]}?"
         self._warn(warning)

@@ -1,11 +1,14 @@
-"""Protocol Buffers messages that are declared in Python, for the few records of Vault that are not JSON.
+"""Protocol Buffers messages that are declared in Python, as for the few records of Vault that are not JSON.
 
     Version = message("Version", data=(1, bytes), created=(2, Timestamp))
     Entity = message("Entity", name=(3, str), metadata=(4, {str: str}), policies=(8, [str]))
     version = Version.FromString(stored)
 
-A type is `str`, `bytes`, `bool`, `int` (any varint), another message, a list of one of these, or a map. Absent fields have
-their zero value, and unknown ones are ignored. Importing this module takes a while, so only importers do.
+Each field has its number and its type. A type is `str`, `bytes`, `bool`, `int` (any varint), another message, a list of one
+of these, or a map. Absent fields have their zero value, and unknown ones are ignored.
+
+Loading this module takes a while, so only the features that need it import it: the migration of Vault's data, binary events,
+and the plugins of kube-apiserver.
 """
 
 import itertools
@@ -28,11 +31,14 @@ _packages: Final = (f"m{number}" for number in itertools.count())
 
 def message(name: str, /, **fields: tuple[int, Any]) -> Any:
     """Return the class of a message; each field has its number and its type."""
-    package = next(_packages)  # so that names need not be unique
+    # This builds the descriptor that `protoc` would generate from a file with this one message.
+    package = next(_packages)  # Each message has a package of its own, so that names need not be unique.
     file = FileDescriptorProto(name=package, package=package, syntax="proto3")
     declared = file.message_type.add(name=name)
     for field_name, (number, kind) in fields.items():
         if isinstance(kind, dict):
+            # In Protocol Buffers, the map `custom_data` is a list of nested messages `CustomDataEntry`, each with a key
+            # and a value.
             entry = declared.nested_type.add(name=f"{field_name.title().replace('_', '')}Entry")
             entry.options.map_entry = True
             ((key_kind, value_kind),) = kind.items()
@@ -51,9 +57,9 @@ def _add_field(file: FileDescriptorProto, owner: DescriptorProto, name: str, num
         field.label = FieldDescriptorProto.LABEL_REPEATED
         (kind,) = kind
     field.type = _SCALARS.get(kind, FieldDescriptorProto.TYPE_MESSAGE)
-    if isinstance(kind, str):
+    if isinstance(kind, str):  # the full name of a map's entry, which has no class yet
         field.type_name = kind
-    elif kind not in _SCALARS:
+    elif kind not in _SCALARS:  # the class of another message, whose file this one must import
         field.type_name = f".{kind.DESCRIPTOR.full_name}"
         if kind.DESCRIPTOR.file.name not in file.dependency:
             file.dependency.append(kind.DESCRIPTOR.file.name)

@@ -32,20 +32,29 @@ START_NS: Final = 1_800_000_000 * 10**9
 WHOLE_LIST_NAMES_MAX: Final = 4096
 """`Storage.list` fails in tests on a larger directory. Decrypting this many names holds up a node for about 50 ms."""
 OMITTED_WORK: Final = ("comparison", "gauges")
-"""The members of a `FakeReplica` share one state, and tests count the reads of their node."""
+"""The rows of `VaultNode.work` that do not start by default.
+
+"comparison" compares the states of the members, but those of a `FakeReplica` share one state. "gauges" reads records for
+metrics, which would disturb the tests that count the reads of their node.
+"""
 _ids = itertools.count(1)
 
 Records.whole_list_names_max = WHOLE_LIST_NAMES_MAX
 
 
 class FakeVault:
-    """A running node in memory, detached at first. It needs a running event loop.
+    """A running node in memory. It needs a running event loop, and is in no cluster until `initialize`.
 
     Args:
         engines: secrets engines beside those of the registry.
         core: the class of its core.
         is_lazy: whether it has only the engines of the registries, and imports each at its first use, as a real node does.
-        omitted: the names of work that it does not start.
+        omitted: the names of the rows of `VaultNode.work`, the table of a node's background work, that it does not start.
+
+    Attributes:
+        vault: the node's core, which handles requests.
+        made: the key shares and the root token from `initialize`.
+        root: that root token.
     """
 
     def __init__(
@@ -137,12 +146,13 @@ class FakeVault:
         await self.commit(view)
 
     def start(self, request: Request) -> asyncio.Future[Outcome]:
+        """Send a request without waiting. Its outcome is a response or an error; the future does not raise the error."""
         future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self.vault.handle(request, future.set_result)
         return future
 
     async def ask(self, operation: Operation, path: str, fields: Any = None, **more: Any) -> Outcome:
-        """Return the outcome of a request; with the root token unless another is given."""
+        """Return the outcome of a request. `more` has further fields of `Request`; `token` is the root token by default."""
         return await self.start(request_for(operation, path, fields, **({"token": self.root} | more)))
 
     async def read(self, path: str, **more: Any) -> Outcome:
@@ -168,6 +178,7 @@ def data_of(outcome: Outcome) -> Any:
     """Return the data of a response as plain values."""
     assert isinstance(outcome, Response), outcome
     data = outcome.data
+    # A handler may return JSON that is already encoded (`Raw`): the whole data, or the rows of a list in it.
     if isinstance(data, msgspec.Raw):
         return msgspec.json.decode(data)
     if isinstance(data, dict) and any(_is_list_of_encoded_rows(value) for value in data.values()):

@@ -3,9 +3,12 @@
 A write set is opaque to consensus and to sealed followers. Its encoding is a version byte and a msgpack array; new fields go
 last and have defaults. An entry without data is a new leader's no-op.
 
-A restored snapshot goes through the log, too. Many entries stage it beside the live state without a visible effect, and one
-entry swaps the two (docs/internals/adr/0009-restoring-through-the-log.md). These entries have a version byte of their
-own, so that programs without support for staging reject them.
+A restored snapshot goes through the log, too, but is too large for one entry. So many entries build a second, *staged* state
+beside the live one, without a visible effect, and one entry swaps the two
+(docs/internals/adr/0009-restoring-through-the-log.md). These entries have a version byte of their own, so that programs
+without support for staging reject them.
+
+The *log's time* is the cluster's time as of the applied entries: the highest `time_ns` so far, unless a `REWIND` lowers it.
 """
 
 from enum import IntEnum

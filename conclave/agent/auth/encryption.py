@@ -1,4 +1,7 @@
-"""Encryption for sinks and the persistent cache. Import this module late: the library takes several megabytes."""
+"""Encryption for the agent's files: the sinks, to which it writes its token (`sinks.py`), and its persistent cache.
+
+Import this module late: the library takes several megabytes.
+"""
 
 import os
 from typing import Final
@@ -17,6 +20,7 @@ NONCE_BYTES: Final = 12
 def agree(their_key: bytes, *, derives: bool) -> tuple[bytes, bytes]:
     """Return a new X25519 public key, and the key that it shares with the owner of `their_key`.
 
+    `their_key` is the public key of the sink's reader, from the file that the setting `dh_path` names.
     With `derives`, the shared key passes through HKDF, with the lower public key as salt and the higher as info.
 
     Raises:
@@ -28,7 +32,10 @@ def agree(their_key: bytes, *, derives: bool) -> tuple[bytes, bytes]:
         shared = private.exchange(X25519PublicKey.from_public_bytes(their_key))
     except ValueError:
         raise AgentError("the public key in dh_path is invalid") from None
-    return own_key, derive(shared, *sorted((own_key, their_key))) if derives else shared
+    if not derives:
+        return own_key, shared
+    lower_key, higher_key = sorted((own_key, their_key))
+    return own_key, derive(shared, salt=lower_key, info=higher_key)
 
 
 def derive(secret: bytes, salt: bytes, info: bytes) -> bytes:

@@ -1,4 +1,8 @@
-"""Ends a person's access. It needs `sys/access/revoke`, which Vault and OpenBao do not have."""
+"""Ends a person's access. It needs `sys/access/revoke`, which Vault and OpenBao do not have.
+
+The command calls that path twice: as a dry run, whose result the user confirms, and then for real. Each answer has the
+`actions` that block and revoke. The second answer also has the `remaining` secrets, which the person may still know.
+"""
 
 from typing import Any, Final
 
@@ -8,8 +12,8 @@ from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import EXIT_OK, CommandError, ServerError
 from conclave.formats.text import printable
 
-_ACTIONS: Final = ("kind", "name", "detail", "status")
-_REMAINING: Final = ("kind", "path", "detail", "command")
+_ACTION_COLUMNS: Final = ("kind", "name", "detail", "status")
+_REMAINING_COLUMNS: Final = ("kind", "path", "detail", "command")
 _NOTHING: Final = "Nothing else was found in what was checked."
 _OWN: Final = "WARNING! This locks you out: it is about your own login, and ends the token that you are using."
 
@@ -44,7 +48,8 @@ def revoke(call: Call) -> int:
     if answer["is_self"]:
         call.warn(_OWN)
     if call.flags.boolean("dry-run"):
-        if not show_answer(call, answer, _ACTIONS, answer["actions"]):
+        is_shown = show_answer(call, answer, _ACTION_COLUMNS, answer["actions"])  # False if the format is a table
+        if not is_shown:
             call.out(_actions(answer))
         return EXIT_OK
     if answer["is_self"] and not allows_self:
@@ -52,11 +57,10 @@ def revoke(call: Call) -> int:
     if answer["actions"]:
         call.confirm([*remarks(answer), *_actions(answer).splitlines()])
     answer = _ask(call, allow_self=allows_self)
-    if not show_answer(call, answer, _REMAINING, left := answer["remaining"]):
+    is_shown = show_answer(call, answer, _REMAINING_COLUMNS, answer["remaining"])
+    if not is_shown:
         call.out(_actions(answer) + "\n")
-        has_gaps = set(answer["incomplete"]).difference(answer.get("caveats", ()))
-        nothing = "Nothing else was found, but this answer is incomplete." if has_gaps else _NOTHING
-        call.out(f"They may still hold:\n\n{rows_table(_REMAINING, left)}" if left else nothing)
+        call.out(_remaining(answer))
         call.out("\n".join(["", *map(printable, answer.get("checked", ()))]))
     if any(each["status"] != "done" for each in answer["actions"]):
         raise ServerError("Not everything was revoked.")
@@ -70,4 +74,15 @@ def _ask(call: Call, **fields: object) -> dict[str, Any]:
 
 
 def _actions(answer: dict[str, Any]) -> str:
-    return rows_table(_ACTIONS, answer["actions"]) if answer["actions"] else "Already blocked; found nothing to revoke."
+    if not answer["actions"]:
+        return "Already blocked; found nothing to revoke."
+    return rows_table(_ACTION_COLUMNS, answer["actions"])
+
+
+def _remaining(answer: dict[str, Any]) -> str:
+    if answer["remaining"]:
+        return f"They may still hold:\n\n{rows_table(_REMAINING_COLUMNS, answer['remaining'])}"
+    # `incomplete` includes the `caveats`, which are limits of every such answer. The rest are gaps of this one, such as
+    # records that the token may not read.
+    gaps = set(answer["incomplete"]).difference(answer.get("caveats", ()))
+    return "Nothing else was found, but this answer is incomplete." if gaps else _NOTHING

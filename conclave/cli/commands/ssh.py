@@ -61,7 +61,7 @@ def ssh(call: Call) -> int:
     destination = destination._replace(user=destination.user or getpass.getuser())
     is_ca = _mode(call) == "ca"
     secret = _certificate(call, destination) if is_ca else _password(call, destination)
-    if call.flags.boolean("no-exec") or secret.wrap_info:
+    if call.flags.boolean("no-exec") or secret.wrap_info:  # A wrapped response has no credential to connect with.
         return show_secret(call, secret)
     show_warnings(call, secret.warnings)
     with tempfile.TemporaryDirectory(prefix="conclave-ssh-") as directory:
@@ -77,7 +77,7 @@ def _mode(call: Call) -> str:
     mode = call.flags.text("mode").lower()
     role = call.flags.text("role")
     if not mode and role:
-        with suppress(Rejected):
+        with suppress(Rejected):  # The user may not be allowed to read the role.
             found = call.client.read(_path(call, f"roles/{role}"))
             mode = found.data.get("key_type", "") if found and found.data else ""
     if mode not in ("", "ca", "otp"):
@@ -104,8 +104,10 @@ def _write(call: Call, below: str, fields: Mapping[str, Any]) -> Secret:
 def _key_files(call: Call) -> tuple[str, str]:
     """Return the paths of the private and the public key."""
     public = call.flags.text("public-key-path")
-    usual = (Path.home() / ".ssh" / name for name in _KEY_NAMES)
-    private = call.flags.text("private-key-path") or public.removesuffix(".pub") or next(filter(Path.exists, usual), "")
+    private: str | Path = call.flags.text("private-key-path") or public.removesuffix(".pub")
+    if not private:
+        usual = (Path.home() / ".ssh" / name for name in _KEY_NAMES)
+        private = next(filter(Path.exists, usual), "")
     if not private:
         raise UsageError("there is no key in ~/.ssh; create one with ssh-keygen, or set -private-key-path")
     return str(Path(private).expanduser()), public or f"{private}.pub"
@@ -141,13 +143,21 @@ def _connect_with_certificate(call: Call, secret: Secret, directory: Path) -> in
 
 def _password(call: Call, destination: Destination) -> Secret:
     try:
-        # Take the host's first IPv4 address, or else its first address of any family.
-        ip = str(min(socket.getaddrinfo(destination.host, None), key=lambda each: each[0] != socket.AF_INET)[4][0])
+        ip = _ip_of(destination.host)
     except (OSError, UnicodeError) as error:
         raise CommandError(f"failed to resolve the address of {destination.host}: {error}") from None
     role = call.flags.text("role") or _only_role(call, ip)
     with doing("failed to generate credential"):
         return _write(call, f"creds/{role}", {"username": destination.user, "ip": ip})
+
+
+def _ip_of(host: str) -> str:
+    """Return the host's first IPv4 address, or else its first address of any family."""
+    found = socket.getaddrinfo(host, None)
+    of_ipv4 = [address for family, *_, address in found if family == socket.AF_INET]
+    of_any_family = [address for *_, address in found]
+    ip, *_port_and_rest = (of_ipv4 or of_any_family)[0]
+    return str(ip)
 
 
 def _only_role(call: Call, ip: str) -> str:
@@ -159,7 +169,9 @@ def _only_role(call: Call, ip: str) -> str:
 
 
 def _connect_with_password(call: Call, secret: Secret, destination: Destination, directory: Path) -> int:
-    words = _ssh(call, directory) + ([] if destination.port else ["-p", str(secret.data["port"])])
+    words = _ssh(call, directory)
+    if not destination.port:  # The user's own port overrides that of the role.
+        words += ["-p", str(secret.data["port"])]
     sshpass = shutil.which("sshpass", path=call.environment.get("PATH"))
     if sshpass is not None:
         return _run(call, [sshpass, "-e", *words], SSHPASS=secret.data["key"])
@@ -173,7 +185,7 @@ def _discard(call: Call, secret: Secret) -> None:
     try:
         _write(call, "verify", {"otp": secret.data["key"]})
     except ServerError as error:
-        if "OTP not found" not in str(error):
+        if "OTP not found" not in str(error):  # That error is the usual one: the login has used the password.
             call.warn(f"The password may still be valid; revoke the lease {secret.lease_id}. {error}")
 
 
@@ -205,4 +217,4 @@ def _run(call: Call, words: Sequence[str], **variables: str) -> int:
         code = subprocess.call([*words, *call.arguments], env={**call.environment, **variables})  # noqa: S603  (the user's own command)
     except OSError as error:
         raise CommandError(f"failed to run {words[0]}: {error.strerror}") from None
-    return code if code >= 0 else _EXIT_SIGNAL - code
+    return code if code >= 0 else _EXIT_SIGNAL - code  # `subprocess` reports a signal as its negative number.

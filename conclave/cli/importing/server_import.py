@@ -1,7 +1,8 @@
 """`operator import -from`: connects to the source, and prints the report. The work is in `migration/live/`.
 
-The source's client is built only from its own flags, so it gets neither the target's token, nor its headers or certificate.
-Neither client follows a redirect, which could lead to the other server.
+The *source* is the running server that -from names, and the *target* is the Conclave cluster at the command's usual address.
+The credentials for one must never reach the other. So the source's client is built only from its own flags, and gets neither
+the target's token, nor its headers or certificate. Neither client follows a redirect, which could lead to the other server.
 """
 
 from contextlib import closing
@@ -94,10 +95,9 @@ def _check_servers_differ(source: Settings, target: Settings) -> None:
     for label, settings in (("source", source), ("target", target)):
         with doing(f"Error reaching the {label}"):
             try:
-                ids.append(
-                    Client(settings._replace(token="", namespace="")).fetch("GET", "sys/seal-status").get("cluster_id")
-                )
-            except Rejected:  # A hosted server may hide it.
+                client = Client(settings._replace(token="", namespace=""))
+                ids.append(client.fetch("GET", "sys/seal-status").get("cluster_id"))
+            except Rejected:  # A hosted server may hide this path.
                 ids.append(None)
     source_id, target_id = ids
     has_same_address = source.address.rstrip("/") == target.address.rstrip("/")

@@ -1,4 +1,9 @@
-"""Says who can log in as an application, what it may do, and why nobody can log in. Pure."""
+"""Phrases for users about an application: who can log in as it, what it may do, and what prevents its logins. Pure.
+
+An *application* is a role of an auth method with which programs log in (`inventory.py`). Its `kind` is its platform:
+"approle", "kubernetes", a CI system in `CLAIMS`, or "jwt" for other signed tokens. The last two are roles of a jwt method.
+A *grant* is a row of `sys/access/grants`: a level of access to a path.
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -52,13 +57,14 @@ def _named(noun: str, names: list[str]) -> str:
 
 
 def _jobs(app: Application, issuer: str) -> str:
+    # Each claim that gets words of its own is removed from this copy. The rest are listed as conditions at the end.
     claims = dict(app.role.get("bound_claims") or {})
     who = "programs"
-    if names := CLAIMS.get(app.kind):
+    if names := CLAIMS.get(app.kind):  # what this CI system calls its claims
         who = f"jobs of {_either(claims.pop(names.repository, None)) or 'the repository'}"
         if number := claims.pop(names.repository_id, None):
             who += f" with the id {_either(number)}"
-        who += _branch(claims)
+        who += _pop_branch(claims)
         if events := claims.pop("event_name", None):
             who += f", started by {_either(events)}"
     who += ", with a token"
@@ -74,8 +80,10 @@ def _jobs(app: Application, issuer: str) -> str:
     return who
 
 
-def _branch(claims: dict[str, Any]) -> str:
+def _pop_branch(claims: dict[str, Any]) -> str:
     """Take the claims about one branch out of `claims`, and return them in words."""
+    # A role names a branch as `ref: "main"` with `ref_type: "branch"`, or as `ref: "refs/heads/main"`. Any other `ref`
+    # may be a tag, and stays in `claims`.
     ref = claims.get("ref")
     if not isinstance(ref, str):
         return ""
@@ -103,7 +111,8 @@ def permission(grant: Grant) -> str:
     if grant["approval"]:
         text += f" with an approval by {grant['approval']}"
     if grant["expire_time"]:
-        text += f" until {grant['expire_time'][:19]}Z"
+        whole_seconds = grant["expire_time"][: len("2026-01-31T12:00:00")]
+        text += f" until {whole_seconds}Z"
     if grant["kind"] == "group":
         text += f", as a member of {grant['name']}"
     return text

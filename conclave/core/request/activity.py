@@ -1,9 +1,11 @@
 """The clients of each month, for `sys/internal/counters/activity`. Counting is off until an operator enables it.
 
-A client (`sdk/auth/clients.py`) is active in a month if it gets or renews a token in it. That step is a write anyway,
-so reads cause no writes. Each new record also deletes a few of those that are past their retention.
+A *client* is an entity, or else all tokens of a namespace with the same policies (`sdk/auth/clients.py`). It is active in a
+month if it gets or renews a token in that month. Those requests write anyway, so counting turns no read into a write.
+Each new record also deletes a few records of a month that is past its retention.
 
-Area `activity` of the root namespace: `config`, and `months/<year>-<month>/<hash of the client's id>`.
+The records are in the root namespace's *area* `activity`, a directory of the state (`core/state/view.py`): `config`, and
+`months/<year>-<month>/<hash of the client's id>`.
 Source: Vault's page "Client count".
 """
 
@@ -77,8 +79,10 @@ def note_client(view: StateView, mount: Mount, auth: Auth) -> None:
     if area.exists(path):
         return
     area.put(path, Activity(client, bool(auth.entity_id), namespace.shown_id, namespace.path, mount.path, mount.type))
-    oldest = area.list(MONTHS)[0]
-    if oldest < month_name(month_of(cautious_wall_ns(view)) - config.retention_months):
+    oldest = area.list(MONTHS)[0]  # The names of months sort by time.
+    # The cautious clock ignores jumps forward that no operator has accepted, so a wrong clock deletes nothing early.
+    oldest_kept = month_name(month_of(cautious_wall_ns(view)) - config.retention_months)
+    if oldest < oldest_kept:
         area.directory.walk_delete(MONTHS + oldest, limit=DELETED_PER_RECORD)
 
 

@@ -1,12 +1,17 @@
-"""The keys of a namespace with its own seal, wrapped for the unseal key that its shares combine to. Pure.
+"""Wraps and unwraps the keys of a namespace that has its own seal. Pure.
 
-A namespace keeps every key that it has had. `keys` is their concatenation, the oldest first.
+Such a namespace encrypts its records with its own key. Its operators have shares that combine to the *unseal key*, and its
+`NamespaceSeal` stores the namespace's keys *wrapped* (encrypted), so that only the unseal key opens them.
 
-The unseal key wraps the first key directly. A rotation has no shares, and so no unseal key. It wraps the new `keys` for the
-*unseal public key* instead, whose private half is derived from the unseal key. So no earlier key of the namespace opens them.
+A namespace keeps every key that it has had. `keys` is their concatenation, the oldest first, so `keys[-KEY_BYTES:]` is the
+newest.
+
+The unseal key wraps the first key directly. A rotation adds a key while nobody enters shares, so it lacks the unseal key.
+It wraps the new `keys` for the *unseal public key* instead, whose private half is derived from the unseal key. So somebody
+who has an earlier key of the namespace cannot unwrap the new one.
 `NamespaceSeal.fingerprint` tells the two forms apart: it is empty until the first rotation.
 
-The public key is itself stored wrapped, by the namespace's newest key. Otherwise a holder of the cluster's keys could put
+The public key is itself stored wrapped, by the namespace's newest key. Otherwise somebody with the cluster's keys could put
 their own public key there, and receive the namespace's keys at the next rotation.
 """
 
@@ -37,7 +42,7 @@ def unwrapped_key(seal: NamespaceSeal, unseal_key: bytes) -> bytes:
     """Return the namespace's keys.
 
     Raises:
-        WrongKey: the unseal key is another.
+        WrongKey: this is not the seal's unseal key.
     """
     if seal.fingerprint:
         return unwrap_with(_private_key(unseal_key), _PURPOSE, seal.wrapped_key)
@@ -51,7 +56,7 @@ def with_public_key(seal: NamespaceSeal, unseal_key: bytes, keys: bytes) -> Name
 
 
 def with_new_key(seal: NamespaceSeal, keys: bytes, new_key: bytes, *, term: int, now_ns: int) -> NamespaceSeal:
-    """Return a seal with one more key after its present `keys`."""
+    """Return a seal with one more key after its present `keys`. `term` is the current key term of the cluster's barrier."""
     public_key = unwrap(keys[-KEY_BYTES:], _PUBLIC_KEY_PURPOSE, seal.public_key)
     return structs.replace(
         seal,
@@ -71,7 +76,11 @@ def succeeds(seal: NamespaceSeal, other: NamespaceSeal) -> bool:
 
 
 def keys_of(seal: NamespaceSeal | None, held: bytes) -> bytes | None:
-    """Return the keys of a snapshot's seal among those that a node holds; None if it lacks one."""
+    """Return the keys of a seal from a snapshot, out of the namespace's keys that the node has now; None if it lacks one.
+
+    The snapshot may be from before a rotation, so its keys are the start of `held`. Without a fingerprint, that is the
+    first key alone.
+    """
     return keys_for(held, seal.fingerprint) if seal and seal.fingerprint else held[:KEY_BYTES] or None
 
 

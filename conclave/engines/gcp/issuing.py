@@ -1,6 +1,11 @@
 """The secrets of rolesets and static accounts: access tokens, and keys with leases.
 
-A key's lease begins in the step that cancels the key's removal (`providers/google/keys.py`), so it has the key's id.
+Both kinds of record stand for a service account at Google. The engine creates the account of a *roleset*, while that of a
+*static account* already exists.
+
+Elsewhere a lease is stored before its credential exists. But a lease needs the key's id, which only Google's response has.
+So `create_key` first schedules the key's removal, in case the request never finishes (`providers/google/keys.py`). The
+request's last step cancels that removal (`adopt`), and begins the lease.
 """
 
 from typing import Annotated, Any, Final, override
@@ -45,6 +50,8 @@ _PKCS12_PASSWORD: Final = b"notasecret"
 
 class KeyLease(Struct, frozen=True, array_like=True):
     """The data of a lease. `owner` is the path of a record, and `version` its `Account.version` at that time."""
+
+    # An owner is a roleset or a static account, such as "roleset/ci". Its version changes with its account and its roles.
 
     key: Key
     owner: str
@@ -116,7 +123,7 @@ class IssuingOperations(Engine):
         try:
             await google_of(ctx).get("iam", held.key.path, dict)
         except Rejected as error:
-            if not _is_new(ctx, held.key):
+            if not _is_new(ctx, held.key):  # Google may not show a new key yet.
                 raise InvalidRequest(f"could not confirm key still exists in GCP: {error}") from None
         return ctx.renewed(lease, ttl_seconds=config.ttl, max_ttl_seconds=config.max_ttl)
 
@@ -135,12 +142,14 @@ def _account(ctx: Context, path: str, secret_type: str) -> Account:
         secrets = "access tokens" if secret_type == TOKENS else "service account keys"
         raise InvalidRequest(f"{path} cannot generate {secrets} (has secret type {account.secret_type})")
     kind, _, name = path.partition("/")
-    ctx.note_use(REPORTED[kind], name)
+    ctx.note_use(REPORTED[kind], name)  # Reports show when a record was last used.
     return account
 
 
 async def _is_account_deleted(ctx: Context, held: KeyLease) -> bool:
-    """Tell whether the mount has deleted the account of a key. An imported lease of an unknown account has no version."""
+    """Tell whether the mount has deleted the service account of a key, so that Google's 403 means that the key is gone."""
+    # The mount deletes only the accounts of rolesets: in a cleanup task, after the roleset is deleted or has a new account.
+    # An imported lease of an unknown account has no version, so nothing shows that its account was replaced.
     account = ctx.storage.get(held.owner, Account)
     is_replaced = bool(held.version) and (account is None or account.version != held.version)
     return held.owner.startswith(ROLESET) and is_replaced and not await awaits_deletion(ctx.storage, held.key.account)
@@ -155,8 +164,10 @@ async def _token(ctx: MountContext, path: str) -> Response:
     await check_not_own(ctx, account.email)
     if account.token_key is None:
         raise InvalidRequest(f"{path} has no key for access tokens: write to {path}/rotate-key")
-    key, credentials = structs.astuple(account.token_key)
+    key = account.token_key.key
+    credentials = account.token_key.credentials
 
+    # `exchange` waits for Google to accept a new key, but only while the record, and so its key, stays the same.
     def is_stored() -> bool:
         return ctx.storage.get(path, Account) == account
 

@@ -1,4 +1,8 @@
-"""entity-alias: the names of entities at auth mounts, one name per mount and entity."""
+"""entity-alias: the names of entities at auth mounts, one name per mount and entity.
+
+Groups have aliases, too, with the same record: its `entity_id` is then the group's id. The API calls that id
+`canonical_id` for both. `group_aliases.py` shares the helpers here.
+"""
 
 from collections.abc import Mapping
 from typing import Annotated, Any
@@ -114,7 +118,7 @@ class AliasOperations(Engine):
 
 
 async def list_aliases_in(ctx: RequestContext, directory: str, page: Page) -> Response:
-    """List a page of the aliases of entities or of groups."""
+    """List a page of the aliases of entities (`directory` is "alias") or of groups ("group_alias")."""
     storage = ctx.view.area(AREA_IDENTITY)
     mounts = auth_mounts(ctx)
 
@@ -135,6 +139,8 @@ def _create_alias(ctx: RequestContext, body: WriteAlias) -> Response:
     created = msgspec.structs.replace(
         created, custom_metadata=body.custom_metadata or {}, external_id=body.external_id, issuer=body.issuer
     )
+    # The alias of an AppRole is named by its role id, so the role's name is shown instead. A login would store that name;
+    # an inner write that creates the alias before the first login supplies it.
     if isinstance(ctx.supplement, AliasOfRole):
         created = msgspec.structs.replace(created, metadata={"role_name": ctx.supplement.role_name})
     return with_case_warning(ctx, ids_response(store.save_alias(created)), created.mount_accessor, created.name)
@@ -168,7 +174,10 @@ def _change_alias(ctx: RequestContext, alias_id: str, body: WriteAlias) -> Respo
 def with_case_warning(ctx: RequestContext, response: Response, accessor: str, name: str) -> Response:
     """Add a warning if a user may have a second entity, under another spelling."""
     spellings = identities(ctx).names.in_any_case(accessor, name) if name else []
-    if len(spellings) <= 1 or case_choice(auth_mounts(ctx).get(accessor)) == "false":
+    if len(spellings) <= 1:
+        return response
+    # With the mount's option `names_ignore_case=false`, the operator has said that "Ada" and "ada" are two users.
+    if case_choice(auth_mounts(ctx).get(accessor)) == "false":
         return response
     warning = "another entity has an alias that differs only in case; if both are one user, merge the entities"
     return msgspec.structs.replace(response, warnings=[*response.warnings, warning])

@@ -1,5 +1,8 @@
 """The entities of a group: reading any number of them, and replacing more than one atomic step can write.
 
+A group can have so many entities that one step for all of them would hold up the node. Its record lists only the first
+ones, and an index has the rest (`core/identity/groups.py`). `Groups.members` yields them in *pieces*, lists of ids.
+
 A replacement checks the whole request first. Then it removes the former members, stores the group's other fields, and adds
 the new members. So nobody ever has rights that neither the old group nor the new one gives them. If it is interrupted,
 repeating the request finishes it. A later replacement supersedes an unfinished one, so that two lists are never mixed.
@@ -37,7 +40,8 @@ def few_members(groups: Groups, group: Group) -> list[str] | None:
 
 async def all_members(groups: Groups, group: Group) -> list[str]:
     """Return a group's entities, sorted, yielding to other requests."""
-    by_start: defaultdict[str, list[str]] = defaultdict(list)  # Sorting them all at once would take too long.
+    # Sorting all ids at once would take too long. So they are divided by their first two characters, and each part is sorted.
+    by_start: defaultdict[str, list[str]] = defaultdict(list)
     async for piece in cooperatively(groups.members(group), PIECES_AT_ONCE):
         for entity_id in piece:
             by_start[entity_id[:2]].append(entity_id)
@@ -56,7 +60,7 @@ async def replace_members(
         ctx: of the request.
         group: as it is stored, or a new one.
         entity_ids: as the client has sent them.
-        changed: returns a group with the request's other fields.
+        changed: takes a group, and returns it with the request's fields other than its entities.
 
     Raises:
         InvalidRequest: a field is invalid, and nothing has changed; or another request has superseded this one.
@@ -70,6 +74,7 @@ async def replace_members(
         joining.update(cleaned)
     change = _Change(ctx, group)
     await change.begin(changed)
+    # So far, `joining` has all requested entities. Those that are members already neither join nor leave.
     leaving = []
     async for piece in cooperatively(groups.members(change.group), PIECES_AT_ONCE):
         leaving += [each for each in piece if each not in joining]
@@ -82,7 +87,8 @@ async def replace_members(
     await change.save(changed)
     async for piece in _in_pieces(list(joining)):
         await change.step(partial(Groups.add_entities, entity_ids=piece))
-    await change.step(partial(_finish, leaving=[client_entity_id] if client_entity_id in leaving else []))
+    leaving_last = [client_entity_id] if client_entity_id in leaving else []
+    await change.step(partial(_finish, leaving=leaving_last))
     return change.group
 
 
@@ -98,6 +104,8 @@ def _in_pieces(entity_ids: Sequence[str]) -> AsyncIterator[Sequence[str]]:
 
 class _Change:
     """The atomic steps of one replacement.
+
+    `begin` stores a random id for the group. Each later step checks that the stored id is still this one.
 
     Attributes:
         group: as of the last step that has read or stored it.

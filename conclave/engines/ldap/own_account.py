@@ -1,4 +1,9 @@
-"""Finds the static roles and libraries that have the entry with which the engine logs in, for reports."""
+"""Finds the static roles and libraries that would hand out the engine's own account, for reports of risks.
+
+The engine logs in at the directory with that account, so whoever got its password would have the engine's rights
+(`sdk/root_credentials/own_account.py`). A static role manages one account; a *library* lends several, each to one borrower
+at a time. Each `Risk` names its remedy: a write of the given fields, or without fields a deletion.
+"""
 
 from collections.abc import Iterator
 
@@ -11,14 +16,14 @@ from conclave.sdk.root_credentials.own_account import own_account_risk
 
 
 def risks_of_static_role(ctx: Context, name: str) -> Iterator[Risk]:
-    """Yield the risk of a static role that has the engine's entry."""
+    """Yield a risk if a static role has the engine's account. The remedy is to delete the role."""
     role = STATIC_ROLES.get(ctx, name)
     if role and is_own(ctx, find(ctx.storage, role.username)):
         yield own_account_risk()
 
 
 def risks_of_library(ctx: Context, name: str) -> Iterator[Risk]:
-    """Yield the risk of a library that has the engine's entry."""
+    """Yield a risk if a library has the engine's account. The remedy is to keep only its other accounts, if it has any."""
     library = LIBRARIES.get(ctx, name)
     if library is None:
         return

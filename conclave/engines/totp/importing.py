@@ -1,4 +1,4 @@
-"""The keys of a totp mount of Vault or OpenBao. Neither stores which codes were used."""
+"""Imports the keys of a totp mount from the storage of Vault or OpenBao. Neither of them stores which codes were used."""
 
 from typing import override
 
@@ -13,6 +13,7 @@ class TotpImporter(Importer):
     @override
     def import_records(self, ctx: ImportContext) -> None:
         for name, record in ctx.source.records("key/"):
+            # If a key is invalid, `item` names it in the report, and the loop goes on. The report counts "totp_keys".
             with ctx.item(f"keys/{name}", "totp_keys", record):
                 secret = secret_of(record.text("key"))
                 algorithm = STORED_ALGORITHMS[record.integer("algorithm")]

@@ -18,6 +18,7 @@ from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
 from conclave.sdk.formats import NANOSECONDS
 
 PERIOD_SECONDS_MIN: Final = 3600
+_TASK_PREFIX: Final = "rotate/"
 
 
 class Rotate(msgspec.Struct):
@@ -34,7 +35,7 @@ class RotationOperations(Engine):
     type = "transit-rotation"
 
     @operation("keys/{name}/rotate", update=Rotate)
-    @hints(destroys="")
+    @hints(destroys="")  # Nothing is lost, so the web interface asks for no confirmation.
     async def rotate(self, ctx: MountContext, name: str, body: Rotate) -> Step:
         """Add a new version to a key, which is used from now on."""
         reject_managed_key(body.managed_key_name, body.managed_key_id)
@@ -42,18 +43,24 @@ class RotationOperations(Engine):
 
     @override
     async def run_task(self, ctx: MountContext, task: str) -> Step | None:
-        """Rotate a key that is due, or complete an imported one."""
+        """Rotate a key that is due, or fetch the public key that an imported version of an external key lacks."""
         if task.startswith(external.PUBLIC_KEY_TASK):
             return await external.fetch_public_key(ctx, task)
-        name = task.removeprefix(_task(""))
+        name = task.removeprefix(_TASK_PREFIX)
         key = keyset.find(ctx, name)
-        return None if key is None or not _due_ns(key) else await _rotation(ctx, name)
+        if key is None or not _due_ns(key):  # The key is gone, or no longer rotates automatically.
+            return None
+        return await _rotation(ctx, name)
 
 
 async def prepare_version(
     ctx: MountContext, kind: KeyType, key_size: int, reference: str
 ) -> Callable[[MountContext], KeyVersion]:
-    """Do the slow part of a new version, and return what creates it in the step that stores it."""
+    """Do the slow part of creating a key's version, and return a function that finishes it in the step that stores it.
+
+    The slow part is generating a private key such as RSA's, or linking to the key of `sys/external-keys` that `reference`
+    names.
+    """
     if kind is EXTERNAL:
         return await external.link(ctx, reference)
     if kind.is_slow and kind.generate is not None:
@@ -68,7 +75,7 @@ async def _rotation(ctx: MountContext, name: str, reference: str = "") -> Step:
     new_version = await prepare_version(ctx, before.kind, before.key_size, reference)
 
     def add(step: MountContext) -> Response:
-        key = _rotatable(step, name)
+        key = _rotatable(step, name)  # Other requests may have changed it while the version was prepared.
         if (key.type, key.key_size) != (before.type, before.key_size):
             raise InvalidRequest("the key was replaced meanwhile; try again")
         key = msgspec.structs.replace(key.with_version(new_version(step)), is_imported=False)
@@ -113,7 +120,8 @@ def forget(ctx: MountContext, key: Key) -> None:
 
 
 def described(ctx: MountContext, key: Key, context: bytes = b"") -> Response:
-    """Return a key's description, with a warning if its period was set by an old version that ignored it."""
+    """Return a key's description, with a warning if its period has no effect. `context` is that of key derivation."""
+    # An older release stored the period, but scheduled no task. Such a key is not rotated, so it is shown without a period.
     if _due_ns(key) and ctx.planned(_task(key.name)) is None:
         ctx.warn(
             "This key has an auto_rotate_period from before an upgrade, which has no effect until it is set again."
@@ -130,4 +138,4 @@ def _due_ns(key: Key) -> int:
 
 
 def _task(name: str) -> str:
-    return f"rotate/{name}"
+    return _TASK_PREFIX + name

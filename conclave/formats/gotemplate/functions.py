@@ -57,7 +57,10 @@ class Declared(NamedTuple):
 
 
 _DECLARED: Final[dict[CodeType | None, Declared]] = {}
-"""By the code of a function: functions are often created for a single rendering, but the program's code does not grow."""
+"""A cache of inspected signatures, by the function's code object.
+
+Callers often create new closures for each rendering. These share their code object, so the cache needs no limit.
+"""
 
 
 def declare(functions: Mapping[str, Callable[..., Any]]) -> dict[str, Declared]:
@@ -66,10 +69,11 @@ def declare(functions: Mapping[str, Callable[..., Any]]) -> dict[str, Declared]:
 
 
 def _declared(function: Callable[..., Any]) -> Declared:
-    code = getattr(function, "__code__", None)
+    code = getattr(function, "__code__", None)  # A callable without one, such as a `partial`, is inspected each time.
     declared = _DECLARED.get(code) or _inspected(function)
     if code is not None:
         _DECLARED[code] = declared
+    # The cached entry may be that of another closure with the same code.
     return declared if declared.call is function else declared._replace(call=function)
 
 
@@ -93,6 +97,8 @@ def _inspected(function: Callable[..., Any]) -> Declared:
 def fitted(value: Any, kind: Any, *, is_constant: bool) -> Any:
     """Convert an argument to a parameter's type `kind`.
 
+    `is_constant` says that the argument is a literal in the template. As in Go, only such an integer may become a float.
+
     Raises:
         ValueError: it has another type.
     """
@@ -104,7 +110,8 @@ def fitted(value: Any, kind: Any, *, is_constant: bool) -> Any:
         raise ValueError(f"invalid value; expected {_GO_TYPES[kind]}")
     if kind is float and is_constant and type(value) is int:
         return float(value)
-    if isinstance(value, kind) and (kind is not int or type(value) is not bool):
+    is_bool_for_int = kind is int and type(value) is bool  # A bool is an int in Python, but not in Go.
+    if isinstance(value, kind) and not is_bool_for_int:
         return value
     if kind is list and isinstance(value, tuple):
         return list(value)
@@ -112,7 +119,7 @@ def fitted(value: Any, kind: Any, *, is_constant: bool) -> Any:
 
 
 def unfit(problem: str) -> ValueError:
-    """Return the error for an argument of an unusable type."""
+    """Return the error for an argument of an unusable type. Template functions raise `ValueError` even for that."""
     return ValueError(problem)
 
 
@@ -132,6 +139,8 @@ def _at_most(first: Any, second: Any) -> bool:
     return is_less(first, second) or is_equal(first, second)
 
 
+# As in Go, `len`, `index` and `slice` count the bytes of a string, not its characters. A `Record` is a dict that stands for
+# a Go struct, so it has neither a length nor keys.
 def _length(value: Any) -> int:
     if isinstance(value, str):
         return len(bytes_of(value))
@@ -216,7 +225,7 @@ def _urlquery(*values: Any) -> str:
 
 
 LAZY: Final = frozenset({"and", "or"})
-"""They stop at the deciding argument; `execution` implements them."""
+"""The functions that evaluate their arguments only until one decides the result. So `execution.py` implements them."""
 BUILTINS: Final = declare(
     {
         "eq": _equals,

@@ -1,4 +1,11 @@
-"""The parts of a parsed template. `str(node)` is its source in the form for error messages."""
+"""The parts of a parsed Go template. `parser.py` has the grammar, and `execution.py` applies the nodes to data.
+
+A template is a `Body`: text, and *actions* between `{{` and `}}`. In `{{.Name | printf "%s!"}}`, the action has a `Pipe` of
+two `Command`s, and the second command has two operands.
+
+A node's `at` is its position in the template's text, in characters, and `str(node)` is its source. Both are for error
+messages.
+"""
 
 from dataclasses import dataclass
 
@@ -72,7 +79,7 @@ class Pipe:
     """Commands, each with the result of the previous one as its last argument.
 
     Attributes:
-        variables: names for the value; of `range`, the last two may be key and element.
+        variables: those that get the value, as in `$x := …`. Only `range` can have two: the key and the element.
         is_assignment: whether the variables already exist (`=`) or are declared here (`:=`).
     """
 
@@ -174,7 +181,8 @@ class Call:
     pipe: Pipe | None
 
     def __str__(self) -> str:
-        return f'{{{{template "{self.name}"{" " + str(self.pipe) if self.pipe else ""}}}}}'
+        argument = f" {self.pipe}" if self.pipe else ""
+        return '{{template "' + self.name + '"' + argument + "}}"
 
 
 Node = Text | Action | If | With | Range | Break | Continue | Call

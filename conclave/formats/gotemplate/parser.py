@@ -55,6 +55,9 @@ class _Parser:
         operand   term .field*
         term      .field | $variable | constant | function | . | (pipe)
 
+    The tokens `LEFT` and `RIGHT` are the delimiters `{{` and `}}`, and `END` is the end of the text, not the word `end`.
+    A parameter `context` names the enclosing construct for error messages, as in "unexpected EOF in define clause".
+
     Attributes:
         _next: the index of the next token. It stops at the last one, the `END`.
         _depth: the number of open bodies and parentheses.
@@ -78,7 +81,7 @@ class _Parser:
             self._tokens.extend(islice(tokens(text, *delimiters), tokens_max))
         except LexError as error:
             raise self._error(str(error), error.at) from None
-        if self._tokens[-1].kind is not Kind.END:
+        if self._tokens[-1].kind is not Kind.END:  # The limit has cut the tokens short.
             raise self._error(f"it has more than {tokens_max} words and signs", self._tokens[-1].at)
 
     def parse(self) -> Parsed:
@@ -114,7 +117,8 @@ class _Parser:
         return token
 
     def _error(self, problem: str, at: int) -> TemplateError:
-        return TemplateError(f"template: {self._name}:{self._text.count(chr(10), 0, at) + 1}: {problem}")
+        line = self._text.count("\n", 0, at) + 1
+        return TemplateError(f"template: {self._name}:{line}: {problem}")
 
     def _unexpected(self, token: Token, context: str) -> TemplateError:
         if token.kind is Kind.END:
@@ -141,7 +145,7 @@ class _Parser:
             if token.kind is Kind.TEXT:
                 found.append(nodes.Text(token.text))
                 continue
-            self._skip_space()
+            self._skip_space()  # The token was a `LEFT`, so an action follows.
             if self._peek().kind is Kind.KEYWORD:
                 word = self._take()
                 if word.text in _ENDS:
@@ -203,6 +207,8 @@ class _Parser:
         self._expect(Kind.RIGHT, "end")
 
     def _named_body(self, word: Token, name: str) -> None:
+        """Parse the body of `define` or `block`, and store it as the template `name`."""
+        # It is a template of its own, so it sees neither the variables nor the loops around it.
         outer, self._variables = self._variables, ["$"]
         loops, self._loops = self._loops, 0
         body, ending = self._body()
@@ -213,7 +219,7 @@ class _Parser:
         self._expect(Kind.RIGHT, "end")
         self._variables = outer
         self._loops = loops
-        if body or name not in self._parsed.bodies:
+        if body or name not in self._parsed.bodies:  # An empty definition does not replace an earlier one.
             self._parsed.bodies[name] = body
 
     def _template_name(self, context: str) -> tuple[str, int]:
@@ -223,7 +229,7 @@ class _Parser:
         return self._literal(string, token), token.at
 
     def _define(self, word: Token) -> None:
-        if self._depth > 1:
+        if self._depth > 1:  # It is allowed only at the top level, whose body has the depth 1.
             raise self._error("unexpected {{define}}", word.at)
         name, _ = self._template_name("define clause")
         self._expect(Kind.RIGHT, "define clause")
@@ -266,9 +272,10 @@ class _Parser:
             commands.append(self._command(context))
         if not commands:
             raise self._error(f"missing value for {context}", at)
-        for number_, command in enumerate(commands[1:], 2):
+        # Each command after the first gets the previous result as an argument, which a plain value cannot take.
+        for stage, command in enumerate(commands[1:], start=2):
             if isinstance(command.operands[0], (nodes.Constant, nodes.Dot, nodes.Nil)):
-                raise self._error(f"non executable command in pipeline stage {number_}", command.at)
+                raise self._error(f"non executable command in pipeline stage {stage}", command.at)
         if not is_assignment:
             self._variables += variables
         return nodes.Pipe(at, tuple(commands), variables, is_assignment)
@@ -295,7 +302,7 @@ class _Parser:
                 for name in names:
                     self._check_variable(name)
             return tuple(name.text for name in names), is_assignment
-        self._next = start
+        self._next = start  # There is no declaration, so the tokens are put back for the first command.
         return (), False
 
     def _check_variable(self, token: Token) -> None:

@@ -1,6 +1,8 @@
-"""Calls the server for a plugin, and rides out elections, restarts and the end of its token.
+"""Calls the server for a plugin of kube-apiserver, and retries during elections, restarts and the plugin's next login.
 
-All requests of the plugins are safe to repeat. So a call goes from node to node until its deadline, but a refusal is final.
+All requests of the plugins are safe to repeat. So a call makes *rounds* until its deadline, and each round tries the nodes
+one by one. A rejection of the request itself is final, unless it says that the token is invalid: the call then waits for
+`AutoAuth`, which logs in again.
 """
 
 import threading
@@ -20,7 +22,11 @@ from conclave.formats.redaction import shown_address
 PATIENCE_SECONDS: Final = 15.0
 """The longest call. Once all nodes have been down for this long, calls fail after one attempt and do not pile up."""
 FIRST_ATTEMPT_SECONDS: Final = 1.0
-"""A frozen node must leave time for another within the 3 s of a KMS call. It doubles each round, for a slow server."""
+"""The timeout for one node in the first round.
+
+A KMS call has 3 s, and a frozen node must leave time to try another. But the server may only be slow, so the timeout doubles
+after each round that has lasted at least that long.
+"""
 ATTEMPT_SECONDS_MIN: Final = 0.05
 PAUSE_SECONDS_MAX: Final = 0.25
 
@@ -34,7 +40,7 @@ class Vault:
         self._auth = auth
         self._logged_in = threading.Condition()
         self.is_closed = False
-        auth.followers.append(self._announce_token)
+        auth.followers.append(self._announce_token)  # They are called after each change of the token.
 
     @property
     def is_down(self) -> bool:
@@ -61,8 +67,11 @@ class Vault:
             if isinstance(outcome, dict):
                 return outcome
             now = time.monotonic()
-            is_over = now + ATTEMPT_SECONDS_MIN >= min(deadline, (self._nodes.down_since or now) + PATIENCE_SECONDS)
-            is_over |= self.is_closed
+            # In an outage of all nodes, the patience counts from the start of the outage, not only from that of the call.
+            patience_ends_at = (self._nodes.down_since or now) + PATIENCE_SECONDS
+            is_out_of_time = now + ATTEMPT_SECONDS_MIN >= min(deadline, patience_ends_at)
+            is_over = is_out_of_time or self.is_closed
+            # Without a token, waiting is also pointless if the server has rejected the login itself.
             if outcome is None and (is_over or (self._auth.failure and is_final(self._auth.failure))):
                 raise AgentError(self.problem() or "the vault does not accept the plugin's token")
             if is_over:
@@ -70,7 +79,8 @@ class Vault:
             if now - began_at >= timeout_seconds:
                 timeout_seconds *= 2
             rounds += 1
-            self._pause(token, min(backoff_seconds(rounds, 0.02, PAUSE_SECONDS_MAX), deadline - now))
+            pause_seconds = backoff_seconds(rounds, first_seconds=0.02, longest_seconds=PAUSE_SECONDS_MAX)
+            self._pause(token, min(pause_seconds, deadline - now))
 
     def close(self) -> None:
         """Stop repeating requests, so that calls do not delay the exit."""
@@ -97,14 +107,14 @@ class Vault:
         reasons: list[str] = []
         for node in self._nodes.ranked():
             left_seconds = deadline - time.monotonic()
-            if reasons and left_seconds < ATTEMPT_SECONDS_MIN:
+            if reasons and left_seconds < ATTEMPT_SECONDS_MIN:  # The first node is tried even without time left.
                 break
             try:
                 limit = max(min(timeout_seconds, left_seconds), ATTEMPT_SECONDS_MIN)
                 response = self._upstreams[node.address].call(method, path, token, body, timeout_seconds=limit)
             except CommandError as error:
                 if isinstance(error, Rejected) and error.status == 403 and "permission denied" in error.cause:
-                    self._auth.report_denied(token)
+                    self._auth.report_denied(token)  # `AutoAuth` then checks whether the token is still valid.
                     if "invalid token" in error.cause:
                         return None
                 if is_final(error):

@@ -9,6 +9,9 @@ their policies and groups; `Login` describes how these restrict it. The variable
     name          the one whose policies in `users/` apply: `typed`, or the first of `names` if the directory has taken
                   characters outside ASCII in `typed` for other characters (`is_respelled`)
     alias_name    finds the entity: the value of `userattr`, or `name` with `username_as_alias`
+
+The *reader* is the account with which the method searches the directory (`binddn` and `bindpass`). `READER` rotates its
+password (`rotation.py`).
 """
 
 from collections.abc import Iterator
@@ -48,6 +51,7 @@ from conclave.sdk.engine.risks import Reviewed, Risk
 
 PASSWORD_CHARACTERS_MAX: Final = 1024
 _PROVIDER: Final = "directory"
+"""The name under which the mount tracks the directory's health, for `sys/health`."""
 _REJECTED: Final = "ldap operation failed: failed to bind as user"
 _NO_RESPONSE: Final = "ldap operation failed: the directory gave no valid response; the server's log has the reason"
 _NEW_ALIASES: Final = (
@@ -100,13 +104,16 @@ class Ldap(MappingOperations, RotationOperations):
         groups, policies = groups_and_policies(ctx.storage, config, name, account.groups, names)
         alias_name = name if config.username_as_alias else account.name
 
+        # This runs in the step that creates the token, and rejects the login if its basis has changed meanwhile. The reader's
+        # password is left out, so that a rotation fails no login.
         def confirm(storage: Storage) -> None:
             current = storage.recall("config", Config) or Config()
             check_current(config.without_passwords(), current.without_passwords())
             check_current((groups, policies), groups_and_policies(storage, config, name, account.groups, names))
 
         possible_groups, possible_policies = await of_other_names(ctx.storage, config, [name, *names])
-        # A directory that hides the entry leaves the typed name as the alias.
+        # If the directory hides the user's entry, the alias is the typed name. With characters outside ASCII, that may be
+        # another spelling of a name that already has an entity, whose restrictions must then apply, too.
         may_be_respelled = alias_name == typed and not typed.isascii()
         login = Login(
             alias_name=alias_name,
@@ -116,7 +123,7 @@ class Ldap(MappingOperations, RotationOperations):
             alias_metadata={"name": name},
             confirm=confirm,
             groups=groups,
-            evidence=body.password,
+            evidence=body.password,  # `renewal` logs in with it again.
             account_names=list(dict.fromkeys([typed, *names])) if config.username_as_alias else (),
             possible_names=[folded(typed)] if may_be_respelled else (),
             possible_policies=possible_policies,
@@ -139,7 +146,7 @@ class Ldap(MappingOperations, RotationOperations):
         return ParametersWithGroups(**structs.asdict(parameters), groups=groups)
 
     def login_alias(self, ctx: Context, path: str) -> str:
-        """Return the typed name as OpenLDAP compares it. Failures count for it until the entry is found."""
+        """Return the typed name as OpenLDAP compares it. The lockout counts failures for it until the entry is found."""
         del ctx
         return folded(path.removeprefix("login/")[:NAME_CHARACTERS_MAX])
 
@@ -148,8 +155,10 @@ class Ldap(MappingOperations, RotationOperations):
         """Create or change the configuration. The directory is not contacted before the first login."""
         before = ctx.storage.get("config", Config)
         secured = (before or Config()).with_default_tls(body)
-        if secured != body:  # A failed login does not tell its cause.
+        # StartTLS was turned on by default. Say so now: if the directory lacks it, the failed logins will not tell why.
+        if secured != body:
             ctx.advise(f"starttls is on{STARTTLS_ADVICE}")
+        # An outdated `bindpass` in the write must not replace a rotated one, which nobody else knows.
         body = await READER.screened(ctx, secured)
         config = await ctx.in_thread(lambda: changed(before or Config(), body))
         # Two users with the same `userattr`, such as a `cn`, could share one alias and entity. A write that would make this
@@ -163,8 +172,9 @@ class Ldap(MappingOperations, RotationOperations):
         def write(step: MountContext) -> Response:
             if step.storage.get("config", Config) != before:
                 raise Unavailable("another request has just changed the configuration; try again")
-            with READER.storing(step, body):
+            with READER.storing(step, body):  # It keeps or drops the second password that a rotation may have stored.
                 step.storage.put("config", config)
+            # This stores the schedule of rotations.
             READER.save(step, body, is_disabled=config.disable_automated_rotation)
             health_of(step, self.type).forget(_PROVIDER)
             for text in advice_about(config):
@@ -202,6 +212,7 @@ async def _account(ctx: MountContext, config: Config, name: str, password: str) 
     """Log in at the directory. Only rejected credentials count towards the lockout; an outage locks nobody."""
     connector = ctx.resource("directory", config.connection(), Connector)
 
+    # Once the entry is found, the lockout applies to the entry's own names, whichever spelling was typed.
     def identify(names: list[str]) -> None:
         ctx.identify(*map(folded, names))
 
@@ -209,11 +220,14 @@ async def _account(ctx: MountContext, config: Config, name: str, password: str) 
         used = config
         while True:
             try:
+                # `log_in` takes this lock only while a rotation leaves the reader's password uncertain, because parallel
+                # failures could lock the reader's account.
                 turn = locked(ctx, [f"bind/{connection.url}"])
                 return await log_in(connection, used, name, password, ctx.now_ns, identify=identify, turn=turn)
-            except Misconfigured:  # `bindpass` may have been rotated during this login.
+            except Misconfigured:  # `bindpass` may have been rotated during this login. If so, try the new one.
                 stored = _configured(ctx)
-                if stored == used or stored.without_passwords() != used.without_passwords():
+                differs_only_in_passwords = stored != used and stored.without_passwords() == used.without_passwords()
+                if not differs_only_in_passwords:
                     raise
                 used = stored
 

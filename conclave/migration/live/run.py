@@ -1,4 +1,8 @@
-"""The order of a copy.
+"""Copies a running Vault or OpenBao (the *source*) to Conclave (the *target*) through their APIs, in a safe order.
+
+A `Kind` says how to copy one collection of objects, or one setting (`kinds.py`). A `Leftover` is something that cannot be
+copied, and is only named in the report. An *obstacle* is a reason not to copy a role, because its logins would be less
+restricted than on the source. `report_unknown` reports the source's paths that are not among the *known* ones.
 
 Mounts and identities come first, because the rest refers to their new accessors and ids. Policies and MFA precede the roles,
 so that no login is possible without its restrictions. Quotas come last, because they would slow the copy down.
@@ -56,6 +60,7 @@ _SYSTEM_LEFTOVERS: Final = (
     ),
 )
 _UI_HEADERS: Final = Leftover("config/ui/headers/", "Conclave has another web interface.", "Write it if you need it.")
+# The paths below `sys/` that `report_unknown` passes over.
 _KNOWN_OF_SYSTEM: Final = (
     "external-keys",
     *("config/auditing", "config/cors", "config/ui/headers", "leases", "namespaces", "policies", "policy", "quotas"),
@@ -94,7 +99,9 @@ def copy_server(copier: Copier) -> None:
         report_leftovers(copier, f"{namespace}sys/", _SYSTEM_LEFTOVERS)
         if not identities.copy_mfa(copier, namespace):
             without_mfa.append(namespace)
-        obstacle = partial(_login_obstacle, missing_policies, lacks_mfa=namespace.startswith(tuple(without_mfa)))
+        # An MFA enforcement may also apply in the namespaces below its own, and parents come before their children here.
+        lacks_mfa = namespace.startswith(tuple(without_mfa))
+        obstacle = partial(_login_obstacle, missing_policies, lacks_mfa=lacks_mfa)
         oidc = [kind for path, kind in kinds_of(Identity).items() if path.startswith("oidc/")]
         _copy_kinds(copier, f"{namespace}identity/", oidc)
         report_unknown(copier, f"{namespace}identity/", known_paths(Identity))
@@ -128,7 +135,7 @@ def _copy_namespaces(copier: Copier, parent: str) -> list[str]:
         elif fields:
             copier.put(_NAMESPACE, fields, outcome)
         copier.record(outcome, _NAMESPACE.name)
-        if outcome.result or outcome.stored:
+        if outcome.result or outcome.stored:  # It was copied, or the target already has it.
             found += [parent + name, *_copy_namespaces(copier, parent + name)]
     return found
 
@@ -171,14 +178,17 @@ def _copy_content(copier: Copier, mount: CopiedMount, login_obstacle: Callable[[
     if not is_kv:
         report_unknown(copier, mount.path, known_paths(mount.engine, has_leftovers=has_leftovers))
 
-    is_ours = mount.description is not None  # The target's mount still has the mark of a copy.
+    # A mount that a copy has created keeps a mark in its description until `finish` (`mounts.py`). While it has the mark,
+    # its settings are only defaults, and may be replaced. Otherwise they may be an operator's, and must stay.
+    is_ours = mount.description is not None
+    # The roles of some auth methods admit more without the mount's settings, so those settings are copied first.
     has_settings = True
     if mount.is_auth and mount.engine.type in RESTRICTED_BY_SETTINGS:
         settings = [kinds.pop(path) for path in list(kinds) if path.startswith("config/")]
         has_settings = _copy_kinds(copier, mount.path, settings, is_ours=is_ours)
 
     def obstacle(role: Fields) -> str:
-        if mount.engine.type == "cert" and has_leftovers and "certificate" in role:
+        if mount.engine.type == "cert" and has_leftovers and "certificate" in role:  # Its leftovers are CRLs.
             return "Without the mount's CRLs, it would accept revoked certificates."
         if not has_settings:
             return "The mount's settings, which restrict logins, are not copied."
@@ -223,7 +233,8 @@ def _copy_kinds(
 ) -> bool:
     """Copy settings and collections, and return whether none is left out.
 
-    Objects may refer to later ones, so rejected ones get another round.
+    An object may refer to one that is copied later, so those that the target rejects get another round. With `is_ours`, the
+    target's settings are the defaults of a new mount, and are replaced.
     """
 
     def copy(item: tuple[str, Kind]) -> Copied:
@@ -280,15 +291,13 @@ def _copy_cluster_settings(copier: Copier) -> None:
         structs.replace(_SYSTEM[path], name="quotas", consequence="Its limit does not apply.")
         for path in ("quotas/lease-count", "quotas/rate-limit")
     ]
-    _copy_kinds(
-        copier,
-        "sys/",
-        [structs.replace(_SYSTEM["quotas/config"], prepare=_prepare_quota_config, is_divisible=True), *quotas],
-    )
+    # `is_divisible` lets the configuration be copied even if one of its settings must be left out.
+    quota_config = structs.replace(_SYSTEM["quotas/config"], prepare=_prepare_quota_config, is_divisible=True)
+    _copy_kinds(copier, "sys/", [quota_config, *quotas])
 
 
 def _prepare_quota_config(config: Fields, _outcome: Outcome) -> None:
-    """Remove the defaults of Vault that are paths which Conclave does not have."""
+    """Remove the paths that Vault exempts from rate limits by default, but that Conclave does not have."""
     exempt = config.get("rate_limit_exempt_paths") or ()
     config["rate_limit_exempt_paths"] = [path for path in exempt if not path.startswith("sys/generate-recovery-token/")]
 

@@ -1,8 +1,8 @@
-"""Access keys of existing IAM users, created so that none stays without a record.
+"""Creates and deletes access keys of existing IAM users, so that a failure leaves no key that nobody knows of.
 
 IAM chooses a key's id and secret, so they cannot be stored first. An `Intent` is stored instead, with the keys that the user
-had before. If the response is lost, or the leader dies before storing it, the new key is the one that the intent lacks
-and that was created during the call.
+had before. If the response is lost, or the leader dies before storing the key, a task later passes the intent to
+`delete_unrecorded`. The lost key is the one that the intent does not list, and that was created during the call.
 """
 
 import time
@@ -22,9 +22,9 @@ from conclave.sdk.errors import Unavailable
 KEYS_MAX: Final = 2
 """IAM's limit for one user."""
 RESUME_SECONDS: Final = 30
-"""When a task continues an unfinished change: by then, IAM lists the effects of its calls."""
+"""The delay before a task continues an unfinished change. By then, IAM's lists show the effects of the earlier calls."""
 LATE_SECONDS_MAX: Final = 5
-"""How long after its failure a call is expected to create a key, at most."""
+"""A call that has failed here, as by a timeout, may still create a key at IAM. This is the longest expected delay."""
 
 
 class Intent(Struct, frozen=True, array_like=True):
@@ -55,19 +55,21 @@ async def create_recorded(
     """Create a key after storing the intent. The caller then replaces the intent with the key.
 
     Args:
-        record: stores an intent with its task; gets None if no key was created.
-        deleted_id: a key among `known_ids` that IAM may still count.
+        record: stores an intent, and schedules the task that cleans up after it; gets None if no key was created.
+        deleted_id: a key among `known_ids` that was just deleted. IAM may still count it towards the user's limit.
     """
+    # The call can last until the request's deadline. The skew converts that time to AWS's clock.
     await record(new_intent(username, known_ids, client.skew_seconds + seconds_left()))
-    # IAM allows a user two keys. If the user keeps one, only one place is free, so a repeat cannot create two new keys.
+    # Repeating a call whose outcome is unknown could create a second key. But IAM allows a user only two keys. So if the
+    # user keeps one, only one place is free, and a repeat is safe.
     has_one_place = bool(set(known_ids) - {deleted_id})
     retry_on = ("LimitExceeded",) if deleted_id else ()
     try:
         return await create_key(client, username, retry_on=retry_on, may_repeat=has_one_place)
-    except AwsError, NotSent:
+    except AwsError, NotSent:  # IAM has certainly created no key.
         await record(None)
         raise
-    except Unavailable:
+    except Unavailable:  # The key may exist. But the call is over, so the intent now ends at the present time.
         await record(new_intent(username, known_ids, client.skew_seconds))
         raise
 
@@ -103,7 +105,7 @@ async def delete_unrecorded(client: AwsClient, intent: Intent, in_use: str = "")
 
 @contextmanager
 def missing_ok() -> Iterator[None]:
-    """End the block without an error if IAM does not have the entity."""
+    """End the block without an error if IAM does not have the user, key or other object that a call names."""
     try:
         yield
     except AwsError as error:

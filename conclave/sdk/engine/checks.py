@@ -1,6 +1,10 @@
-"""The checks that make a wrong declaration fail at import, instead of at its first request. Pure.
+"""The checks that make a wrong `@operation` fail when its engine is imported, instead of at its first request. Pure.
 
-* They reject only what cannot work: a route that always fails, or a field that takes no value.
+An operation declares a route, such as `keys/{name}`, and may declare a Struct with the request's *fields*. Its handler is
+called with `ctx`, each placeholder by name, and the decoded fields as `body`. A *mark* is an entry in a field's `Annotated`,
+such as `confidential()` (`sdk/fields/marks.py`).
+
+* The checks reject only what cannot work: a route that always fails, or a field for which no client can send a value.
 * An annotation may name a class that is defined later. Such fields wait for `check_complete`, after the import.
 """
 
@@ -45,11 +49,12 @@ def check_route(
     signature = inspect.signature(handler)
     taken = list(signature.parameters.values())[2:]  # after `self` and `ctx`
     needed = {each.name for each in taken if each.default is each.empty}
-    if not needed <= set(given) <= {each.name for each in taken}:
+    accepted = {each.name for each in taken}
+    if not needed <= set(given) <= accepted:
         raise TypeError(f"{where}: the method takes {sorted(needed)}, and is given {sorted(given)}")
     _check_call(where, signature, given)
     if fields is not None:
-        with suppress(_Unresolved):
+        with suppress(_Unresolved):  # For a plugin, `plugins.py` repeats this check after the import.
             check_complete(where, operation, fields)
         _check_body_parameter(where, handler, signature.parameters["body"].annotation, fields)
 
@@ -102,7 +107,7 @@ def _check_body_parameter(where: str, handler: Callable[..., Any], annotation: o
         return
     if issubclass(expected, fields):
         return
-    used_names = function.__code__.co_names
+    used_names = function.__code__.co_names  # They include the name of each attribute that the handler reads.
     for name in expected.__struct_fields__:
         if name in used_names and not hasattr(fields, name):
             raise TypeError(f"{where}: the method reads {expected.__name__}.{name}, and is given {fields.__name__}")
@@ -124,7 +129,7 @@ def _problem_of(fields: type[Struct], *, is_query: bool) -> str:
                 msgpack.Decoder(hint)  # It checks the constraints, many times faster than `type_info`.
                 continue
             kind = kinds.type_info(hint)
-            problem = next(_unconvertible(kind, [], is_whole_field=True), "")
+            problem = next(_unconvertible(kind, seen=[], is_whole_field=True), "")
             # An optional field without a text form is allowed: it may be meant for a write that shares the Struct.
             if is_query and _has_no_text(kind) and _is_required(fields, name):
                 problem = "a query has only text; take a string, a number, a boolean, or a list of these"
@@ -132,7 +137,7 @@ def _problem_of(fields: type[Struct], *, is_query: bool) -> str:
             raise _Unresolved(error) from None
         except (TypeError, ValueError) as error:
             problem = str(error)
-            if problem.startswith("Can only set"):
+            if problem.startswith("Can only set"):  # msgspec's error for a constraint on a type that cannot have it
                 problem += _CONSTRAINT_ADVICE
         if problem:
             return f"the field {fields.__name__}.{name} cannot be decoded: {problem}"
@@ -152,7 +157,8 @@ def _is_plain(hint: Any) -> bool:
 
 
 def _unconvertible(kind: kinds.Type, seen: list[type], *, is_whole_field: bool = False) -> Iterator[str]:
-    """Yield why the plain values of JSON cannot become a type that msgspec accepts; see `fields/bodies.py`."""
+    """Yield each reason why no request can give a value of this type, although msgspec accepts the type."""
+    # `fields/bodies.py` converts the plain values of JSON to a field's type. `seen` has the Structs that are already checked.
     match kind:
         case kinds.Metadata():
             yield from _unconvertible(kind.type, seen, is_whole_field=is_whole_field)
@@ -186,6 +192,7 @@ def _unconvertible_fields(kind: kinds.StructType, seen: list[type]) -> Iterator[
 
 
 def _has_no_text(kind: kinds.Type) -> bool:
+    """Tell whether the text of a query parameter can never become a value of this type."""
     match kind:
         case kinds.Metadata():
             return _has_no_text(kind.type)

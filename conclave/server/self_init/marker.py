@@ -1,4 +1,8 @@
-"""The file that marks a data directory while the requests of `initialize` blocks run. Every start checks for it."""
+"""The file that marks a data directory while the requests of the configuration's `initialize` blocks run.
+
+With these blocks, a new node initialises a cluster, and then sets it up. If the node stops halfway, the cluster is
+initialised, but lacks part of its setup. So every start checks for this file, and fails instead of serving such a cluster.
+"""
 
 from pathlib import Path
 from typing import Final
@@ -12,7 +16,7 @@ MARKER_FILE: Final = "initialize-incomplete"
 
 
 def require_complete(config: ServerConfig, lifecycle: Lifecycle) -> None:
-    """Check that no earlier initialisation has stopped halfway.
+    """Check that no earlier initialisation has stopped halfway. Remove the marker of one that has changed nothing.
 
     Raises:
         StartFailed: one has.
@@ -25,7 +29,7 @@ def require_complete(config: ServerConfig, lifecycle: Lifecycle) -> None:
             f"the initialize blocks have not run to their end; wipe {marker.parent} to start again, "
             f"or remove {marker} to use the data as it is"
         )
-    mark(marker, is_incomplete=False)  # it stopped before it changed anything
+    mark(marker, is_incomplete=False)
 
 
 def incomplete_marker(config: ServerConfig) -> Path | None:

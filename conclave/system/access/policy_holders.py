@@ -1,4 +1,10 @@
-"""Who holds a policy. Holders keep its name after it is deleted, so it need not exist."""
+"""Answers who has a policy, for `sys/access/policy`.
+
+A *holder* is anything that has policies: a login (a user or a role of an auth method), an entity, a group, a token role or
+a token (`holders.py`). Holders keep a policy's name after the policy is deleted, so the policy need not exist.
+
+The `Reader` reads only what the asking client may see, and collects remarks about what the answer leaves out (`reader.py`).
+"""
 
 from collections import Counter
 from collections.abc import AsyncIterator
@@ -21,11 +27,13 @@ async def usage(reader: Reader, name: str) -> dict[str, Any]:
     counts: Counter[str] = Counter()
     rows: list[dict[str, Any]] = []
     async for holder in holders_with(reader, name):
+        # Tokens that differ only in their accessors form one holder, but each of them is counted.
         counts[holder.kind] += len(holder.accessors) or 1
         if len(rows) < HOLDERS_MAX:
             rows.append(described(holder) | {"path": holder.path, "sources": holder.policies[name]})
         else:
             reader.note(f"Only the first {HOLDERS_MAX} holders are shown.")
+    # If the answer is incomplete, the name may be in a record that the client cannot see, so it is no error.
     if not rows and reader.policy(name) is None and not reader.incomplete:
         raise InvalidRequest(f'there is no policy "{name}", and nothing names it')
     rows.sort(key=lambda row: (row["kind"], row["name"]))
@@ -35,8 +43,8 @@ async def usage(reader: Reader, name: str) -> dict[str, Any]:
 async def holders_with(reader: Reader, name: str) -> AsyncIterator[Holder]:
     """Yield the holders of a policy, also through groups."""
     async for holder in holders(reader):
-        if any(each == name for each, _ in holder.assigned):
-            if holder.caveat:
+        if any(policy == name for policy, _source in holder.assigned):
+            if holder.caveat:  # a limit of what is known about this holder, which the answer then mentions
                 reader.caveat(holder.caveat)
             yield holder
 

@@ -1,4 +1,7 @@
-"""Finds those who may want an event, without looking at the others. Pure.
+"""Finds the subscribers who may want an event, without looking at the others. Pure.
+
+Each *member* of the index is a subscriber (`hub.py`), with patterns of paths and patterns of event types. In the pattern of
+a path, `+` stands for one segment, and `*` for any text.
 
 The index is a tree of path segments. It takes a pattern only up to its first `*`, and ignores where a pattern ends. So it may
 find too many, but never too few.
@@ -22,9 +25,9 @@ class _Branch[T: Hashable]:
     """The patterns that start with the same segments.
 
     Attributes:
-        below: by the next segment, or by `+`.
-        members: by the start of the next segment, and by their patterns of types.
-        lengths: of those starts.
+        below: the deeper branches, by the next segment, which may be `+`.
+        members: those whose place ends here; by the start of the next segment, and then by their patterns of types.
+        lengths: how many of those starts have each length. `find` cuts a segment only at these lengths.
     """
 
     __slots__ = ("below", "lengths", "members")
@@ -59,7 +62,7 @@ class _Branch[T: Hashable]:
             del by_types[types]
         if not by_types:
             del self.members[name]
-            self.lengths -= Counter([len(name)])
+            self.lengths -= Counter([len(name)])  # Unlike `-= 1`, this removes a length whose count reaches 0.
 
 
 class PatternIndex[T: Hashable]:
@@ -67,15 +70,17 @@ class PatternIndex[T: Hashable]:
 
     def __init__(self) -> None:
         self._root: _Branch[T] = _Branch()
+        # The places and the patterns of types of each member, to remove it from the tree again.
         self._entries: dict[T, tuple[set[tuple[str, ...]], tuple[str, ...]]] = {}
 
     def put(self, member: T, paths: Collection[str], types: tuple[str, ...]) -> None:
         """Add a member, or replace its patterns."""
-        entry = {_place_of(path) for path in paths}, types
+        places = {_place_of(path) for path in paths}
+        entry = places, types
         if self._entries.get(member) != entry:
             self.discard(member)
             self._entries[member] = entry
-            for place in entry[0]:
+            for place in places:
                 self._root.add(place, types, member)
 
     def discard(self, member: T) -> None:
@@ -98,7 +103,7 @@ class PatternIndex[T: Hashable]:
                 below = branch.below
                 if segment in below:
                     deeper.append(below[segment])
-                if "+" in below and segment != "+":
+                if "+" in below and segment != "+":  # For a literal "+", that branch was just added.
                     deeper.append(below["+"])
             if not deeper:
                 break
@@ -116,11 +121,14 @@ class PatternIndex[T: Hashable]:
 
 
 def narrowness(paths: Collection[str]) -> float:
-    """Estimate how few paths a set of patterns finds: the literal characters of the widest one."""
+    """Estimate how few paths a set of patterns finds; a higher number means fewer.
+
+    That is the number of literal characters in the place of its widest pattern: 9 for `secret/+/app*`.
+    """
     return min((len("".join(_place_of(path)).replace("+", "")) for path in paths), default=float("inf"))
 
 
 def _place_of(pattern: str) -> tuple[str, ...]:
     """Return the complete segments of a pattern, followed by the start of the next one."""
     *segments, start = pattern.partition("*")[0].split("/", SEGMENTS_MAX)[:SEGMENTS_MAX]
-    return (*segments, "" if start == "+" else start)
+    return (*segments, "" if start == "+" else start)  # A last `+` matches any segment, and so does an empty start.

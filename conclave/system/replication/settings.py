@@ -1,7 +1,11 @@
 """Lets the settings of a secondary's archive follow those of its primary.
 
+An *archive* is the place, such as an S3 bucket, to which the primary writes its snapshots and log. A DR secondary follows
+the primary by reading that archive, and writes it after a promotion. So it needs current settings, such as the credentials.
+
 The primary's settings arrive with its other writes, and are kept beside this cluster's own. Each field that the primary has
-changed is then copied. So a value that only the secondary needs, such as its endpoint, stays. The owner is never copied.
+changed is then copied. So a value that only the secondary needs, such as its endpoint, stays. The archive's owner, the
+cluster that writes it, is never copied.
 
 That takes three versions of the settings: this cluster's own, the primary's latest (*received*), and the primary's at the
 last copy (*adopted*). The primary's changes are the difference of the last two. *Access* means the fields in `aws`, which
@@ -51,7 +55,7 @@ def received_settings(view: StateView) -> dict[str, ArchiveSettings]:
 
 
 def lacks_settings(view: StateView) -> bool:
-    """Tell whether this cluster has a primary whose settings are unknown. Release 0.3.0 has skipped them."""
+    """Tell whether this cluster has a primary whose settings are unknown: a secondary of release 0.3.0 did not keep them."""
     return read_upstream(view) is not None and not received_settings(view)
 
 
@@ -63,7 +67,9 @@ def changed_settings(view: StateView) -> ArchiveSettings | None:
     if new is None or new == old:
         return None
     local = read_archives(view)[name]
-    if old is None:
+    if (
+        old is None
+    ):  # The primary's changes are unknown, so all is copied but the endpoint, which may be this cluster's own.
         fields = {field: getattr(new, field) for field in _FIELDS}
         aws_keys = new.aws.keys() - {"aws_s3_endpoint"}
     else:
@@ -75,7 +81,7 @@ def changed_settings(view: StateView) -> ArchiveSettings | None:
 
 
 def adopt_settings(view: StateView, *, with_access: bool) -> None:
-    """Store `changed_settings`. Without `with_access`, the changes of the way to the bucket stay due."""
+    """Store `changed_settings`. Without `with_access`, the changes in `aws` are left out, and remain for a later call."""
     name = read_role(view).archive
     archives = read_archives(view)
     if (changed := changed_settings(view)) is None:
@@ -85,6 +91,8 @@ def adopt_settings(view: StateView, *, with_access: bool) -> None:
     if not with_access:
         changed = structs.replace(changed, aws=archives[name].aws)
         adopted = structs.replace(adopted, aws=before.aws if before else {})
+    # The first adopted settings are stored only together with their access. With an empty `aws`, all of the primary's keys
+    # would later count as changed, and its endpoint would replace this cluster's.
     if adopted != before and (with_access or before):
         store_fixed(view, ADOPTED_KEY, adopted)
     if changed != archives[name]:
@@ -92,7 +100,10 @@ def adopt_settings(view: StateView, *, with_access: bool) -> None:
 
 
 def settings_after_promotion(view: StateView) -> ArchiveSettings:
-    """Return the settings of the followed archive, with a retention that deletes no backup of the primary's."""
+    """Adopt the primary's changes other than access, and return the settings for writing the followed archive.
+
+    Their retention deletes no backup that the primary would have kept.
+    """
     adopt_settings(view, with_access=False)
     name = read_role(view).archive
     own = read_archives(view)[name]
@@ -123,5 +134,5 @@ def differences(view: StateView) -> list[str]:
 
 def different_fields(own: ArchiveSettings, theirs: ArchiveSettings) -> list[str]:
     """Return the API's names of the replicated settings that differ."""
-    fields = [shown for it, shown in _FIELDS.items() if getattr(own, it) != getattr(theirs, it)]
+    fields = [shown for field, shown in _FIELDS.items() if getattr(own, field) != getattr(theirs, field)]
     return fields + [key for key, value in theirs.aws.items() if own.aws.get(key) != value]

@@ -1,4 +1,13 @@
-"""The state that an approved request to `sys/` is bound to."""
+"""The state that must stay the same while a request to `sys/` waits for its approval.
+
+An approver agrees to a request as things are then. If a mount is replaced while its deletion waits, the approval must not
+apply to the new mount. So each `Subject` here has a pattern of paths, and a function that returns the state that such a
+request depends on; None if the object does not exist. The approved request runs only if the result is unchanged. Without a
+function, the response to a read of the path counts. The first matching pattern applies.
+
+The deletion of a mount or a namespace also depends on its content. For that, the state includes a *watch*: a random value
+that is stored when the request begins to wait, and that the next write there removes (`core/request/approvals/watches.py`).
+"""
 
 from functools import partial
 from typing import Final
@@ -17,8 +26,9 @@ from conclave.system.routes.mounts import Remount
 
 def _mount(ctx: RequestContext, path: str, *, is_auth: bool) -> object:
     is_deletion = ctx.request.operation is Operation.DELETE
-    path = normalize(path if is_deletion else path.removesuffix("/tune"), is_auth=is_auth)
-    mount = ctx.view.router.locate(path).mount
+    if not is_deletion:  # `mounts/secret/tune` is about the mount `secret/`.
+        path = path.removesuffix("/tune")
+    mount = ctx.view.router.locate(normalize(path, is_auth=is_auth)).mount
     if mount is None:
         return None
     watched = watch(ctx, mount.uuid) if is_deletion else False
@@ -26,7 +36,8 @@ def _mount(ctx: RequestContext, path: str, *, is_auth: bool) -> object:
 
 
 def _moved_mount(ctx: RequestContext) -> object:
-    body = decode_fields(Remount, ctx.request)[0]
+    body, _unknown_names = decode_fields(Remount, ctx.request)
+    # The path may start with namespaces. `descend` returns the view of the last one, and the path within it.
     view, path = descend(ctx.view, body.from_.strip("/") + "/")
     mount = view.router.locate(path).mount
     return None if mount is None else mount.uuid

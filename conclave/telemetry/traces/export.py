@@ -50,15 +50,15 @@ class Collector(NamedTuple):
     key_file: str = ""
 
     def __repr__(self) -> str:
-        return "Collector()"
+        return "Collector()"  # The headers may contain credentials.
 
 
 class Export:
     """The export of one process.
 
     Args:
-        service_name: overrides the variables, unless it is empty.
-        defaults: attributes of this process, which the variables override.
+        service_name: overrides the name in OpenTelemetry's environment variables (`OTEL_…`), unless it is empty.
+        defaults: attributes of this process, which those variables override.
 
     Raises:
         ValueError: a TLS file cannot be used, or an `OTEL_` variable is invalid.
@@ -71,12 +71,14 @@ class Export:
         self._exporter = _Exporter(collector)
         resource = Resource(defaults).merge(OTELResourceDetector().detect())
         resource = resource.merge(Resource({"service.name": service_name} if service_name else {}))
-        self._provider = TracerProvider(sampler, resource, shutdown_on_exit=False)  # at exit, it would wait for 30 s
+        # The library's own shutdown could delay the exit by 30 s, so `stop` takes its place.
+        self._provider = TracerProvider(sampler, resource, shutdown_on_exit=False)
         self._provider.add_span_processor(_batches(self._exporter))
         self.tracer = self._provider.get_tracer("conclave")
 
     async def stop(self) -> None:
         """Send the remaining spans, if the collector takes them at once."""
+        # The shutdown blocks while the collector does not respond. In a daemon thread, it cannot delay the exit.
         sender = threading.Thread(target=self._provider.shutdown, name="last spans", daemon=True)
         sender.start()
         if not self._exporter.is_failing:
@@ -88,7 +90,7 @@ class _Exporter(SpanExporter):
 
     def __init__(self, collector: Collector) -> None:
         self.is_failing = False
-        self._quiet_until = 0.0
+        self._quiet_until = 0.0  # No partial success is logged before this monotonic time.
         self._complaints = _Complaints()
         library = logging.getLogger("opentelemetry")
         library.handlers = [self._complaints]
@@ -97,7 +99,8 @@ class _Exporter(SpanExporter):
         session = requests.Session()
         session.hooks["response"].append(self._warn_of_partial_success)
         session.max_redirects = 0  # The headers would go to an address that nobody configured.
-        session.trust_env = not _is_loopback(collector.endpoint)  # as for the proxies of other calls
+        # As in the server's other calls, the proxy variables do not apply to an address on this machine.
+        session.trust_env = not _is_loopback(collector.endpoint)
         self._inner = OTLPSpanExporter(
             endpoint=collector.endpoint,
             certificate_file=collector.ca_file or None,
@@ -128,7 +131,7 @@ class _Exporter(SpanExporter):
         self._inner.shutdown()  # type: ignore[no-untyped-call]  # the library lacks this annotation
 
     def _warn_of_partial_success(self, response: requests.Response, **_options: object) -> None:
-        """Read the body of a success, which the library ignores."""
+        """Warn if the collector responds with 200, but rejects some spans or reports a problem. The library ignores that."""
         if response.status_code != 200 or time.monotonic() < self._quiet_until:
             return
         try:
@@ -153,7 +156,8 @@ class _Complaints(logging.Handler):
 
 
 def _batches(exporter: SpanExporter) -> BatchSpanProcessor:
-    """Return the queue. The library reads its variables for the arguments that are None."""
+    """Return the queue of spans. The `OTEL_BSP_` variables override this module's defaults."""
+    # For an argument that is None, the library reads the variable itself.
     size = int(os.environ.get("OTEL_BSP_MAX_QUEUE_SIZE") or QUEUED_SPANS_MAX)
     return BatchSpanProcessor(
         exporter,
@@ -165,12 +169,14 @@ def _batches(exporter: SpanExporter) -> BatchSpanProcessor:
 
 def _check_files(collector: Collector) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    name = collector.ca_file
+    name = collector.ca_file  # the file that is being loaded, for the error
     try:
         if collector.ca_file:
             context.load_verify_locations(collector.ca_file)
-        if name := collector.cert_file:
-            context.load_cert_chain(name, collector.key_file or None, password="")
+        name = collector.cert_file
+        if collector.cert_file:
+            # With the empty password, an encrypted key fails instead of causing a prompt.
+            context.load_cert_chain(collector.cert_file, collector.key_file or None, password="")
     except ssl.SSLError:
         raise ValueError(f"{name}: expected PEM; a client certificate needs its own key, without a password") from None
     except OSError as error:

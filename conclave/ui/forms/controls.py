@@ -1,5 +1,9 @@
 """One field of a form: its widget, its text, and the value that the text stands for. Pure.
 
+A form edits a *record*: an object as the API's read returns it. A `Field` describes one field of the write
+(`sdk/fields/descriptions.py`), and `sdk/fields/marks.py` explains its attributes, such as `set_if` and `kept_while`.
+On a submission, `Form.take` calls `fill` with the browser's input, and then `value` for what to send to the API.
+
 A control is built anew for each request, from the record as it is then. It handles three problems:
 
 * Somebody else may save the record while the form is open. So the form carries a *fingerprint* of the text that the person
@@ -33,7 +37,7 @@ _LONG: Final = re.compile(
     """,
     re.VERBOSE,
 )
-"""Unmarked fields that probably have line breaks, which an input of one line would drop."""
+"""Names of fields that probably have line breaks, though not declared as multiline. An input of one line would drop them."""
 _WITH_COMMAS: Final = frozenset(
     {
         "allowed_organizational_units",
@@ -47,7 +51,10 @@ _WITH_COMMAS: Final = frozenset(
         "street_address",
     }
 )
-"""Lists whose items often have commas: "Example, Inc.", "web:dc1,dc2". None of them denies anything."""
+"""Lists that are not split at commas, because their items often have some: "Example, Inc.", "web:dc1,dc2".
+
+None of them denies anything, so two items that are mistaken for one cannot permit more.
+"""
 _OF_ADDRESSES: Final = re.compile(r"(?:_uris|uri_sans|_distribution_points|issuing_certificates)\Z")
 """Lists in which a comma separates only in front of the next address: "ldap:///cn=ca,dc=example" is one item."""
 _BEFORE_ADDRESS: Final = re.compile(
@@ -71,7 +78,7 @@ _QUOTED: Final = re.compile(
 )
 """A JSON string that is a whole item between commas, as in `a, "b,c", d`."""
 _OF_WORDS: Final = re.compile(r"policies|roles|service_account|namespaces|domains|audiences|scopes")
-"""Lists whose items hardly ever have one of the `_SEPARATORS`, which the API does not split at."""
+"""Lists whose items hardly ever have one of the `_SEPARATORS`. The API would take "a b" as one name, so it is confirmed."""
 _SEPARATORS: Final = re.compile(r"""[\s;'"\[\]\uff0c\u3001]""")
 _PAYLOADS: Final = frozenset({"content", "input", "plaintext"})
 """Texts in which white space at the ends counts, as in a password. It does not in JSON, PEM, SQL or a template."""
@@ -86,12 +93,12 @@ class Option(NamedTuple):
     id: str = ""
     aliases: tuple[str, ...] = ()
     login: str = ""  # of an entity with a generated name: "alice (ldap)"
-    is_chosen_by_id: bool = False  # if the field would also take its name for somebody else's
+    is_chosen_by_id: bool = False  # if the name alone is ambiguous: the field could take it for another object's
     is_disabled: bool = False
 
     @property
     def text(self) -> str:
-        """What stands for it in a control. The part in angle brackets is unique; chips leave it out."""
+        """The text for it in a control. The part in angle brackets is unique; a picker hides that part of a chosen item."""
         if self.login:
             return f"{self.login} <{self.name}>"
         return f"{self.name} <{self.id}>" if self.is_chosen_by_id else self.name
@@ -99,7 +106,8 @@ class Option(NamedTuple):
     @property
     def label(self) -> str:
         shown = self.login or self.name
-        others = [each for each in self.aliases if each not in (shown, self.login.rpartition(" (")[0])]
+        login_name = self.login.rpartition(" (")[0]  # "alice" of "alice (ldap)"
+        others = [each for each in self.aliases if each not in (shown, login_name)]
         parts = [shown]
         if others:
             parts.append(", ".join(others[:3]))
@@ -125,13 +133,17 @@ class Control:
     Attributes:
         saved: its value in the record that the form edits; None if it has none.
         is_withheld: whether that record has a secret here, or may have one. The control is then empty.
+        can_keep: whether the write can keep the stored secret without getting it again.
         text: what the control shows.
+        saved_text: the text of the saved value; empty if that is withheld.
         waiver: the label of a checkbox with which the person accepts a loss; empty if there is no such risk.
+        is_waived: whether the person has ticked that checkbox.
         fingerprint: of the saved text that the person has seen.
         options: what it offers beside typed text.
         search_address: where its picker searches, if there are more objects than `options`.
         rival: the text that somebody else has saved since; None without a conflict.
-        unseen: what cannot be seen in the typed text, and so must be confirmed.
+        unseen: a description of what cannot be seen in the typed text, and so must be confirmed; empty if there is nothing.
+        is_exact: whether the person has confirmed the text as typed.
     """
 
     def __init__(self, field: Field, record: Mapping[str, Any] | None = None, widget: Widget | None = None) -> None:
@@ -162,12 +174,17 @@ class Control:
             return False
         if not (self.can_keep or confidential.takes_secret(field)):
             return False
+        # `set_if` names a value of the read that tells whether the secret is set.
         if field.set_if in record:
             return bool(record[field.set_if])
-        return field.set_if != field.name  # With its own name there, the read would have had a placeholder.
+        # If `set_if` is the field's own name, a stored secret would have been read as a placeholder, such as "********".
+        # Otherwise nothing tells, so there may be one.
+        return field.set_if != field.name
 
     def _waiver_for(self, field: Field, saved: Any) -> str:
-        """Return the loss that saving risks; `saved` is the value as it was read, and may be a placeholder."""
+        """Return the waiver's label; "" if saving loses nothing. `saved` is the value as read, and may be a placeholder."""
+        # A read omits an *unread* secret. A *redacted* value is returned without its secret parts, as a URL without its
+        # password. A field that `is_kept` stays unchanged if the write omits it.
         is_unread = self.is_withheld and self.saved is None
         is_redacted = field.redaction is not None and bool(saved)
         if field.is_kept or not (is_unread or is_redacted):
@@ -189,6 +206,7 @@ class Control:
 
     @property
     def is_picker(self) -> bool:
+        """Whether the person can choose among existing objects, such as policies, beside typing."""
         names_objects = bool(self.options or self.field.refers_to)
         return names_objects and self.widget in (Widget.LINE, Widget.LINES) and not self.is_withheld
 
@@ -198,14 +216,17 @@ class Control:
         labels = {each.name: each.label for each in self.options if each.name}
         if self.field.kind == "boolean":
             labels = {"true": "Yes", "false": "No"}
+        # The empty choice is offered while nothing is saved, or if the field lists it as a value.
         if not self.saved_text or Option("") in self.options:
             default = f"Default ({self.placeholder})" if self.placeholder else "Default"
             labels = {"": "Choose…" if self.is_required else default} | labels
-        return labels if self.text in labels else {self.text: self.text or "Default"} | labels
+        if self.text in labels:
+            return labels
+        return {self.text: self.text or "Default"} | labels
 
     @property
     def key(self) -> str:
-        """Its name in the HTML form, which has fields of its own."""
+        """Its name in the HTML form. The prefix sets it apart from the form's other inputs."""
         return f"field.{self.name}"
 
     @property
@@ -217,8 +238,10 @@ class Control:
 
     @property
     def _default(self) -> Any:
+        if self.field.reset_value:
+            return self.field.reset_value
         # A default of NUL only lets a handler detect an omitted field. Like 0, it is nothing to show or to send.
-        return self.field.reset_value or (None if self.field.default in ("\0", 0) else self.field.default)
+        return None if self.field.default in ("\0", 0) else self.field.default
 
     @property
     def is_required(self) -> bool:
@@ -231,7 +254,9 @@ class Control:
     @property
     def is_emptied(self) -> bool:
         """Whether the person has removed a saved value other than its default, or a key of it. The text must be valid."""
-        if not (self.is_changed and self.saved) or self.is_withheld or self.saved_text in ("0s", self.placeholder):
+        if not self.is_changed or not self.saved or self.is_withheld:
+            return False
+        if self.saved_text in ("0s", self.placeholder):  # The saved value is zero or the default, so nothing is lost.
             return False
         typed = self._parsed(clean_value(self.text))
         if isinstance(typed, dict) and isinstance(self.saved, dict):
@@ -284,8 +309,10 @@ class Control:
         If they submit "3h", that is a conflict, and `rival` becomes "2h". The fingerprint is then that of "2h", so a second
         submission saves "3h".
         """
-        is_shown_switch = self.widget is Widget.CHECKBOX and f"was.{self.name}" in submitted
-        self.text = submitted.get(self.key, "false" if is_shown_switch else self.text)  # browsers omit one that is off
+        # A control also submits its fingerprint as `was.NAME`, and its two confirmations as `waive.NAME` and `exact.NAME`.
+        # Browsers omit a checkbox that is off, so only the fingerprint tells that the form has shown it.
+        is_shown_checkbox = self.widget is Widget.CHECKBOX and f"was.{self.name}" in submitted
+        self.text = submitted.get(self.key, "false" if is_shown_checkbox else self.text)
         self.fingerprint = submitted.get(f"was.{self.name}", self.fingerprint)
         self.is_waived = f"waive.{self.name}" in submitted
         self.is_exact = f"exact.{self.name}" in submitted
@@ -293,7 +320,7 @@ class Control:
         is_record_as_seen = current == self.fingerprint
         if is_record_as_seen or current == _fingerprint(self.text):  # Or both have made the same change.
             return
-        if self.is_changed or not self._has_record:
+        if self.is_changed or not self._has_record:  # Both have changed it, or the record is gone.
             self.rival = self.saved_text
         else:
             self.text = self.saved_text
@@ -304,7 +331,8 @@ class Control:
 
         Args:
             is_kept: whether the write keeps the stored secret.
-            moved_by: the labels of the fields whose changes prevent that.
+            moved_by: the labels of the changed fields that prevent that, because they decide who would receive the secret,
+                such as an address.
 
         Raises:
             InvalidRequest: the text is not a value of this field, may not be what it seems, or a secret would be lost.
@@ -321,7 +349,9 @@ class Control:
         removes_secret = self.is_waived and self.can_keep and self.saved is None
         if removes_secret:
             return ""
-        return None if self.field.is_kept else self.saved  # its text may not be exact
+        # An unchanged field is omitted if the write allows that. Otherwise the saved value is sent back, not its text, which
+        # may not convert to exactly that value.
+        return None if self.field.is_kept else self.saved
 
     def _typed_value(self) -> Any:
         self.unseen = self._unseen()
@@ -341,9 +371,11 @@ class Control:
         if self.widget is Widget.LINES and _OF_WORDS.search(self.name):
             known = {*self.items_of(self.saved), *(each.name for each in self.options)}
             for item in self.typed_items():
-                if item not in known and "{{" not in item and _SEPARATORS.search(item):
+                is_template = "{{" in item
+                if item not in known and not is_template and _SEPARATORS.search(item):
                     return f'has "{item[:60]}" as one name, because only commas and lines separate names'
         new_lines = set(self.text.split("\n")).difference(self.saved_text.split("\n"))
+        # `max` picks any finding over the "" of the lines without one.
         return max((unseen_in(clean_value(line)) for line in new_lines), default="")
 
     def typed_items(self) -> list[str]:
@@ -370,7 +402,7 @@ class Control:
             return text == "true" if text else None
         if text:
             return text  # The API converts numbers.
-        if self._default:
+        if self._default:  # The control was emptied, which resets the field.
             return self._default
         return "" if self.field.kind == "string" else 0
 
@@ -396,7 +428,7 @@ class Control:
 def _saved_value(field: Field, record: Mapping[str, Any]) -> Any:
     """Return a field's value in a record, in the form in which it is written."""
     saved = record.get(field.read_name or field.name)
-    if field.added_items and isinstance(saved, list):
+    if field.added_items and isinstance(saved, list):  # A read has these items although nobody has written them.
         saved = [item for item in saved if item not in field.added_items]
     if field.written_form and isinstance(saved, dict):
         saved = field.written_form(saved)

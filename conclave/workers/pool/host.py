@@ -1,4 +1,11 @@
-"""The main process's responses to the messages of one worker."""
+"""The main process's responses to the messages of one worker. `ipc/messages.py` says what each message asks for.
+
+A reply has a verdict: `DONE`, a rejection with an error for the client, or `REDO`. `REDO` means that nothing has happened,
+and that the worker must relay the client's request to the main process.
+
+A worker learns of new entries and of the read lease through shared memory, where the `Feed` publishes them. Without the read
+lease, as on a standby, the feed collects entries first. So it is told to publish before each reply that depends on them.
+"""
 
 import logging
 from functools import partial
@@ -48,22 +55,23 @@ class Host:
 
     def _relay(self, message: messages.Relay, reply: Replied) -> None:
         def done(outcome: Outcome) -> None:
-            stream = 0
+            stream = 0  # the number under which the worker pulls a streamed response; 0 for none
             if isinstance(outcome, Response) and outcome.download is not None:
                 stream = self.downloads.add(outcome.download, outcome.download.close)
-                if self._channel.closed.is_set():
+                if self._channel.closed.is_set():  # The worker has gone meanwhile, so nobody would drop this stream.
                     self.downloads.close()
             reply(Reply(Verdict.DONE, outcomes.encode(outcome), stream))
 
-        if message.upload:
+        if message.upload:  # The body is a stream with this number, which is pulled from the worker.
             message.request.upload = aiter(Pulled(self._channel, message.upload))
         self._vault.handle(message.request, done)
 
     def _commit(self, message: messages.Commit, reply: Replied) -> None:
         submissions = self._vault.writes.submissions
 
-        def submitted(result: bool | RequestError) -> None:  # a callback
-            self._feed.publish_entries()  # On a standby, the next write needs them.
+        # `result` is True if the write is committed, False if nothing has happened, or the error for the client.
+        def submitted(result: bool | RequestError) -> None:
+            self._feed.publish_entries()  # The worker must prepare its next write on a state that has these entries.
             if isinstance(result, RequestError):
                 reply(rejection(result))
             else:
@@ -73,7 +81,8 @@ class Host:
 
     def _count(self, message: messages.Count, reply: Replied) -> None:
         try:
-            reply(Reply(Verdict.DONE, outcomes.encode(Response(headers=self._vault.dispatcher.count(message.request)))))
+            headers = self._vault.dispatcher.count(message.request)  # It raises if a rate limit rejects the request.
+            reply(Reply(Verdict.DONE, outcomes.encode(Response(headers=headers))))
         except RequestError as error:
             reply(rejection(error))
         except StorageError as error:
@@ -87,19 +96,21 @@ class Host:
 
     def _passed_barrier(self, reply: Replied, error: RequestError | None) -> None:
         if error is None:
-            self._feed.publish()  # a follower's page lacks the newest entries, and its clock may be old
+            self._feed.publish()  # On a standby, the shared memory lacks the newest entries, and its time may be old.
             reply(DONE)
         else:
             # After `REDO`, the worker relays the request, so that the main process can redirect the client to the leader.
             reply(REDO if self._vault.peers.redirect_address else rejection(error))
 
     def _record(self, record: messages.Record, reply: Replied) -> None:
-        # The worker has made these records under an older configuration, which may have had other audit devices.
+        # A generation numbers the configurations that workers get. If it differs, the worker has made these audit records
+        # under an older one, which may have had other audit devices.
         if record.generation != self._feed.generation:
             reply(REDO)
             return
         errors = self._vault.audit_broker.write_batch(record.lines, record.read_count, is_taken=record.is_taken)
-        reply(Reply(Verdict.DONE, msgspec.msgpack.encode({at: outcomes.encode(each) for at, each in errors.items()})))
+        errors_by_position = {position: outcomes.encode(error) for position, error in errors.items()}
+        reply(Reply(Verdict.DONE, msgspec.msgpack.encode(errors_by_position)))
 
     def _note_uses(self, message: messages.Used, reply: Replied) -> None:
         uses = self._vault.pipeline.runtime.uses

@@ -1,6 +1,9 @@
-"""Separates the values of a held request that take effect from those that its handler ignores.
+"""Tells an approver which values of a request will take effect, and which its handler will ignore.
 
-Otherwise, a requester could show `?ttl=5m` or `"TTL": "5m"` to the approver, and get the default of eight hours.
+A request that needs an approval is stored until then, and the approver sees its values. A requester could mislead them
+with a value that has no effect: `?ttl=5m` in the query of a write, or the misspelt field `"TTL": "5m"`. The approver would
+expect five minutes, and the requester would get the default of eight hours. So ignored values are shown apart.
+
 A value counts as ignored only if that is certain, because hiding one that takes effect would be worse.
 """
 
@@ -19,16 +22,21 @@ from conclave.sdk.fields.decoded import decoded_fields
 from conclave.sdk.fields.marks import IGNORED, NESTED, marked_fields
 
 _WHOLE_BODY: Final = frozenset({("kv", "{path...}"), ("cubbyhole", "{path...}"), ("system", "wrapping/wrap")})
-"""The built-in routes whose writes take any fields."""
+"""The built-in routes whose writes take any fields, each as the engine's type and the pattern."""
 _WITH_REVISION: Final = frozenset({("kv", "{path...}"), ("kv", "metadata/{path...}")})
-"""Where these declare no fields, they take `revision` from the query."""
+"""The routes that take `revision` from the query, in the operations for which they declare no fields."""
 _SET_IF_EMPTY: Final = ("token_", "secret_id_")
-"""The starts of the fields that override their older names even with an empty value."""
+"""A field with such a prefix overrides its older name even if it is empty, as `token_policies` does with `policies`."""
 
 
 def content_of(ctx: Context, engine: Engine, route: Match) -> dict[str, Any]:
-    """Return `request_data`, and those of `request_query`, `ignored_data` and `ignored_query` that are not empty."""
+    """Return `request_data`, and those of `request_query`, `ignored_data` and `ignored_query` that are not empty.
+
+    `request_data` has the effective values of the body, or else those of the query. Only if both have some is there a
+    `request_query`.
+    """
     request = ctx.request
+    # Effective values move from `body` and `query` to `used_body` and `used_query`. Those that stay behind are ignored.
     body = decode_as_sent(request.body) or {}
     query = dict(request.query)
     declared = route.declaration
@@ -37,6 +45,7 @@ def content_of(ctx: Context, engine: Engine, route: Match) -> dict[str, Any]:
     used_body: dict[str, Any] = {}
     used_query: dict[str, Any] = {}
     if declared.fields is not None and has_body:
+        # Overridden fields are declared, but have no effect. They are set aside, so that `_take` does not count them as used.
         overridden = {name: body.pop(name) for name in set(_overridden(ctx, engine, route)) if name in body}
         used_body = _take(body, declared.fields)
         body |= overridden
@@ -67,7 +76,9 @@ def content_of(ctx: Context, engine: Engine, route: Match) -> dict[str, Any]:
 
 
 def _take(given: dict[str, Any], fields: type[Struct]) -> dict[str, Any]:
-    """Remove the values that these fields use, and return them. An unused entry of an object stays, as "config.TTL"."""
+    """Remove from `given` the values that these fields use, and return them."""
+    # A field can be an object with declared fields of its own (`NESTED`). Of {"config": {"ttl": 1, "TTL": 2}}, the result
+    # is {"config": {"ttl": 1}}, and `given` keeps {"config.TTL": 2}.
     names = set(fields.__struct_encode_fields__) - {field.encode_name for field, _ in marked_fields(fields, IGNORED)}
     used = {name: given.pop(name) for name in sorted(names & given.keys())}
     for field, inner in marked_fields(fields, NESTED):
@@ -79,7 +90,9 @@ def _take(given: dict[str, Any], fields: type[Struct]) -> dict[str, Any]:
 
 
 def _overridden(ctx: Context, engine: Engine, route: Match) -> Iterator[str]:
-    """Yield the fields of a write that yield to its path or to their current name, or that the engine drops."""
+    """Yield the names of the declared fields that have no effect in this write."""
+    # There are three cases: the path has the same value as a placeholder, which takes precedence; the field is the older
+    # name of another field that the request also sets; or the engine says that it does not use the field.
     fields = route.declaration.fields
     arguments = route.arguments
     assert fields is not None, "the caller has checked that"
@@ -94,4 +107,5 @@ def _overridden(ctx: Context, engine: Engine, route: Match) -> Iterator[str]:
             cleaned = (clean_value(each) if isinstance(each, str) else each for each in values)
             if name.startswith(_SET_IF_EMPTY) or any(cleaned):
                 yield field.encode_name
-        yield from engine.unused_fields(ctx, route, decode_fields(fields, ctx.request)[0])
+        body, _unknown_names = decode_fields(fields, ctx.request)
+        yield from engine.unused_fields(ctx, route, body)

@@ -1,4 +1,8 @@
-"""oidc/provider, oidc/scope: OpenID Connect providers, and the claims that applications can request."""
+"""oidc/provider, oidc/scope: OpenID Connect providers, and the claims that applications can request.
+
+A *provider* is an issuer through which applications (*clients*) let users log in with this server. A *scope* is a template
+of claims, which a client requests by the scope's name. `records.py` stores both.
+"""
 
 from collections.abc import Iterable
 from typing import Annotated, Any
@@ -68,8 +72,9 @@ class ProviderOperations(Engine):
     def write_provider(self, ctx: Context, name: str, body: WriteProvider) -> Response:
         """Create or change a provider."""
         provider = updated(Provider.find(ctx, name) or Provider(name), body)
-        scopes = [scope for scope in provider.scopes_supported if scope != OPENID]  # that one is always supported
+        scopes = [scope for scope in provider.scopes_supported if scope != OPENID]  # `openid` is always supported.
         structs.replace(provider, issuer=checked_origin(provider.issuer), scopes_supported=scopes).save(ctx)
+        # Without a configured issuer, the leader's address is used. Store it once, so that a new leader changes no issuer.
         store_first_origin(ctx)
         if conflict := conflict_of(Scope.known(ctx, scope) for scope in scopes):
             ctx.warn(f"Found {conflict}. A client cannot request both.")
@@ -118,7 +123,8 @@ def conflict_of(scopes: Iterable[Scope]) -> str:
 
 
 async def _listed(ctx: RequestContext, body: ListProviders) -> Response:
-    providers = (Provider.find(ctx, name) for name in Provider.names(ctx, Page(body.after)))
+    # The limit counts only the providers that pass the filter, so the names are read without it.
+    providers = (Provider.find(ctx, name) for name in Provider.names(ctx, Page(after=body.after)))
     wanted = body.allowed_client_id
     found = {}
     async for provider in in_pieces(providers):

@@ -1,11 +1,18 @@
-"""The object that a question names, and all requests that read, change or delete it.
+"""Finds the object that a question names, and all requests that read, change or delete it.
+
+A *question* is a request to `sys/access`, such as "who can delete secret/shop/db?". Its operation is the *effect* that it
+asks about. Several requests of the API can have that effect, and the answer must consider all of them:
 
     delete secret/shop/db          ->  delete at data/ and metadata/; update at delete/ and destroy/
     update sys/policies/acl/Admin  ->  update at sys/policies/acl/admin and sys/policy/admin
     update auth/userpass/users/bob ->  the same path, and those below it: password and policies
 
-The other routes are those of `Engine.same_routes`, read backwards. There, a group lists the routes whose guards hold for a
-request. Here, a request belongs to an object if its group has a route of that object.
+Most other routes come from `Engine.same_routes`. It has *groups* of patterns that serve the same request, such as
+`entity/id/{id}` and `entity/name/{name}`, so that a *guard* (a restricting rule, such as a `deny`) on one holds at the
+others. The ACL goes from a request to its group. This module goes the other way: it finds each group that has a route of
+the object, and takes the requests that are served by that group.
+
+The `Reader` reads only what the asking client may see (`access/reader.py`). Its notes say what an answer leaves out.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -52,10 +59,10 @@ class Object(Struct, frozen=True):
     """What a question is about."""
 
     request: Resolved  # as it was asked
-    routes: list[Resolved]  # all that are served, the asked one first; a path can have `ANY`
+    routes: list[Resolved]  # the served requests with that effect, the asked one first; a path can have `ANY`
     exists: bool | None = None  # None if that is unknown, or the client may not know it
     doubt: str = ""  # a sentence, if the path may be a mistake
-    is_mistake: bool = False  # that is likely: no route serves the path, or it is like the name of something else
+    is_mistake: bool = False  # whether a mistake is likely: no route serves the path, or it resembles another name
 
 
 async def object_of(reader: Reader, path: str, operation: str = "") -> Object:
@@ -68,7 +75,7 @@ async def object_of(reader: Reader, path: str, operation: str = "") -> Object:
     """
     view, location = located(reader.view, path)
     await view.load_engines([location.mount] if location.mount else [])
-    operations = [operation] if operation else KV_ROUTES
+    operations = [operation] if operation else KV_ROUTES  # Its keys are all effects: read, update, delete and list.
     asked = [resolve(reader.ctx, path, each) for each in operations]
     request = _first_served(asked)
     view, location = located(reader.view, request.path)
@@ -78,7 +85,7 @@ async def object_of(reader: Reader, path: str, operation: str = "") -> Object:
         return Object(request, [], doubt=request.problem + await _near_mount(reader, request), is_mistake=True)
     routes = _Routes(reader, request, mount, engine)
     served = routes.of_all(asked)
-    is_wide = path.endswith(("/", "*"))
+    is_wide = path.endswith(("/", "*"))  # The path stands for many objects, so it need not be a route itself.
     if not served and not is_wide:
         return Object(request, [], doubt=request.problem, is_mistake=True)
     asks_for_listing = bool(operation) and request.operation.is_listing
@@ -96,6 +103,7 @@ def _first_served(asked: list[Resolved]) -> Resolved:
 
 
 async def _near_mount(reader: Reader, request: Resolved) -> str:
+    """Return a sentence that suggests a mount with a similar path; "" if there is none, or the client may not list mounts."""
     there = await reader.at(request.view) if not request.view.is_sealed else None
     if there is None or not permits(there.ctx, "sys/mounts", Operation.READ, {}):
         return ""
@@ -106,7 +114,11 @@ async def _near_mount(reader: Reader, request: Resolved) -> str:
 
 
 class _Routes:
-    """The routes of one mount."""
+    """The routes of one mount.
+
+    Attributes:
+        start: the mount's path as seen from the namespace of the question, such as "team/secret/".
+    """
 
     def __init__(self, reader: Reader, request: Resolved, mount: Mount, engine: Engine) -> None:
         self._reader = reader
@@ -116,7 +128,7 @@ class _Routes:
         self.start = request.view.namespace.path.removeprefix(reader.view.namespace.path) + mount.path
 
     def normal(self, request: Resolved) -> str:
-        """Return a request's path within the mount, as the log has it."""
+        """Return a request's path within the mount, in the normal spelling, which policies and the audit log see."""
         path = request.path[len(self.start) :]
         if match := match_of(self._engine, path, request.operation):
             location = Location(self._mount.path + path, self._mount, path, self._view.namespace)
@@ -170,6 +182,8 @@ class _Routes:
                 continue
             normal = self.start + self.normal(found)
             whole = self._reader.view.namespace.path + normal
+            # With the routes `keys/{name}` and `keys/import`, the path `keys/+` must not stand for `keys/import`.
+            # `besides` lists such exceptions.
             siblings = self._siblings(found.declaration) if normal.endswith(f"/{ANY}") else ()
             besides = tuple(whole.removesuffix(ANY) + each for each in siblings)
             yield structs.replace(found, path=normal, whole_path=whole, fields=fields, besides=besides)
@@ -200,7 +214,7 @@ class _Routes:
     def _candidates(self, path: str, effect: Operation) -> Iterator[_Candidate]:
         """Yield the requests that may have an effect on the object at a path, whether they are served or not."""
         operations = self._operations_with(path, effect)
-        same = [(path, {}), *self._same_requests(path, effect)]
+        same = [(path, {}), *self._same_requests(path, effect)]  # each path, with the fields that name the object
         for other, fields in same:
             for operation in operations:
                 yield _Candidate(other, operation, fields)
@@ -216,7 +230,8 @@ class _Routes:
                 yield _Candidate(route, "update", ids)
 
     def _operations_with(self, path: str, effect: Operation) -> Iterable[str]:
-        """Return the operations with an effect. At a route that only uses an object, a read and an update do the same."""
+        """Return the operations that have this effect at a path: for "update", also a patch and a create."""
+        # Some routes use their object without changing it, as to issue credentials. There, a read and an update do the same.
         is_use = self._group_of(path) in self._engine.using_routes
         if is_use and effect in ("read", "update"):
             return effect, "read", "update"
@@ -243,11 +258,11 @@ class _Routes:
                 other = _filled(pattern, values)
                 if other == path or not self._is_served_by(group, other):
                     continue
-                if not wanted:
+                if not wanted:  # The route has no placeholder, so its body must name the object.
                     yield other + ending, _as_fields(names)
-                elif known or not name_in_path:
+                elif known or not name_in_path:  # The name is filled in, or the question names no object either.
                     yield other + ending, {}
-                else:
+                else:  # The route needs a name of the object that is unknown here, such as its id.
                     self._reader.note(f"{self.start}{other} can name the same object, but is not checked.")
 
     def _routes_grouped_with(self, path: str) -> Iterator[tuple[tuple[str, ...], str]]:
@@ -270,7 +285,7 @@ class _Routes:
         return group
 
     def _other_names(self, path: str, values: Mapping[str, str], effect: Operation) -> list[Mapping[str, str]]:
-        if type(self._engine).other_names is Engine.other_names:
+        if type(self._engine).other_names is Engine.other_names:  # Without an override, no object has a second name.
             return []
         if not permits(self._reader.ctx, self.start + path, Operation.READ, {}):
             self._reader.note(f"Other names of {self.start}{path} are not checked: your token may not read it.")
@@ -279,10 +294,10 @@ class _Routes:
         return list(self._engine.other_names(ctx, path, values))
 
     def _writes_below(self, path: str, effect: Operation) -> Iterator[_Candidate]:
-        """Yield the writes to a part of an object, without those that only use it."""
+        """Yield the writes to a part of an object, such as `users/bob/password`, without those that only use the object."""
         engine = self._engine
         match = match_of(self._engine, path, effect)
-        if match is None or not match.declaration.pattern.endswith("}"):
+        if match is None or not match.declaration.pattern.endswith("}"):  # The path does not end in an object's name.
             return
         start = _filled(match.declaration.pattern, {}) + "/"
         operations = ("update", "patch", "delete") if effect is Operation.UPDATE else (effect,)
@@ -299,6 +314,7 @@ class _Routes:
             exists = check_existence() if check_existence else None
             if exists is None:  # A create and an update are the same here.
                 return False
+            # The answer must not reveal to a client that may not read the record whether it exists.
             is_known_to_exist = exists and permits(self._reader.ctx, self.start + path, Operation.READ, {})
             return not is_known_to_exist
         return False

@@ -1,8 +1,9 @@
-"""Calls to the receiver of one webhook.
+"""Calls to the receiver of one webhook: the HTTP server at its URL.
 
-Rules it enforces:
+The owner of a webhook chooses that URL, and must not reach addresses that the `AddressRules` forbid. Rules it enforces:
 
-* The name is resolved here, and each attempt checks the result. The client gets an address, so it resolves nothing again.
+* The host's name is resolved here, and each attempt checks the addresses against those rules. The HTTP client gets a checked
+  address instead of the name, so a second lookup cannot lead it elsewhere.
 * No proxy is used, because it would choose the address. Redirects are failures.
 * Of a response, only the status and `Retry-After` are used.
 * A name is resolved in a thread of its own, because a slow name server would fill a shared pool.
@@ -58,6 +59,7 @@ class Receiver:
     def __init__(self, url: Url, ca_cert: str) -> None:
         self.url = url
         self.ca_cert = ca_cert
+        # In the order in which they are tried. `url.address` is set if the URL has an IP address instead of a name.
         self._addresses: deque[Address] = deque([] if url.address is None else [url.address])
         self._resolved_until = 0.0
         self._lookup: Future[list[Address]] | None = None
@@ -69,7 +71,9 @@ class Receiver:
             async with asyncio.timeout(seconds):
                 self.url.check(rules)
                 await self._resolve()
-                with within(seconds + 1):  # The client's own timeout would count against the untried addresses, too.
+                # `within` sets the HTTP client's deadline, and must end later than the timeout above. Otherwise the call to
+                # a slow address would fail, and `_call_any` would go on to fail the untried ones, with no time left for them.
+                with within(seconds + 1):
                     reply = await self._call_any(body, headers, rules)
         except TimeoutError:
             return Result(error=f"the receiver does not respond within the webhook's timeout of {seconds:g}s")
@@ -89,12 +93,13 @@ class Receiver:
     async def _resolve(self) -> None:
         if self.url.address is not None or time.monotonic() < self._resolved_until:
             return
-        if self._lookup is None or self._lookup.done():  # After a timeout, the thread may still be waiting.
+        # If an earlier attempt has timed out, its lookup may still be running. Wait for that one instead of adding a thread.
+        if self._lookup is None or self._lookup.done():
             self._lookup = _look_up(self.url.host)
         found = await asyncio.wrap_future(self._lookup)
         if not found:
             raise Unavailable(f"the name {self.url.host} cannot be resolved")
-        if set(found) != set(self._addresses):
+        if set(found) != set(self._addresses):  # Otherwise keep the order, which has the working address first.
             self._addresses = deque(found)
         self._resolved_until = time.monotonic() + RESOLVED_SECONDS
 
@@ -151,7 +156,8 @@ def _look_up(name: str) -> Future[list[Address]]:
     def resolve() -> None:
         found: list[Address] = []
         with contextlib.suppress(OSError, ValueError):
-            found = [ip_address(each[4][0]) for each in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)]
+            entries = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
+            found = [ip_address(ip_and_port[0]) for *_, ip_and_port in entries]
         lookup.set_result(list(dict.fromkeys(found)))
 
     threading.Thread(target=resolve, name="webhook-lookup", daemon=True).start()

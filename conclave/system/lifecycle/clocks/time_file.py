@@ -1,6 +1,8 @@
-"""A file with the cluster's time up to which this node may have served.
+"""A file with the cluster's time up to which this node may have served requests.
 
-Batch tokens and secret ids expire without an entry. An entry each second would fill the log, or the history of a store.
+The cluster's time must not go back at a restart, or an expired credential would become valid again. The log has that time
+only as of its last entry, while batch tokens and secret ids expire without an entry. Writing an entry each second would fill
+the log, or the history of an external store. So `timekeeper.py` regularly stores the time here, and reads it at the start.
 """
 
 import asyncio
@@ -32,6 +34,7 @@ class TimeFile:
             self._writing = asyncio.get_running_loop().run_in_executor(None, self._write, time_ns)
 
     def _write(self, time_ns: int) -> None:
-        flags = os.O_WRONLY | os.O_CREAT | os.O_DSYNC  # in place, so that a crash leaves no empty file
+        # Without `O_TRUNC`, the old time is overwritten in place, so that a crash cannot empty the file.
+        flags = os.O_WRONLY | os.O_CREAT | os.O_DSYNC
         with contextlib.suppress(OSError), os.fdopen(os.open(self._path, flags, 0o600), "wb") as file:
             file.write(time_ns.to_bytes(_BYTES, "big"))

@@ -1,7 +1,10 @@
 """sys/health, leader, host-info, config/state/sanitized: the state of this node.
 
-`health` works in every state of the node, and responds without the envelope. Each condition of a node has a status code,
-which a query parameter can replace, so that a load balancer can decide which nodes count as healthy.
+`health` works in every state of the node, and responds without the usual envelope around `data`. A node's *condition* is one
+word, such as "active" or "sealed" (`Status.condition`). Each has a status code, which a query parameter can replace, so that
+a load balancer can decide which nodes count as healthy. The response's list `conditions` is something else: the current
+findings of the node's health checks, such as a wrong clock.
+
 JSON and codes recorded from a real server; source: Vault's API pages "sys/health" and "sys/host-info".
 """
 
@@ -34,6 +37,7 @@ CODE_MIN: Final = 200
 CODE_MAX: Final = 599
 
 _TRUE: Final = frozenset({"", "1", "t", "T", "true", "TRUE", "True"})
+"""The values that turn a parameter on. The empty one is that of a bare `?standbyok`."""
 
 
 class _Code(Struct, frozen=True):
@@ -54,7 +58,10 @@ _CODES: Final = {
 }
 _SERVING: Final = ("active", "standby")
 _OWN_FAULTS: Final = (Check.LOG, Check.STATE)
-"""Only these fail a liveness probe. Others, such as a lost quorum, can hit all nodes at once, and a restart seals a node."""
+"""The only faults that fail a liveness probe, the check after whose failure an orchestrator restarts the node.
+
+Other faults, such as a lost quorum, can hit all nodes at once. A restart seals a node, so that would seal the whole cluster.
+"""
 
 
 _BOOLEAN: Final = sent_as("boolean")
@@ -98,7 +105,7 @@ class HealthOperations:
     )
     def health(self, ctx: Context, body: HealthParameters) -> Response:
         """Show the health of this node. The fields choose its HTTP status, from 200 to 599."""
-        del body
+        del body  # It only declares the parameters. They are read from the query, where an empty one differs from none.
         lifecycle = self.lifecycle
         info = lifecycle.status.cluster_info_if_intact()
         condition = lifecycle.status.condition
@@ -112,6 +119,7 @@ class HealthOperations:
             "standby": condition == "unavailable" or not lifecycle.vault.leads,
             "performance_standby": False,
             "replication_performance_mode": "disabled" if has_cluster else "unknown",
+            # `role.archive` names the archive through which this cluster replicates, if it does.
             "replication_dr_mode": role.mode.value if has_cluster or role.archive else "unknown",
             "server_time_utc": ctx.wall_ns // NANOSECONDS,
             "version": lifecycle.node.health_version or lifecycle.node.version,
@@ -148,6 +156,7 @@ class HealthOperations:
                 condition = "active" if vault.leads else "standby"
         if condition not in _SERVING:
             return condition
+        # The gate is *stopped* while the cluster rejects requests, because its archive has writes that its state lacks.
         if vault.store.gate.is_stopped and not _is_liveness_probe(query):
             return "unhealthy"
         if vault.role.is_secondary:
@@ -173,6 +182,7 @@ class HealthOperations:
         """Show the active node."""
         vault = self.lifecycle.vault
         leader = vault.replica.leader
+        applied_index, _applied_term = vault.store.applied
         data = {
             "ha_enabled": self.lifecycle.node.is_ha,
             "is_self": vault.leads,
@@ -182,7 +192,7 @@ class HealthOperations:
             "performance_standby": False,
             "performance_standby_last_remote_wal": 0,
             "raft_committed_index": vault.membership.committed_index,
-            "raft_applied_index": vault.store.applied[0],
+            "raft_applied_index": applied_index,
         }
         return Response(redacted(data, ctx.request, vault), is_bare=True)
 
@@ -230,6 +240,7 @@ def status_of(condition: str, query: Mapping[str, str]) -> int:
 
 def _is_liveness_probe(query: Mapping[str, str]) -> bool:
     """Tell whether a query accepts even a sealed and an uninitialised node, and names no code for an unhealthy one."""
+    # A readiness probe or a load balancer wants a sealed node to fail, so such a query only asks whether the node is alive.
     codes = (query.get(name, "") for name in ("sealedcode", "uninitcode"))
     return "haunhealthycode" not in query and all(code.startswith(("2", "3")) for code in codes)
 

@@ -1,4 +1,8 @@
-"""A role of an AppRole method, with its role id and its secret ids. `declared` lists, creates and edits roles."""
+"""The pages of one role of an AppRole method, with its role id and its secret ids.
+
+The pages that list, create and edit roles are generated from the engine's declarations (`ui/pages/declared/`).
+Each page here first asks what the person's token may do at the paths that it links to, and offers only that.
+"""
 
 from contextlib import suppress
 from typing import Final
@@ -22,7 +26,7 @@ _OPERATIONS: Final = {
     "custom-secret-id": "Add a chosen secret ID",
     "secret-id/lookup": "Look up a secret ID",
 }
-"""Rarer tasks, which have declared pages."""
+"""Rarer tasks, by their path below the role. The role's page only links to their generated pages."""
 _WRAP_TTL: Final = Field(
     "wrap_ttl",
     description="With a duration such as `10m`, you get a token that unwraps to the secret ID once, within that time.",
@@ -37,6 +41,7 @@ async def show_role(ctx: PageContext, name: str) -> Response:
     path = _path(ctx, name)
     role = await ctx.api.read(path)
     operations = {f"{path}/{rest}": text for rest, text in _OPERATIONS.items()}
+    # `PERSON` is the API path behind the page that shows what a person, or here the role, has access to.
     paths = [PERSON, roles, path, f"{path}/role-id", f"{path}/secret-id", f"{path}/secret-id/", *operations]
     permissions = await ctx.api.permissions(paths + related.policy_paths(role["token_policies"]))
     can_list_secret_ids = permissions.allows(f"{path}/secret-id/", "list")
@@ -76,6 +81,7 @@ async def delete_role(ctx: PageContext, name: str) -> Response:
 @page("role/{name}/secret-id", engine=_ENGINE)
 @action("role/{name}/secret-id", "generate", engine=_ENGINE)
 async def secret_ids(ctx: PageContext, name: str) -> Response:
+    """Show the role's secret ids by their accessors, with a form for a new one. On a POST, generate that one first."""
     roles = f"{ctx.mount.path}role/"
     path = _path(ctx, name)
     generation = f"{path}/secret-id"
@@ -88,7 +94,9 @@ async def secret_ids(ctx: PageContext, name: str) -> Response:
     # A token that may neither list nor generate tries the list anyway, so that the API denies the page.
     can_list = permissions.allows(f"{generation}/", "list") or not can_generate
     after = ctx.query.get("after", "")
-    listing = await ctx.api.listing(generation, after, related.ROWS_MAX) if can_list else Listing([], {}, "")
+    listing = Listing(names=[], info={}, next_after="")
+    if can_list:
+        listing = await ctx.api.listing(generation, after, related.ROWS_MAX)
     accessors = listing.names if permissions.allows(lookup, "update") else ()
     return ctx.render(
         "access/secret_ids.html",
@@ -108,6 +116,7 @@ async def secret_ids(ctx: PageContext, name: str) -> Response:
 
 
 async def _generate(ctx: PageContext, form: Form, path: str) -> Reply | None:
+    """Return the reply with the new secret id; None if the input is not accepted, and `form` then shows why."""
     values = form.take(ctx)
     if values is None:
         return None

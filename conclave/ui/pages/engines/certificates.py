@@ -1,4 +1,4 @@
-"""X.509 and SSH certificates in the terms of their pages. Pure."""
+"""Extracts from X.509 and SSH certificates what the pages of the pki and ssh engines show. Pure."""
 
 import datetime as dt
 from hashlib import sha256
@@ -13,7 +13,7 @@ from cryptography.x509.oid import NameOID
 from conclave.sdk.x509 import Certificate, read_certificates
 
 SOON_SECONDS: Final = 30 * 86_400
-"""A certificate expires soon within this time, but only in the last third of its lifetime."""
+"""A certificate "expires soon" if it has less than this time left, and also less than a third of its lifetime."""
 
 
 class Summary(NamedTuple):
@@ -39,8 +39,10 @@ class Summary(NamedTuple):
         """Return "revoked", "expired", "not yet valid", "expires soon" or "valid"."""
         if self.revoked_at:
             return "revoked"
-        if not self.not_before <= now <= self.not_after:
-            return "expired" if now > self.not_after else "not yet valid"
+        if now > self.not_after:
+            return "expired"
+        if now < self.not_before:
+            return "not yet valid"
         is_soon = self.not_after - now < min(SOON_SECONDS, (self.not_after - self.not_before) / 3)
         return "expires soon" if is_soon else "valid"
 
@@ -108,11 +110,14 @@ def _key_of(certificate: Certificate) -> str:
     if isinstance(key, ec.EllipticCurvePublicKey):
         return f"EC, P-{key.key_size}"
     levels = {mldsa.MLDSA44PublicKey: 44, mldsa.MLDSA65PublicKey: 65, mldsa.MLDSA87PublicKey: 87}
-    return next((f"ML-DSA-{level}" for kind, level in levels.items() if isinstance(key, kind)), "Ed25519")
+    for kind, level in levels.items():
+        if isinstance(key, kind):
+            return f"ML-DSA-{level}"
+    return "Ed25519"
 
 
 class SshDescription(NamedTuple):
-    """An SSH certificate. Only the kind of key is known of one for a security key, which the library cannot read."""
+    """An SSH certificate. The library cannot read one for a hardware security key, so that has only `key_kind`."""
 
     key_kind: str  # as in OpenSSH's file names: "ed25519", "ecdsa_sk"
     principals: tuple[str, ...] = ()
@@ -122,7 +127,7 @@ class SshDescription(NamedTuple):
 
 def describe_ssh(line: str) -> SshDescription:
     """Describe the `signed_key` of a response."""
-    type_name = line.partition(" ")[0]
+    type_name = line.partition(" ")[0]  # such as "sk-ssh-ed25519-cert-v01@openssh.com"; "sk-" means a security key
     kind = next((each for each in ("ed25519", "ecdsa") if each in type_name), "rsa")
     if type_name.startswith("sk-"):
         kind += "_sk"

@@ -68,7 +68,7 @@ def write(
         if old and os.access(path, os.R_OK):
             previous = path.read_bytes()
         is_changed = previous != content
-        if old and not is_changed and _has_access(old, mode, owner):
+        if old and not is_changed and _has_mode_and_owner(old, mode, owner):
             return False
         if creates_directories:
             path.parent.mkdir(0o755, parents=True, exist_ok=True)
@@ -104,8 +104,7 @@ def _group_id(group: str) -> int:
     return int(group) if group.isdecimal() else grp.getgrnam(group).gr_gid
 
 
-def _has_access(old: os.stat_result, mode: int, owner: tuple[int, int]) -> bool:
-    """Tell whether a file already has the wanted mode and owner."""
+def _has_mode_and_owner(old: os.stat_result, mode: int, owner: tuple[int, int]) -> bool:
     user_id, group_id = owner
     has_user = user_id in (_UNCHANGED_ID, old.st_uid)
     has_group = group_id in (_UNCHANGED_ID, old.st_gid)
@@ -116,6 +115,7 @@ def _replace(path: Path, content: bytes, mode: int, owner: tuple[int, int], old:
     with replacing(path, prefix=".conclave-") as file:  # hidden from programs that read a whole directory
         file.write(content)
         file.flush()
+        # The new file gets the old one's owner if possible. A configured user or group then overrides that, and must succeed.
         if old:
             with suppress(OSError):  # only root may give a file away
                 os.fchown(file.fileno(), old.st_uid, old.st_gid)

@@ -1,4 +1,8 @@
-"""Decides how each part of the agent reaches the server. Flags override the environment, which overrides the files."""
+"""Decides how each part of the agent reaches the server. Flags override the environment, which overrides the files.
+
+Each part gets an `Upstream`, its client for the server. With several addresses, that is a `Failover`, which has an upstream
+for each address. A *trust* is the `TlsContextCache` of an upstream: its CAs and its client certificate.
+"""
 
 import logging
 from pathlib import Path
@@ -19,7 +23,7 @@ class Upstreams:
     """The connections of the agent's parts.
 
     Args:
-        is_plugin: check the health of a single address, too.
+        is_plugin: whether the process is a Kubernetes plugin. It then checks the health of a single address, too.
 
     Attributes:
         nodes: the health of the addresses; None if there is only one, and its health is not checked.
@@ -33,23 +37,29 @@ class Upstreams:
     """
 
     def __init__(self, config: Config, options: Options, *, is_plugin: bool = False) -> None:
-        self._proxies = {address: proxy_for(address, options.environment) for address in _addresses(config, options)}
-        settings = _settings(config, options, next(iter(self._proxies)))
+        addresses = _addresses(config, options)
+        # For each address of the server, the HTTP proxy through which it is reached, if any.
+        self._proxies = {address: proxy_for(address, options.environment) for address in addresses}
+        settings = _settings(config, options, addresses[0])
         method = config.auto_auth.method.config if config.auto_auth else None
         if isinstance(method, TokenFile):
+            # The file may have the token of a named server (`client/stored_token.py`), which no other address may get.
             settings = settings._replace(server=server_of(Path(method.token_file_path), self._proxies))
         trust = TlsContextCache(settings)
         auth_trust = _auth_trust(config, trust)
         is_watched = is_plugin or len(self._proxies) > 1
-        self.nodes = Nodes(self._each(auth_trust, keeps_alive=True)) if is_watched else None
+        self.nodes = Nodes(self._one_per_address(auth_trust, keeps_alive=True)) if is_watched else None
+        # The parts for which the configuration forbids keeping a connection open between requests.
         unpooled = {*config.disable_idle_connections, *config.disable_keep_alives}
         self.templating = self._upstream(trust, keeps_alive="templating" not in unpooled)
         is_pooled = not unpooled & {"caching", "proxying"}
         self.proxying = self._upstream(trust, keeps_alive=is_pooled)
         self.anonymous = self.proxying
         if config.listener and settings.client_cert:
-            anonymous = TlsContextCache(settings, TlsContextCache(settings._replace(client_cert="", client_key="")))
-            self.anonymous = self._upstream(anonymous, keeps_alive=is_pooled)
+            # The fallback is for a server that does not agree to hide the certificate from its auth methods.
+            without_certificate = TlsContextCache(settings._replace(client_cert="", client_key=""))
+            anonymous_trust = TlsContextCache(settings, fallback=without_certificate)
+            self.anonymous = self._upstream(anonymous_trust, keeps_alive=is_pooled)
         # Logins and renewals are rare, and a new connection presents the newest client certificate.
         self.auth = self._upstream(auth_trust, keeps_alive=False)
         self.reload()
@@ -61,12 +71,12 @@ class Upstreams:
                 trust.reload()
 
     def _upstream(self, trust: TlsContextCache, *, keeps_alive: bool) -> Upstream:
-        upstreams = self._each(trust, keeps_alive=keeps_alive)
+        upstreams = self._one_per_address(trust, keeps_alive=keeps_alive)
         if self.nodes is None:
             return upstreams[0]
         return Failover(trust, self.nodes, dict(zip(self._proxies, upstreams, strict=True)))
 
-    def _each(self, trust: TlsContextCache, *, keeps_alive: bool) -> list[Upstream]:
+    def _one_per_address(self, trust: TlsContextCache, *, keeps_alive: bool) -> list[Upstream]:
         return [
             Upstream(trust, keeps_alive=keeps_alive, proxy=proxy, address=address)
             for address, proxy in self._proxies.items()
@@ -74,7 +84,8 @@ class Upstreams:
 
 
 def _addresses(config: Config, options: Options) -> tuple[str, ...]:
-    """Return the server's addresses. A list applies even with VAULT_ADDR, which would silently disable the failover."""
+    """Return the server's addresses."""
+    # The configured list overrides the flag and VAULT_ADDR. Otherwise, their one address would silently disable the failover.
     addresses = config.vault.addresses
     if not addresses:
         single = options.address or config.vault.url or Settings().address

@@ -3,9 +3,13 @@
 `list_names`, `list_described` and `scan_names` respond for a directory of any size, and `names_in` iterates over one. They
 work in steps, and other requests run in between. `list_page`, `list_keys` and `list_details` are for short lists.
 
-The names of one directory are those of one moment; a large directory has a cache of its sorted names. Scans, selections and
-listings of several directories are a consistent snapshot only if a single step is sufficient. They contain every name that
-existed throughout, and none that never existed.
+LIST returns the names in one directory, and SCAN the paths of all records below it. A function with the result
+`Response | Later` responds at once if one step is enough, and otherwise returns a coroutine; a handler returns either.
+
+For a small directory, storage returns a list of sorted names. For a large one, it returns a `LargeListing`, which fills a
+cache of the sorted names in steps. Either way, the listing of one directory shows one moment. Scans, listings with `select`
+and listings of several directories are a consistent snapshot only if a single step is sufficient. They contain every name
+that existed throughout, and none that never existed.
 """
 
 import asyncio
@@ -76,7 +80,7 @@ def list_names(storage: Storage, directory: str, page: Page, show: _Show = _list
 async def list_described(
     storage: Storage, directory: str, page: Page, describe: Callable[[str], object | None]
 ) -> Response:
-    """Respond like `list_details`, for a directory of any size; `describe` is the `read` of `read_page`."""
+    """Respond like `list_details`, for a directory of any size. `describe` returns a name's details, or None to omit it."""
     details = await read_page(storage, directory, page, describe)
     return Response({"key_info": details, **_listed(list(details)).data})
 
@@ -98,8 +102,10 @@ async def read_page[T](storage: Storage, directory: str, page: Page, read: Calla
 async def names_in(storage: Storage, directory: str, *, after: str = "") -> AsyncIterator[str]:
     """Iterate over the sorted names in a directory of any size; sub-directories have a trailing slash.
 
-    Other requests run after every few names, so a name's record may be gone when the caller reads it. A read or a list
-    returns the coroutine that uses it, because a handler that is itself a coroutine function runs on the leader.
+    Other requests run after every few names, so a name's record may be gone when the caller reads it.
+
+    A handler that is an `async def` runs on the leader. So the handler of a read or a list should be an ordinary function
+    that returns the coroutine with this loop; then any node can serve it.
     """
     assert isinstance(storage, Records), "engines get this type"
     listing = storage.directory.listing(directory.rstrip("/"))
@@ -123,7 +129,7 @@ def sorted_pieces(storage: Storage, directory: str, after: str = "") -> Iterator
         yield [name for name in listing if name > after]
         return
     while True:
-        for _ in listing.steps():
+        for _ in listing.steps():  # These steps fill the cache of sorted names, and have no names for the caller yet.
             yield []
         yield (names := listing.page(after, PIECE_NAMES))
         if len(names) < PIECE_NAMES:
@@ -148,7 +154,10 @@ def list_merged(
     is_deep: bool = False,
     select: _Select = bool,
 ) -> Response | Later:
-    """Respond like `list_names`, or with `is_deep` like `scan_names`, for directories that are read one after the other."""
+    """Respond like `list_names`, or with `is_deep` like `scan_names`, with the names of several directories, each once.
+
+    The directories are read one after the other. Only the names that pass `select` are listed; by default, all do.
+    """
     directories = list(directories)
     if show is None:
         show = _scanned if is_deep else _listed
@@ -181,7 +190,8 @@ async def _select_later(listing: LargeListing, page: Page, show: _Show, select: 
     limit = _limit_of(page)
     while True:
         names = await listing.page_in_steps(after, PIECE_NAMES)
-        found += islice(filter(select, names), None if limit is None else min(limit - len(found), PIECE_NAMES))
+        wanted_count = None if limit is None else min(limit - len(found), PIECE_NAMES)
+        found += islice(filter(select, names), wanted_count)
         if len(names) < PIECE_NAMES or len(found) == limit:
             return show(found)
         after = names[-1]
@@ -233,7 +243,7 @@ def _respond(pieces: Iterator[list[str]], page: Page, show: _Show, select: _Sele
     looked_at = 0
     for names in pieces:
         found += filter(select, names)
-        looked_at += 1 + len(names)
+        looked_at += 1 + len(names)  # Reading an empty piece is work, too.
         if looked_at >= PIECE_NAMES:
             return _respond_later(pieces, found, page, show, select)
     return show(list(_paged(iter(sorted(found)), page)))

@@ -1,6 +1,8 @@
-"""Certificates and signing requests (`Request`) for engines, also those that are not strict DER.
+"""Re-exports the tools for X.509, because engines may import only `sdk` and `providers`.
 
-`encode` builds DER from a tag: `SEQUENCE`, `SET`, `OCTETS`, or `FIRST` for the constructed field [0].
+`Certificate` and `Request`, a certificate signing request, also read input that is not strict DER. `encode` builds a DER
+value from its content and a tag: `SEQUENCE`, `SET`, `OCTETS`, or `FIRST` for the constructed field [0]. `with_fields` and
+`with_members` replace parts of a certificate and of a sequence.
 """
 
 from conclave.crypto.critical_extensions import unknown_critical

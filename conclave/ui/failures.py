@@ -26,7 +26,7 @@ _TITLES: Final = {
     503: "The cluster is unavailable",
 }
 _CREDENTIALS: Final = frozenset({"password", "share", "token"})
-"""A form with one of these fields, also as the control of a `Form`, is never sent back."""
+"""If a form has one of these fields, the page keeps none of its input. In a `Form`, the name has the prefix "field."."""
 
 
 class SignedOut(PermissionDenied):
@@ -47,15 +47,18 @@ class Why(NamedTuple):
 async def failure_page(ctx: PageContext, error: RequestError) -> Response:
     """Return the response to an error that no page has handled."""
     if isinstance(error, Sealed) and ctx.listener.rules.is_sealed:
-        return _interrupted(ctx, UNSEAL_PATH, "This node is sealed", "Unseal it", 503)
+        return _interrupted(ctx, UNSEAL_PATH, title="This node is sealed", remedy="Unseal it", status=503)
     if isinstance(error, SignedOut) or session.is_invalid_token(error):
+        # A cookie that this node cannot decrypt gives no session. It is not deleted, because another node may be able to.
         has_ended = ctx.session is not None
-        if has_ended:  # A cookie that this node cannot decrypt stays, because another node may be able to.
+        if has_ended:
             ctx.cookies.delete(session.COOKIE)
         ctx.session = None
         ctx.sidebar = {}
-        return _interrupted(ctx, LOGIN_PATH, "Your session has ended", "Sign in", 403, has_ended=has_ended)
-    if isinstance(error, Guarded):
+        return _interrupted(
+            ctx, LOGIN_PATH, title="Your session has ended", remedy="Sign in", status=403, has_ended=has_ended
+        )
+    if isinstance(error, Guarded):  # The call needs an approval. This is a kind of `Denied`, so it comes first.
         return await _approval_page(ctx, error)
     if isinstance(error, Denied):
         return await _denial_page(ctx, error)
@@ -73,7 +76,12 @@ async def failure_page(ctx: PageContext, error: RequestError) -> Response:
 def _interrupted(
     ctx: PageContext, path: str, title: str, remedy: str, status: int, *, has_ended: bool = False
 ) -> Response:
-    """Lead to the page that removes an obstacle, and back. A submitted form stays, and that page opens in another tab."""
+    """Lead to the page at `path`, where the person can unseal or sign in.
+
+    A GET is redirected there, and returns afterwards. A redirect would lose the input of a POST, so that gets the failure
+    page, with a link that opens `path` in another tab. `remedy` is the text of the link. With `has_ended`, the title is
+    shown as a notice after the redirect.
+    """
     if ctx.is_post:
         return _render(ctx, status, title, remedy=(remedy, ctx.url(path)))
     way_back = ctx.address if ctx.path else ""
@@ -82,6 +90,7 @@ def _interrupted(
 
 
 def _render(ctx: PageContext, status: int, title: str, **values: Any) -> Response:
+    """Return the failure page, with the submitted fields as a hidden form that the person can send again."""
     has_credentials = any(name.rpartition(".")[2] in _CREDENTIALS for name in ctx.form)
     typed = []
     if not has_credentials:
@@ -93,7 +102,7 @@ def _render(ctx: PageContext, status: int, title: str, **values: Any) -> Respons
 
 async def _approval_page(ctx: PageContext, guarded: Guarded) -> Response:
     """Offer to request an approval, or lead to the open request."""
-    ctx.api.withheld.clear()
+    ctx.api.withheld.clear()  # The layout would name the page's earlier reads that need an approval, too.
     try:
         guarded.offer = guarded.offer or await offer_for(ctx, guarded.call)
     except RequestError as error:
@@ -109,12 +118,17 @@ async def _denial_page(ctx: PageContext, denied: Denied) -> Response:
 
 
 async def _no_mount_page(ctx: PageContext) -> Response:
-    """Respond alike whether the mount is hidden or missing: this depends only on the path and the token's policies."""
-    with suppress(RequestError):  # The audit log gets the same denial as from the command line.
+    """Return the page for a path in no visible mount.
+
+    It must not reveal whether a mount exists that the token may not see. So it depends only on the path and on the token's
+    policies.
+    """
+    # The result is not needed. This call only gives the audit log the same denial as from the command line.
+    with suppress(RequestError):
         await ctx.api.read(f"sys/internal/ui/mounts/{ctx.path}")
     wanted = Denied("list" if ctx.path.endswith("/") else "read", ctx.path, ctx.namespace)
     why = await _why(ctx, wanted)
-    if why is not None and why.found["allowed"]:  # then the token would see the mount
+    if why is not None and why.found["allowed"]:  # With that right, the token would see a mount if there were one.
         return _render(ctx, 404, _TITLES[404], error=NotFound(f'nothing is mounted at "{ctx.path}"'))
     return _render(ctx, 404, "Permission denied, or not there", denied=wanted, why=why, may_be_missing=True)
 
@@ -135,6 +149,6 @@ async def _why(ctx: PageContext, denied: Denied) -> Why | None:
     except RequestError:
         return None
     policy_namespace = found.get("policy_namespace", "").strip("/")
-    if policy_namespace != ctx.namespace:
+    if policy_namespace != ctx.namespace:  # The policies are in another namespace than this page, so they get no links.
         return Why(found, readable=set())
     return Why(found, readable={name for name, path in paths.items() if permissions.allows(path, "read")})

@@ -60,8 +60,8 @@ class AutoAuth(Worker):
         self._is_doubted = False  # a request with the token was denied, so the token may be revoked
         self._failures = 0
         self._paused_until = 0.0
-        # The time of the next check for a new credential.
-        self._look_at = NEVER if self._login.period_seconds == NEVER else 0.0
+        # When to look for a new credential, such as a replaced JWT file. `NEVER` if the auth method does not watch it.
+        self._credential_check_at = NEVER if self._login.period_seconds == NEVER else 0.0
 
     def report_denied(self, token: str) -> None:
         """Report that a request with this token was denied; from any thread."""
@@ -70,15 +70,15 @@ class AutoAuth(Worker):
             self.wake()
 
     def resume(self, token: str, accessor: str, lease: Lease | None) -> None:
-        """Continue with the token of an earlier agent if it is still valid; before the start."""
+        """Continue with the token of an earlier agent if it is still valid. Call this before the thread starts."""
         if (lease is None or lease.ends_at > time.time()) and not self._is_revoked(token):
             self._adopt(token, accessor, lease)
 
     @override
     def step(self) -> float:
         now = time.time()
-        if now >= self._look_at:
-            self._look_at = now + self._login.period_seconds
+        if now >= self._credential_check_at:
+            self._credential_check_at = now + self._login.period_seconds
             if self._login.has_new_credential():
                 self._paused_until = 0.0
                 if self._settings.enable_reauth_on_new_credentials:
@@ -94,9 +94,10 @@ class AutoAuth(Worker):
                 self._log_in()
         retry_at = self._paused_until if self._is_doubted or self._needs_login else NEVER
         renew_at = self.lease.due_at if self.lease else NEVER
-        return min(retry_at, self._look_at, renew_at)
+        return min(retry_at, self._credential_check_at, renew_at)
 
     def _renewed(self, lease: Lease) -> Lease | None:
+        """Return the lease after an attempt to renew it; None if a login must replace the token."""
         longer = renewed(lease, self._upstream)
         if longer is not None and longer.ends_at != lease.ends_at:  # A failed renewal keeps the end.
             log.info("renewed auth token")
@@ -113,10 +114,10 @@ class AutoAuth(Worker):
                 self._upstream.call("GET", path, token)
             except CommandError as error:
                 if is_denial(error):
-                    if "invalid token" in str(error):
+                    if "invalid token" in str(error):  # The server has confirmed it, so no further path is needed.
                         break
                     continue
-            return False
+            return False  # The call has succeeded, or has failed for another reason than the token.
         log.warning("the token is no longer valid")
         return True
 
@@ -135,8 +136,8 @@ class AutoAuth(Worker):
         log.info("authentication successful", extra={"method": method.type})
         self._metrics.count("auth.success")
         self._adopt(token, auth.get("accessor") or "", lease_of(response, token, now))
-        # Vault's agent renews at once, and scripts wait for that log line. A failure must not cause another login, and a
-        # token with a use limit needs its uses.
+        # Vault's agent renews a new token at once, and scripts wait for the log line of that renewal. If it fails, the first
+        # lease stays, so that no further login follows. A token with a use limit is not renewed, which would cost a use.
         if self.lease and self.lease.is_renewable and not auth.get("num_uses"):
             self.lease = self._renewed(self.lease) or self.lease
 
@@ -146,6 +147,7 @@ class AutoAuth(Worker):
         self._metrics.is_authenticated = False
         if method.exit_on_err:
             raise AgentError(f"login failed: {error}") from error
+        # An error is final if the server has rejected the login itself, as opposed to being unavailable or busy.
         is_hurried = self._is_urgent and not is_final(error)
         if self._is_urgent and self.failure and is_final(self.failure) != is_final(error):
             self._failures = 0  # the attempts during an outage must not lengthen the pause after a rejection
@@ -174,7 +176,7 @@ class AutoAuth(Worker):
 
 
 def wrapping_text(response: Document) -> str:
-    """Return the wrapping information of a response as a sink holds it.
+    """Return the wrapping information of a response, as the text for a sink: a file that receives the agent's token.
 
     Raises:
         AgentError: the response is not wrapped.

@@ -1,4 +1,9 @@
-"""Handles the requests of applications: the agent's own endpoints, and everything else through the server."""
+"""Handles the requests that applications send to the agent's listeners.
+
+The agent serves three endpoints itself, below `/agent/v1/` or `/proxy/v1/`: `metrics`, `quit` and `cache-clear`. It forwards
+all other requests to the server, through its caches. On the way, it may add its own token, which auto-auth has obtained,
+and its namespace.
+"""
 
 import json
 import logging
@@ -46,9 +51,11 @@ class ApiProxy:
         quit_: Callable[[], object],
     ) -> None:
         self._prefix = f"/{name}/v1/"
+        # Which requests get the agent's token: all ("force"), those without a token ("true"), or none ("false").
         self._auto_auth_mode = config.auto_auth_mode
         prepends = config.api_proxy and config.api_proxy.prepend_configured_namespace
         self._namespace = upstream.settings.namespace if prepends else ""
+        # A request passes these in this order, as far as they exist. Each cache passes on what it cannot serve.
         self._send = (static_cache or cache or upstream).send
         self._auth = auth
         self._cache = cache
@@ -64,7 +71,7 @@ class ApiProxy:
         path, _, query = request.target.partition("?")
         endpoint = path.removeprefix(self._prefix)
         if endpoint == "metrics":  # Scrapers send no header, and change nothing.
-            return self._report(request, query) if request.method == "GET" else rejection(405)
+            return self._metrics_reply(request, query) if request.method == "GET" else rejection(405)
         if listener.require_request_header and request.headers.get("x-vault-request") != "true":
             return rejection(412, 'missing "X-Vault-Request" header')
         if listener.role == "metrics_only" or (endpoint == "quit" and not listener.agent_api.enable_quit):
@@ -78,7 +85,7 @@ class ApiProxy:
             return self._clear(request) if request.method in ("PUT", "POST") else rejection(405)
         return self._forward(request)
 
-    def _report(self, request: Request, query: str) -> Reply:
+    def _metrics_reply(self, request: Request, query: str) -> Reply:
         is_scraper = any(word in request.headers.get("accept", "") for word in ("prometheus", "openmetrics"))
         form = parse_qs(query).get("format", ["prometheus" if is_scraper else "json"])[0]
         if form == "prometheus":
@@ -91,7 +98,8 @@ class ApiProxy:
         fields = json_object(request.body)
         try:
             if self._cache:
-                self._cache.clear(*(_text(fields.get(name) or "") for name in ("type", "value", "namespace")))
+                kind, value, namespace = (_text(fields.get(name) or "") for name in ("type", "value", "namespace"))
+                self._cache.clear(kind, value, namespace)
         except CommandError as error:
             return rejection(400, str(error))
         if self._static_cache:
@@ -109,12 +117,13 @@ class ApiProxy:
         if token:
             headers["x-vault-token"] = token
         if self._namespace:
+            # With "team/" configured, a request for "app" goes to "team/app". One for "team" itself stays as it is.
             inner = headers.get("x-vault-namespace", "").strip("/")
             if inner + "/" != self._namespace:
                 headers["x-vault-namespace"] = self._namespace + inner
         reply = self._reply_of_server(request._replace(headers=headers, may_be_raw=True))
         if self._auth and token and reply.status == 403:
-            self._auth.report_denied(token)
+            self._auth.report_denied(token)  # This ignores any token but the agent's own.
         if uses_own_token and token.encode() in reply.body:
             return _without_token(reply, token)
         return reply
@@ -143,7 +152,9 @@ def _token_in(headers: Mapping[str, str]) -> str:
 
 
 def _text(value: object) -> str:
-    """Lists and objects match no entry. `str` of a deep one would take seconds, or overflow the stack."""
+    """Return a field of `cache-clear` as text."""
+    # A list or an object matches no entry of the cache, so an abridged text is enough. `str` of a deeply nested one would
+    # take seconds, or overflow the stack.
     return reprlib.repr(value) if isinstance(value, list | dict) else str(value)
 
 

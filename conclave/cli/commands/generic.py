@@ -1,4 +1,8 @@
-"""Commands for any path, without knowledge of its engine: read, write, patch, delete, list, scan, unwrap, path-help."""
+"""Commands for any path, without knowledge of its engine: read, write, patch, delete, list, scan, unwrap, path-help.
+
+Scripts compare the output with Vault's. So additional *advice*, such as the right name of a misspelt field, appears only if
+`call.wants_advice`: at a terminal, or with CONCLAVE_ADVICE. `cli/hints/` works it out, with further requests.
+"""
 
 from functools import partial
 from typing import Any, Final
@@ -64,7 +68,9 @@ def _may_be_plugin(call: Call, path: str) -> bool:
     """
     try:
         mount = call.client.replaced(wrap_ttl="").fetch("GET", f"sys/internal/ui/mounts/{path}").get("data") or {}
-    except Rejected as error:  # The server denies it without a token, which a plugin's route may not need.
+    except Rejected as error:
+        # A status below 500 is the server's own, because `Intercepted` has at least 502. The server denies this query to a
+        # client without a token, although the plugin's route may need none.
         return error.status < 500
     is_built_in = "+builtin" in mount.get("running_plugin_version", "")
     return not is_built_in and mount.get("type") not in ("kv", "generic", "cubbyhole", "system", "identity")
@@ -86,10 +92,12 @@ def write(call: Call) -> int:
     with doing(f"Error writing data to {path}"):
         secret = _send_fields(call, "PUT", path, data or None)
     if secret is not None:
+        # The write may be a login that needs a second factor. If `with_codes` cannot finish it, the requirement is shown.
         secret = with_codes(call, secret)
         if requirement_of(secret):
             return show_requirement(call, secret)
-        if secret.warnings and not call.wants_advice:  # A script that resets a password gets Vault's output.
+        if secret.warnings and not call.wants_advice:
+            # A script that resets a password expects Vault's output, which has no warning about revoked tokens.
             secret = secret._replace(warnings=[each for each in secret.warnings if _KEEP_TOKENS not in each])
     return show_written(call, secret, f"Success! Data written to: {path}")
 
@@ -144,6 +152,7 @@ def _warn_of_unknown_policies(call: Call, data: dict[str, Any]) -> None:
     if not given:
         return
     names = map(str, given) if isinstance(given, list) else str(given).split(",")
+    # `probed` returns "" if no advice is wanted, or the token cannot find out.
     if warning := probed(call, partial(unknown_policies, names)):
         call.warn(warning)
 
@@ -156,6 +165,7 @@ def delete(call: Call) -> int:
     """
     path = call.path_argument()
     params = parse_params(call.arguments[1:], call.stdin, call.warn)
+    # The API reports success for a misspelt name, too. So `noting_absence` looks for the entry first, and warns afterwards.
     with doing(f"Error deleting {path}"), noting_absence(call, partial(missing_entry, path)):
         secret = call.client.delete(path, params)
     is_role = path.startswith("auth/") and "/users/" not in path

@@ -1,4 +1,7 @@
-"""Certificate authorities: health-check, issue, reissue, list-intermediates, verify-sign."""
+"""The commands `conclave pki …` for certificate authorities: health-check, issue, reissue, list-intermediates, verify-sign.
+
+This module reads their arguments and prints their results. `cli/pki/` does the work, through the API of the pki engine.
+"""
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -17,7 +20,10 @@ lazy from conclave.cli.pki import findings, health, issuers, template
 lazy from conclave.cli.pki.findings import Finding, Mount
 
 _INDICATORS: Final = {"default": 2, "informational": 2, "warning": 3, "critical": 4, "permission": 5}
-"""For each value of -return-indicator, the status of the mildest finding that becomes the exit code."""
+"""For each value of -return-indicator, the status of the mildest finding that becomes the exit code.
+
+A finding is one result of a health check. The help of `health_check` lists the numbers.
+"""
 _NEW_ISSUER: Final = (
     FORMAT,
     Flag("issuer_name", "The name of the new issuer."),
@@ -30,7 +36,7 @@ _CRITERIA: Final = {
     "trust_match": Flag("indirect_sign", "A valid chain must lead from the child to the parent.", Kind.BOOLEAN, True),
     "path_match": Flag("path_match", "The child's ca_chain must contain the parent.", Kind.BOOLEAN),
 }
-"""The flag of `list-intermediates` for each result of `verify-sign`."""
+"""For each result of `verify-sign`, the flag with which `list-intermediates` requires that result to be true."""
 
 
 @command(
@@ -119,19 +125,21 @@ def reissue(call: Call) -> int:
 
 
 def _create(call: Call, *, mount_position: int, template_path: str | None = None) -> int:
-    key = call.flags.text("type")
+    """Run `issue`, or with a template `reissue`. The argument at `mount_position` is CHILD-MOUNT; K=V pairs follow it."""
+    key_source = call.flags.text("type")
     name = call.flags.text("issuer_name")
-    if key not in ("internal", "existing", "kms"):
+    if key_source not in ("internal", "existing", "kms"):
         raise UsageError("-type must be internal, existing or kms")
     fields = parse_data(call.arguments[mount_position + 1 :], call.stdin, call.warn)
     with _failing_with_code_1():
         parent = issuers.read(call.client, _issuer_path(call.path_argument()))
         if template_path is not None:
             model = issuers.read(call.client, _issuer_path(template_path))
-            fields = template.fields_like(model, fields, keeps_key=key == "existing")
-            if key == "existing" and not fields.get("key_ref"):
+            fields = template.fields_like(model, fields, keeps_key=key_source == "existing")
+            if key_source == "existing" and not fields.get("key_ref"):
                 raise UsageError(f"{template_path} shows no key; name one with key_ref=KEY")
-        path = issuers.create(call.client, parent, call.path_argument(mount_position), fields, key=key, name=name)
+        child_mount = call.path_argument(mount_position)
+        path = issuers.create(call.client, parent, child_mount, fields, key=key_source, name=name)
         with doing(f"The issuer {path} exists, but cannot be read"):
             return show_written(call, call.client.read(path), f"Success! Created the issuer: {path}")
 
@@ -191,7 +199,10 @@ def _show_results(call: Call, results: dict[str, bool], columns: tuple[str, str]
 
 @contextmanager
 def _failing_with_code_1() -> Iterator[None]:
-    """Vault's pki commands exit with 1 after an error of the server: for health-check, 2 is a finding."""
+    """Let an error of the server exit with 1, as Vault's pki commands do, instead of the usual 2.
+
+    For health-check, the exit code 2 means an informational finding.
+    """
     try:
         yield
     except ServerError as error:

@@ -1,5 +1,7 @@
 """Issuers as a client sees them: reading, finding and creating them, and the relation between two.
 
+An issuer is a CA certificate in a pki mount, at a path like `pki/issuer/NAME`. Each `doing` puts its text before the
+message of a server's error.
 Source: Vault's pages on `pki verify-sign`, `pki list-intermediates` and `pki issue`; RFC 5280, section 6.1.
 """
 
@@ -90,15 +92,20 @@ def create(client: Client, parent: Issuer, mount: str, fields: Mapping[str, Any]
         imported = _import(client, mount, signed.get("certificate"))
         if not imported:
             raise ServerError("the server reports no new issuer")
-    with doing(f"The issuer {imported[0]} exists, but its chain was not imported"):
+    path = imported[0]
+    with doing(f"The issuer {path} exists, but its chain was not imported"):
         _import_chain(client, mount, parent, reserved_name=name)
     if name:
-        with doing(f"The issuer {imported[0]} exists, but did not get the name {name}"):
-            client.patch(imported[0], {"issuer_name": name})
-    return imported[0]
+        with doing(f"The issuer {path} exists, but did not get the name {name}"):
+            client.patch(path, {"issuer_name": name})
+    return path
 
 
 def _import_chain(client: Client, mount: str, parent: Issuer, *, reserved_name: str) -> None:
+    """Import the parent's certificate, and the rest of its chain, into the mount of a new intermediate.
+
+    The copy of the parent gets the parent's name, unless that is the `reserved_name`, which the intermediate will get.
+    """
     name = parent.fields.get("issuer_name")
     for path in _import(client, mount, parent.fields["certificate"]):
         if name and name != reserved_name:
@@ -109,6 +116,7 @@ def _import_chain(client: Client, mount: str, parent: Issuer, *, reserved_name: 
 
 
 def _import(client: Client, mount: str, pem: object) -> list[str]:
+    """Import certificates, and return the paths of those that the mount did not have yet."""
     response = data_of(client.write(f"{mount}/issuers/import/cert", {"pem_bundle": pem}))
     return [f"{mount}/issuer/{issuer_id}" for issuer_id in response.get("imported_issuers") or []]
 
@@ -127,9 +135,10 @@ def relation(parent: Issuer, child: Issuer) -> dict[str, bool]:
 
 
 def _leads_to(anchor: Certificate, child: Issuer) -> bool:
-    """Search the child's chain, level by level, for a path of current certificates to the anchor.
+    """Tell whether signatures lead from the child through its chain to the anchor, by certificates that are valid now.
 
-    The first level is the child itself. Each further level has the authorities that have signed one of the level below.
+    The search goes up level by level. The first level is the child itself. Each further level has the authorities that have
+    signed a certificate of the level below.
     """
     now = dt.datetime.now(dt.UTC)
     known = {anchor, child.certificate, *child.chain}

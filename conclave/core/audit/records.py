@@ -1,6 +1,8 @@
 """The records of an audit log: one JSON object per line for each request and response. Pure.
 
-This module selects the fields, and passes the secret ones through `hashing.py`.
+This module selects the fields, and passes the secret ones through `hashing.py`, which *hides* a text by replacing it with its
+hash. Start at `request_record` and `response_record`. They run for each request, so they build their structs with positional
+arguments, in the order of the fields.
 
 Hashing and encoding are costly, so three results are kept, each by the `Style` of its device:
 
@@ -58,7 +60,7 @@ KEPT_STYLES_MAX: Final = 3
 KEPT_AUTH_BYTES_MAX: Final = 2048
 """A session does not keep a larger part about its token. That part grows with the policies of the token's entity."""
 REPORTED_ROWS_MAX: Final = 100
-"""A longer list in one of `_REPORTS` is logged as its length. Its hashes would fill the log that they search."""
+"""A longer list in the response of one of `_REPORTS` is logged as its length, because its hashes would fill the audit log."""
 _REPORTS: Final = ("sys/access/who", "sys/access/show", "sys/access/policy", "sys/audit-search", "sys/policies/dry-run")
 encode: Final = msgspec.json.Encoder().encode
 _OPERATIONS: Final = {each: (each.value, each.is_listing) for each in Operation}  # The attributes of an enum are slow.
@@ -164,7 +166,7 @@ class _Record(Struct, omit_defaults=True, gc=False):
 
 
 class ShownToken(Struct, frozen=True, gc=False):
-    """The parts about a request's token, for one device. They hold while the first three fields match the `Subject`.
+    """The parts about a request's token, for one device. They are valid while the first three fields match the `Subject`.
 
     `auth` is encoded JSON. Its last member, `policy_results`, names the policies that permit the request, and so can differ
     between requests. `_shown` then keeps the first `fixed_bytes`, and appends a new end.
@@ -174,7 +176,7 @@ class ShownToken(Struct, frozen=True, gc=False):
     identity_policies: tuple[str, ...]
     ahead_ns: int
     client_id: str | None
-    text: str | None
+    text: str | None  # the token itself; this and the accessor are hidden as the device requires
     accessor: str | None
     auth: Raw
     fixed_bytes: int  # of `auth`; the rest depends on the next two fields, which are those of the last request
@@ -186,8 +188,8 @@ class Shown(Struct, frozen=True, gc=False):
     """The common part of a request's records, for one device."""
 
     auth: Raw
-    request: Raw | _Request  # the latter for jsonx
-    fields: _Request
+    request: Raw | _Request  # encoded as JSON, except for a device that writes XML
+    fields: _Request  # the same member before its encoding
 
 
 class Subject(Struct, frozen=True):
@@ -200,7 +202,9 @@ class Subject(Struct, frozen=True):
     policies: tuple[str, ...] = ()  # of the token and its identity
     is_authenticated: bool = True
     namespace: Namespace = ROOT_NAMESPACE
-    clear_keys: tuple[str, ...] = ()  # `Declaration.audited_in_clear`
+    clear_keys: tuple[
+        str, ...
+    ] = ()  # the response's fields that the route wants unhashed: `Declaration.audited_in_clear`
     version: str = RUNNING_VERSION  # of the mount's engine
     ahead_ns: int = 0  # the cluster's time minus the wall clock, when the token was created
     works: Works = Works.IN_ROOT  # `Declaration.works`
@@ -208,7 +212,9 @@ class Subject(Struct, frozen=True):
     identity_policies: tuple[str, ...] = ()
     sources: frozenset[Source] = frozenset()  # of the rules that permit the request
     is_stranger: bool = False  # The client has no token that it may use, so `bounds.py` applies.
-    shown: dict[tuple[Style, bool], Shown] = {}  # the common parts already computed, by device and by outcome
+    shown: dict[
+        tuple[Style, bool], Shown
+    ] = {}  # the common parts so far, by device and by whether the request is allowed
 
 
 def client_id(token: TokenRecord) -> str:
@@ -241,11 +247,11 @@ def request_record(
 def response_record(
     subject: Subject, now_ns: int, style: Style, outcome: Response | RequestError, *, is_admitted: bool = True
 ) -> bytes:
-    """Return the record of a response before it is sent."""
+    """Return the record of a response before it is sent. `is_admitted` is False if the request was not allowed."""
     shown = subject.shown.get((style, is_admitted)) or _shown(subject, style, is_allowed=is_admitted)
     fields = shown.fields
     response = _Response(
-        None,
+        None,  # `auth`
         fields.mount_point,
         fields.mount_type,
         fields.mount_accessor,
@@ -264,6 +270,7 @@ def response_record(
             if not subject.is_authenticated:  # after a login: the new identity
                 record.auth = response.auth
         if outcome.data is not None:
+            # Only a remembered response has `hashed_data`. Everything in there is hashed, so it is of no use with `clear`.
             kept = outcome.hashed_data
             if kept is None or clear:
                 response.data = _response_data(subject, outcome, style, clear)
@@ -311,7 +318,7 @@ def _warning(text: str, style: Style) -> str:
 
 @lru_cache(maxsize=2)
 def _time(now_ns: int) -> str:
-    """Do the same as `rfc3339`, faster for the present."""
+    """Do the same as `rfc3339`, but faster: consecutive records share the text of their whole second."""
     digits = str(now_ns).zfill(10)
     fraction = digits[-9:].rstrip("0")
     return f"{_second(digits[:-9])}.{fraction}Z" if fraction else rfc3339(now_ns)
@@ -323,7 +330,7 @@ def _second(digits: str) -> str:
 
 
 def _is_nothing(outcome: RequestError) -> bool:
-    """Whether a request was served, without a result."""
+    """Whether an error only says that a request was served and found nothing. Its record then shows no error."""
     return isinstance(outcome, NotFound) and not outcome.messages
 
 
@@ -338,7 +345,7 @@ def _error_text(error: RequestError) -> str:
 
 
 def _legible_error(error: RequestError, style: Style) -> str:
-    """Return a readable reason for a rejection; other messages may quote the client's data."""
+    """Return the reason for a rejection. Only `_OF_OUR_WORDS` stay readable: other messages may quote the client's data."""
     text = _error_text(error)
     if isinstance(error, PermissionDenied) and _DENIED not in text:  # Searches and alerts match these words.
         return _DENIED if text.startswith("preflight ") else f"{_DENIED}: {text}"
@@ -349,6 +356,11 @@ def _legible_error(error: RequestError, style: Style) -> str:
 
 
 def _shown(subject: Subject, style: Style, hashed: Hashed | None = None, *, is_allowed: bool = True) -> Shown:
+    """Build the common part of a request's records, and note it in `subject.shown` for the second record.
+
+    The parts about the token come from its session if they are still valid. A rejected request has other parts, so it
+    neither uses nor replaces those of the session.
+    """
     session = subject.session if is_allowed else None
     token = None if session is None else session.get(style)
     if (
@@ -364,7 +376,8 @@ def _shown(subject: Subject, style: Style, hashed: Hashed | None = None, *, is_a
         # The session's parts still hold, except for the granting policies at the end of `auth`.
         auth = Raw(bytes(token.auth)[: token.fixed_bytes] + _end_of_auth(subject, is_allowed=True))
         token = msgspec.structs.replace(token, auth=auth, sources=subject.sources, operation=subject.operation)
-        # Clients may look up the mount, an unauthenticated route, between two reads. That must not displace the reads' part.
+        # Between two reads, a client may look up the mount, which is an unauthenticated route. If the session kept the
+        # `auth` of that lookup, the second read would have to build its own again.
         if subject.is_authenticated:
             _keep(session, style, token)
     request = _request(subject, style, token, hashed)
@@ -389,6 +402,7 @@ def _granted(sources: frozenset[Source], operation: Operation, namespace_id: str
 
 
 def _keep[T](parts: dict[Style, T] | None, style: Style, part: T) -> T:
+    """Return a part, after putting it into a cache by device, if there is one."""
     if parts is not None and not style.is_raw:
         if style not in parts and len(parts) >= KEPT_STYLES_MAX:  # The oldest may belong to a device that is gone.
             del parts[next(iter(parts))]
@@ -500,7 +514,7 @@ def _request(subject: Subject, style: Style, token: ShownToken, hashed: Hashed |
         token.accessor,
         {"id": namespace.id, "path": namespace.path} if namespace.id else _ROOT_NAMESPACE,
         request.path + "/" if is_listing and not request.path.endswith("/") else request.path,
-        None,
+        None,  # `data`, which is set below
         request.wrap_ttl_seconds or None,
         request.remote_address,
         request.remote_port,
@@ -562,6 +576,7 @@ def request_data(request: Request) -> dict[str, Any]:
 def _response_data(subject: Subject, response: Response, style: Style, clear: Collection[str]) -> Any:
     data = response.data
     if isinstance(data, Raw | dict) and subject.request.path in _REPORTS:
+        # Each list with more than `REPORTED_ROWS_MAX` rows is replaced by its length.
         if isinstance(data, Raw):
             data = msgspec.json.decode(data, type=dict[str, list[Raw] | str])
         lengths = {key: len(value) for key, value in data.items() if isinstance(value, list)}

@@ -1,4 +1,9 @@
-"""The leases of one target, an external system of a mount. No index leads to them, so a walk goes through the mount's."""
+"""Finds and revokes the leases of one *target*: one of the external systems in which a mount creates secrets.
+
+`RequestContext.without_leases` waits until `has_pending` is False, and then calls `revoke_next` in one step after another.
+No index leads from a target to its leases, so that takes a *walk* through all leases of the mount. A `Walk` is the list of
+the directories that remain to be visited, and is empty at the end.
+"""
 
 from typing import Final
 
@@ -12,7 +17,10 @@ WALKED_MAX: Final = 32
 
 
 def has_pending(view: StateView, mount_uuid: str, target: str) -> bool:
-    """Tell whether a request is creating a secret there. Only running requests have pending leases, so they are few."""
+    """Tell whether a request is creating a secret in the target.
+
+    Such a secret has a pending lease (`secret_leases.py`). Only running requests have those, so one step can read them all.
+    """
     pending = view.root.area(secret_leases.AREA_PENDING_LEASES)
     cursor = b""
     while True:
@@ -25,7 +33,11 @@ def has_pending(view: StateView, mount_uuid: str, target: str) -> bool:
 
 
 def revoke_next(view: StateView, mount_uuid: str, target: str, walk: Walk) -> tuple[list[Job], Walk]:
-    """Revoke the target's leases among the next of a walk. Return their jobs, and the rest of the walk."""
+    """Examine the next leases of a walk, and revoke those of the target.
+
+    Returns:
+        The jobs that revoke their secrets in the external system, and the rest of the walk.
+    """
     leases, walk, _ = walk_leases(view, walk, WALKED_MAX)
     own = [lease for lease in leases if (lease.mount_uuid, lease.target) == (mount_uuid, target)]
     for lease in own:

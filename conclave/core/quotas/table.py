@@ -1,9 +1,15 @@
 """The stored quotas of one kind, by name and by scope. No operation on one quota or mount reads the other quotas.
 
+A quota's *scope* is the path and the role to which it applies (`scopes.py`). If the path ends with "/" or "*", it includes
+longer paths, and its length is the quota's `open_length`; otherwise that is 0. To find its quota, a request looks up only
+those prefixes of its path that have one of these lengths.
+
     NAME                          a quota; the name is percent-encoded
     index/lengths                 the number of quotas for each `open_length`
-    index/scopes/SEGMENTS/HASH    a copy, below the directories of its path; HASH is that of its scope
+    index/scopes/SEGMENTS/HASH    a copy of the quota; SEGMENTS are the directories of its path, and HASH is that of its scope
 
+For example, the copy of a quota on `secret/data/*` is in `index/scopes/.secret/.data/`. So the quotas of a mount lie below
+one directory.
 A table of release 0.3.0 or earlier has no index, and few quotas. It is searched until the next `put` indexes it.
 """
 
@@ -22,6 +28,9 @@ from conclave.sdk.records import Records
 _PIECE_NAMES: Final = 256
 _LENGTHS: Final = "index/lengths"
 _SCOPES: Final = "index/scopes/"
+# How a quota changes the count of its length.
+_ADDED: Final = 1
+_REMOVED: Final = -1
 _DIRECTED_CHARACTERS_MAX: Final = 100
 """Only this start of a path becomes directories, because storage limits their depth and their names."""
 
@@ -31,6 +40,7 @@ class _Lengths(Struct, array_like=True, frozen=True, dict=True):
 
     @cached_property
     def descending(self) -> list[int]:
+        """The lengths that are in use, without 0."""
         return sorted(filter(None, self.counts), reverse=True)
 
 
@@ -59,11 +69,12 @@ class QuotaTable[Q: Scoped]:
         return sorted(filter(None, found), key=lambda quota: quota.name)
 
     def under_key(self, key: bytes) -> Q | None:
-        """Return a quota by its storage key, as the feed tells it; None if there is none."""
+        """Return a quota by its storage key, as the feed of changes (`storage/state/overlay.py`) tells it; or None."""
         name = self.storage.directory.name_under(key)
         return None if name is None or name.endswith("/") else self.storage.get(name, self._kind)
 
     def key_of(self, quota: Q) -> bytes:
+        """Return the storage key that `under_key` takes."""
         return self.storage.directory.key_of(quote(quota.name, safe=""))
 
     def below(self, start: str) -> list[Q]:
@@ -109,17 +120,17 @@ class QuotaTable[Q: Scoped]:
     def _create_index(self) -> None:
         self.storage.put(_LENGTHS, _Lengths())
         for quota in self.all():
-            self._index(quota, 1)
+            self._index(quota, _ADDED)
 
     def _put(self, quota: Q) -> None:
         if before := self.at(quota.name):
-            self._index(before, -1)
+            self._index(before, _REMOVED)
         self.storage.put(quote(quota.name, safe=""), cast("Struct", quota))
-        self._index(quota, 1)
+        self._index(quota, _ADDED)
 
     def remove(self, name: str) -> None:
         if quota := self.at(name):
-            self._index(quota, -1)
+            self._index(quota, _REMOVED)
             self.storage.delete(quote(name, safe=""))
             if self.is_empty:
                 self.storage.delete(_LENGTHS)
@@ -136,14 +147,15 @@ class QuotaTable[Q: Scoped]:
             self._put(moved(quota, old_path, new_path))
 
     def _index(self, quota: Q, change: int) -> None:
+        """Update the index for a quota that is `_ADDED` or `_REMOVED`."""
         lengths = self.storage.get(_LENGTHS, _Lengths)
-        if lengths is None:
+        if lengths is None:  # The table has no index yet.
             return
         scope = scope_of(quota)
         length = open_length(quota)
-        if change > 0:
+        if change == _ADDED:
             self.storage.put(_path_of(scope), cast("Struct", quota))
-        elif self._indexed(scope) == quota:
+        elif self._indexed(scope) == quota:  # The copy of another quota with the same scope stays.
             self.storage.delete(_path_of(scope))
         counts = lengths.counts | {length: lengths.counts.get(length, 0) + change}
         self.storage.put(_LENGTHS, _Lengths({each: count for each, count in counts.items() if count}))

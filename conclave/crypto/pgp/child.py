@@ -1,7 +1,10 @@
-"""The child process of `encryption.py`: pairs of key and text on stdin, a result for each on stdout, both in msgpack.
+"""The child process of `encryption.py`, which encrypts texts for OpenPGP keys.
 
-A result is the fingerprint with the message, or the reason of a rejection. The library's own messages are not passed on: they
-contain backtraces.
+The keys come from clients, and can take any amount of work, so they are read in a process with limits. It gets pairs of a
+public key and a text on stdin, and writes a result for each pair to stdout, both in msgpack.
+
+A result is the key's fingerprint with the encrypted message, or else the reason why the key ("it") is rejected. The library's
+own error messages are not passed on: they contain backtraces.
 """
 
 import os
@@ -37,7 +40,7 @@ def main() -> None:
 
 
 def _result(key: bytes, text: bytes, policy: pysequoia.Policy) -> tuple[str, bytes] | str:
-    reason = CORRUPT
+    reason = CORRUPT  # what an exception means at this stage
     try:
         certificate, *others = pysequoia.Cert.split_bytes(key, policy)
         if others:
@@ -52,10 +55,14 @@ def _result(key: bytes, text: bytes, policy: pysequoia.Policy) -> tuple[str, byt
 
 
 def _has_expired(certificate: pysequoia.Cert, message: bytes) -> bool:
-    """Tell whether the key, or a subkey for which the message is encrypted, has expired. The library uses these, too."""
+    """Tell whether the key has expired, or every subkey for which the message is encrypted.
+
+    The library also encrypts for expired keys, so this needs a check of its own.
+    """
     now = datetime.now(UTC)
     if certificate.expiration is not None and certificate.expiration <= now:
         return True
+    # The message has a PKESK packet (public-key encrypted session key) for each key that can decrypt it, with that key's id.
     recipients = [packet.body for packet in PacketPile.from_bytes(message) if packet.tag == Tag.PKESK]
     for subkey, binding in _subkeys(certificate):
         created = subkey.key_created

@@ -1,4 +1,9 @@
-"""The configuration, roles and leases of an azure mount of Vault or OpenBao."""
+"""Imports the configuration, roles and leases of an azure mount from a snapshot of Vault or OpenBao.
+
+The engine has a record for each application and password that it has created in Azure, and a lease or a role only names that
+record. The source has the ids in the lease or the role itself, so the import creates these records, as `imported-ID`.
+`sdk/importing/importer.py` explains `ctx.item`, which reports the error of one object and lets the import go on.
+"""
 
 from typing import Final, override
 
@@ -29,6 +34,7 @@ class AzureImporter(Importer):
         for name, record in ctx.source.records("roles/"):
             with ctx.item(f"roles/{name}", "azure_roles", record):
                 ctx.storage.put(ROLES.path(name), _role(ctx, name, record))
+        # The source's write-ahead log has an entry for each unfinished change in Azure. Those are only reported.
         for name, record in ctx.source.records("wal/"):
             with ctx.item(f"wal/{name}"):
                 data = record.child("data")
@@ -43,16 +49,17 @@ class AzureImporter(Importer):
         if not object_id:
             raise Unsupported("the lease names no application", "revoke the lease before the snapshot")
         name = f"imported-{key_id or object_id}"
-        if key_id:
-            ctx.storage.put(PASSWORDS + name, Password(object_id, 0, key_id))
-        else:
+        if key_id:  # The lease owns only a password of an existing application.
+            ctx.storage.put(PASSWORDS + name, Password(object_id, added_ns=0, key_id=key_id))
+        else:  # The lease owns the whole application.
             application = _application(name, object_id, data, role_ids=[])
             ctx.storage.put(application.path, application)
-        held = Credential(data.text("role"), name, bool(key_id), data.time_ns("key_end_date"))
+        held = Credential(data.text("role"), name, is_password=bool(key_id), expires_ns=data.time_ns("key_end_date"))
         return ImportedLease(held, target=TARGET)
 
 
 def _role(ctx: ImportContext, name: str, record: Record) -> Role:
+    """Return a role. With `persist_app`, it owns an application, whose record this stores."""
     record.ignore("credential_type", "sp_object_id", "role_assignment_ids", "group_membership_ids")
     role = Role(
         azure_roles=msgspec.convert(record.get("azure_roles") or [], list[AzureRole]),
@@ -75,7 +82,11 @@ def _role(ctx: ImportContext, name: str, record: Record) -> Role:
 
 
 def _application(name: str, object_id: str, record: Record, role_ids: list[str]) -> Application:
-    """Return the record of an existing application. Vault stores the assignments in the order of the role's Azure roles."""
+    """Return the record of an existing application, with its role assignments and group memberships as `Grant`s.
+
+    Vault stores the assignments in the order of the role's Azure roles, so they are paired with `role_ids` by position.
+    For a lease, that list is empty, and the Azure role of each assignment stays unknown.
+    """
     roles = iter(role_ids)
     assignments = [check_id(each, "role_assignment_ids") for each in record.texts("role_assignment_ids") if each]
     grants = [Grant(each, next(roles, ""), is_confirmed=True) for each in assignments]

@@ -1,7 +1,12 @@
-"""The secrets of a kv mount of Vault or OpenBao. Values keep their bytes, and names their spelling if a request can have it.
+"""Imports the secrets of a kv mount from a snapshot of Vault or OpenBao, the *source*.
 
-Version 1 stores the JSON text under the name. Version 2 stores protobuf messages below the mount's `backend_aware_uuid`: the
-metadata under an encrypted path, but with the name inside, and each version under a salted hash of name and number.
+Values keep their bytes. A secret also keeps its name, unless no request to Conclave could name it.
+
+In version 1 of kv, the source stores the JSON text under the name. In version 2, it stores protobuf messages below the
+mount's `backend_aware_uuid`: the metadata under an encrypted path, but with the name inside, and each version under a salted
+hash of name and number. A mount whose upgrade from version 1 is unfinished has both forms.
+
+`sdk/importing/importer.py` explains `ctx.item`, which reports the error of one object and lets the import go on.
 """
 
 import hashlib
@@ -87,7 +92,8 @@ class KvV1Importer(Importer):
 
 
 class KvImporter(Importer):
-    known_paths = ("",)  # they depend on the mount, so it reports other records itself
+    # The real paths start with the mount's uuid. So this claims all, and `import_records` itself reports unknown records.
+    known_paths = ("",)
 
     @override
     def import_records(self, ctx: ImportContext) -> None:
@@ -95,9 +101,10 @@ class KvImporter(Importer):
         source = ctx.source.below(prefix)
         _import_config(ctx, source)
         _import_versioned(ctx, source)
-        is_upgraded = False
+        is_upgraded = False  # This value stays if the record cannot be decoded: `ctx.item` swallows that error.
         with ctx.item(""):
             is_upgraded = _Upgrade.FromString(source.get("upgrading") or b"").done
+        # Until the upgrade is done, the records outside the prefix are secrets of version 1. Later, there should be none.
         if any(source.other_paths(_VERSIONED_PATHS)) or (is_upgraded and any(ctx.source.other_paths((prefix,)))):
             ctx.note("", "it has records that belong to no secret", "compare the mount on both servers")
         if not is_upgraded:
@@ -118,11 +125,13 @@ def _import_versioned(ctx: ImportContext, source: Source) -> None:
                 yield metadata.name, metadata
 
     def is_taken(name: str) -> bool:
-        """An unversioned secret of the source has its name, too: `_finish_upgrade` may import it later."""
+        # The name of a version 1 secret in the source counts as taken, too: `_finish_upgrade` may import it later.
         return records.exists(ctx, name) or bool(ctx.source.get(name))
 
     for name, old in _with_requestable_names(ctx, "data/", metadata_by_name, is_taken):
-        with ctx.item(f"{'data' if old.versions else 'metadata'}/{name}", KIND):
+        # The item is read back at this path, and a secret without versions has only metadata.
+        api_path = f"data/{name}" if old.versions else f"metadata/{name}"
+        with ctx.item(api_path, KIND):
             _import_secret(ctx, name, old, partial(_data_of, source, salt + old.name.encode()))
     if damaged_paths:
         reason = f"secrets whose names and metadata cannot be decoded are left out: {len(damaged_paths)}"
@@ -174,9 +183,10 @@ def _import_config(ctx: ImportContext, source: Source) -> None:
 
 
 def _import_secret(ctx: ImportContext, name: str, old: Any, data_of: Callable[[int], bytes | None]) -> None:
+    """Store a secret from its `_Metadata` message; `data_of` returns the value of a version by its number."""
     _note_unknown(ctx, f"metadata/{name}", old)
     old_versions = old.versions
-    numbers = sorted(old_versions, reverse=True)
+    numbers = sorted(old_versions, reverse=True)  # `RestoredData` takes the newest version first.
     oldest = old.oldest_version
     if len(numbers) > VERSIONS_MAX:
         del numbers[VERSIONS_MAX:]
@@ -196,11 +206,11 @@ def _import_secret(ctx: ImportContext, name: str, old: Any, data_of: Callable[[i
                 is_destroyed = True
                 ctx.skip(f"data/{name}", f"version {number} is imported as destroyed: {error.reason}", error.remedy)
         versions[number] = Version(
-            nanoseconds_of(version.created),
-            ctx.from_wall(nanoseconds_of(version.deletion)),
-            is_destroyed,
-            authors.add(version.created_by),
-            authors.add(version.deleted_by),
+            created_ns=nanoseconds_of(version.created),
+            deletion_ns=ctx.from_wall(nanoseconds_of(version.deletion)),
+            is_destroyed=is_destroyed,
+            created_by=authors.add(version.created_by),
+            deleted_by=authors.add(version.deleted_by),
         )
     secret = Secret(
         created_ns=nanoseconds_of(old.created),
@@ -221,7 +231,10 @@ def _import_secret(ctx: ImportContext, name: str, old: Any, data_of: Callable[[i
 
 
 def _finish_upgrade(ctx: ImportContext, prefix: str) -> None:
-    """Import the secrets that an upgrade from version 1 has not reached; the source serves no request until it has."""
+    """Import the secrets that the source's upgrade from version 1 has not converted yet, each as a first version.
+
+    The source serves no request for the mount until that upgrade is done.
+    """
     exists = partial(records.exists, ctx)
     for name, stored in _with_requestable_names(ctx, "data/", partial(ctx.source.other_items, (prefix,)), exists):
         if not exists(name):
@@ -271,9 +284,15 @@ class _AuthorNumbers:
 @lru_cache(256)
 def _author_of(stored: bytes) -> Author:
     old = _Author.FromString(stored)
-    return Author(old.actor[:ACTOR_CHARACTERS_MAX], old.operation, old.entity_id or old.client_id, bool(old.entity_id))
+    return Author(
+        actor=old.actor[:ACTOR_CHARACTERS_MAX],
+        operation=old.operation,
+        client_id=old.entity_id or old.client_id,
+        is_entity=bool(old.entity_id),
+    )
 
 
 def _seconds(duration: Any) -> int:
-    """Return a duration, rounded up, because 0 means unlimited."""
-    return int(duration.seconds + (duration.nanos > 0))
+    """Return a duration in whole seconds. It is rounded up, because a fraction must not become 0, which means unlimited."""
+    seconds = int(duration.seconds)
+    return seconds + 1 if duration.nanos > 0 else seconds

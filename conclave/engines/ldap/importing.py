@@ -1,4 +1,11 @@
-"""The configuration, roles, library sets and leases of an ldap mount of Vault. No password changes during the import."""
+"""Imports the configuration, roles, library sets and leases of an ldap mount from a snapshot of Vault, the *source*.
+
+A static role rotates the password of one existing account. A *library* set lends existing accounts to one client at a time;
+a check-out begins such a *loan*, and a check-in ends it. Both kinds become `Account` records (`accounts.py`). The other roles
+are dynamic: they create an account for each lease. No password changes during the import.
+
+`sdk/importing/importer.py` explains `ctx.item`, which reports the error of one object and lets the import go on.
+"""
 
 from typing import Final, override
 
@@ -24,7 +31,7 @@ from conclave.sdk.importing.external import (
 )
 
 _CREDENTIAL_TYPES: Final = ("password", "password", "phrase")
-"""By Vault's number; 0 is not set."""
+"""The values of `credential_type`, by the number that Vault stores. 0 means that it is not set."""
 _CONNECTION_FIELDS: Final = (
     *("url", "userdn", "userattr", "binddn", "bindpass", "upndomain", "starttls", "insecure_tls", "certificate"),
     *("tls_min_version", "tls_max_version", "request_timeout", "connection_timeout"),
@@ -46,7 +53,7 @@ class LdapImporter(Importer):
         ):
             for name, record in ctx.source.records(prefix):
                 with ctx.item(prefix + name, kind, record):
-                    if checked(name) != name:
+                    if checked(name) != name:  # `checked` returns a valid name in lower case.
                         reason = "its name has capital letters, so the old server issued no credentials for it"
                         raise Unsupported(reason, "create it again in lower case if you need it")
                     import_one(ctx, name, record)
@@ -57,12 +64,13 @@ class LdapImporter(Importer):
     @override
     def import_lease(self, ctx: ImportContext, lease: SourceLease) -> ImportedLease:
         held = Record(lease.internal_data)
-        leased = _check_out(ctx, held, lease) if "set_name" in held.fields else _dynamic_lease(held)
+        leased = _library_lease(ctx, held, lease) if "set_name" in held.fields else _dynamic_lease(held)
         return ImportedLease(leased, target=TARGET)
 
 
 def _import_config(ctx: ImportContext, record: Record) -> None:
     ldap = record.child("LDAP")
+    # `take` returns stored fields by the names of the API. In a keyword argument, the value is the name that Vault stores.
     fields = ldap.take(
         *_CONNECTION_FIELDS,
         *ONLY_SHOWN,
@@ -91,11 +99,12 @@ def _import_static_role(ctx: ImportContext, name: str, record: Record) -> None:
         raise Unsupported("it has no rotation_period", "create it again with one")
     rotated_ns = stored.time_ns("last_vault_rotation")
     planned_ns = stored.time_ns("next_vault_rotation")
+    # An account stores the start of its period. Counting back from the planned rotation keeps that rotation's time.
     period_start_ns = planned_ns - period_seconds * NANOSECONDS if planned_ns else rotated_ns
     account = Account(
-        stored.text("username"),
-        f"static-role/{name}",
-        stored.text("dn"),
+        username=stored.text("username"),
+        owner=f"static-role/{name}",
+        dn=stored.text("dn"),
         password=stored.text("password"),
         last_password=stored.text("last_password"),
         period_seconds=period_seconds,
@@ -109,6 +118,7 @@ def _import_static_role(ctx: ImportContext, name: str, record: Record) -> None:
 
 
 def _resume_rotation(ctx: ImportContext, name: str, rotation: Record) -> None:
+    """Keep the new password of a rotation that the source has not finished: the directory may already have it."""
     role = ctx.storage.get(STATIC_ROLES.path(name), StaticRole)
     account = None if role is None else find(ctx.storage, role.username)
     if account is not None and (password := pending_password(rotation, account.username, account.rotated_ns)):
@@ -132,6 +142,7 @@ def _import_role(ctx: ImportContext, name: str, record: Record) -> None:
 
 
 def _dynamic_lease(held: Record) -> DynamicLease:
+    """Return the data of a dynamic role's lease, with the changes that delete its account, from the template in the lease."""
     values = held.child("template_data")
     ldif = held.text("deletion_ldif")
     subject = TemplateData(
@@ -159,19 +170,30 @@ def _import_library(ctx: ImportContext, name: str, record: Record) -> None:
         password = msgspec.json.decode(ctx.source.get(f"password/{username}") or b'""', type=str)
         loan = _loan(ctx, username)
         save(ctx, Account(username, f"library/{name}", password=password, loan=loan, counted_ns=ctx.now_ns))
-    is_open = record.flag("disable_check_in_enforcement")
-    ctx.storage.put(f"library/{name}", Library(usernames, record.seconds("ttl"), record.seconds("max_ttl"), is_open))
+    library = Library(
+        usernames,
+        disable_check_in_enforcement=record.flag("disable_check_in_enforcement"),
+        ttl=record.seconds("ttl"),
+        max_ttl=record.seconds("max_ttl"),
+    )
+    ctx.storage.put(f"library/{name}", library)
 
 
 def _loan(ctx: ImportContext, username: str) -> Loan | None:
     state = ctx.source.record(f"checkout/{username}")
     if state is None or state.flag("is_available"):
         return None
-    return Loan(ctx.random(16).hex(), state.text("borrower_client_token"), state.text("borrower_entity_id"))
+    return Loan(
+        id=ctx.random(16).hex(), token=state.text("borrower_client_token"), entity_id=state.text("borrower_entity_id")
+    )
 
 
-def _check_out(ctx: ImportContext, held: Record, lease: SourceLease) -> LibraryLease:
-    """Tie a lease to its loan. A lease outlives its check-in, so only the one with the present password has a loan."""
+def _library_lease(ctx: ImportContext, held: Record, lease: SourceLease) -> LibraryLease:
+    """Return the data of a check-out's lease, and tie the lease to the account's loan if it belongs to that.
+
+    A lease remains after its check-in, so an account can have the leases of earlier loans, too. The lease of the present
+    loan is the one that has handed out the present password.
+    """
     library = held.text("set_name")
     username = held.text("service_account_name")
     if not ctx.storage.exists(f"library/{library}") and ctx.source.get(f"library/{library}") is not None:

@@ -31,13 +31,27 @@ def proxy_for(url: str, environment: Mapping[str, str]) -> str:
 
 
 def proxy_url(text: str) -> str:
-    """Return a proxy's address with a scheme. It has no path, so its login may have any character."""
-    return with_quoted_login(text if re.match(r"\w+://", text) else f"http://{text}", ".")
+    """Return a proxy's address with a scheme, and with its login quoted.
+
+    Such an address has no path, so everything before its last "@" is the login, even a "/", "?" or "#".
+    """
+    has_scheme = re.match(r"\w+://", text)
+    return with_quoted_login(text if has_scheme else f"http://{text}", characters=".")
 
 
 def with_quoted_login(url: str, characters: str = "[^/?#]") -> str:
-    """Percent-encode the characters of a login that parsers of URLs reject, such as a domain's backslash."""
-    return re.sub(rf"^(\w+://)({characters}*@)", lambda it: it[1] + quote(it[2], "%:@", errors="surrogateescape"), url)
+    """Percent-encode the characters of a login that parsers of URLs reject, such as a domain's backslash.
+
+    Args:
+        url: its login is the part "user:password@" after the scheme.
+        characters: a regular expression for one character of the login.
+    """
+
+    def quoted(found: re.Match[str]) -> str:
+        scheme, login = found.groups()
+        return scheme + quote(login, safe="%:@", errors="surrogateescape")
+
+    return re.sub(rf"^(\w+://)({characters}*@)", quoted, url)
 
 
 def _variable(environment: Mapping[str, str], name: str) -> str:
@@ -45,6 +59,7 @@ def _variable(environment: Mapping[str, str], name: str) -> str:
 
 
 def _covers(exception: str, host: str, port: int) -> bool:
+    """Tell whether one entry of `NO_PROXY` applies to a host and a port."""
     if exception == "*":
         return True
     may_have_port = exception.startswith("[") or exception.count(":") == 1  # A bare IPv6 address has more colons.

@@ -1,4 +1,8 @@
-"""What the set-up must create, the checks of its input, and its report."""
+"""The input of `conclave kubernetes setup` as a `Plan`, the checks of that input, and the `Report` of a run.
+
+The command sets up one or both plugins of kube-apiserver: the *signer*, which signs the tokens of service accounts, and the
+*kms* plugin, which encrypts with a transit key. Each plugin logs in to Conclave, and uses one mount there.
+"""
 
 import re
 from dataclasses import dataclass, field
@@ -15,9 +19,10 @@ SOCKET_BYTES_MAX: Final = 107
 TOKEN_SECONDS_MIN: Final = 600
 """kube-apiserver exits if its signer reports a lower maximum."""
 _WORD: Final = r"[A-Za-z0-9](?:[A-Za-z0-9_.-]{0,126}[A-Za-z0-9])?"
-"""Has no character with a meaning in a policy's path or in a URL."""
+"""A key's name, or a segment of a mount's path. It has no character with a meaning in a policy's path or in a URL."""
 _NAME: Final = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,38}[a-z0-9])?")
-_HOST_AND_PORT: Final = re.compile(r"(?:[A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\]):([0-9]{1,5})")
+_HOST_AND_PORT: Final = re.compile(r"(?:[A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\]):(?P<port>[0-9]{1,5})")
+_PORT_MAX: Final = 65_535
 
 
 class Plugin(Struct, frozen=True):
@@ -50,9 +55,13 @@ class Plan(Struct, frozen=True, kw_only=True):
     """The flags of one run. The three directories are those of the control-plane machines.
 
     Attributes:
+        name: that of the Kubernetes cluster.
         issuer, algorithm, token_seconds_max: empty and 0 stand for the signer's present setting, or the default.
         old_keys_pem: the public keys that have signed the cluster's tokens so far.
+        auth: how the plugins log in: "approle" or "cert".
         plugin_ca_pem: the CA of the plugins' certificates, for the auth method cert.
+        addresses: the URLs at which the plugins reach Conclave; if empty, `location.py` finds them.
+        deploy: how the plugins run: as a "static-pod" of `image`, or by "systemd", which starts `program`.
         overwrites: whether to reset policies, roles and files that differ.
     """
 
@@ -101,8 +110,10 @@ def check(plan: Plan) -> None:
     _require(plan.auth in {"approle", "cert"}, "-auth must be approle or cert")
     _require(plan.deploy in {"static-pod", "systemd"}, "-deploy must be static-pod or systemd")
     _require(plan.auth != "cert" or plan.plugin_ca_pem, "-auth=cert needs -plugin-ca")
-    _require(not plan.issuer or _is_word(plan.issuer), "-issuer must not contain spaces or unprintable characters")
-    _require(_is_word(plan.image), "-image must be an image's name, such as registry.example.com/conclave:1.0")
+    _require(
+        not plan.issuer or _is_plain_text(plan.issuer), "-issuer must not contain spaces or unprintable characters"
+    )
+    _require(_is_plain_text(plan.image), "-image must be an image's name, such as registry.example.com/conclave:1.0")
     _require(
         not plan.token_seconds_max or plan.token_seconds_max >= TOKEN_SECONDS_MIN,
         "-max-token-ttl must be at least 10m, or the API server does not start",
@@ -127,7 +138,7 @@ def is_url(address: str) -> bool:
         has_host = bool(parts.hostname) and parts.port != 0 and "@" not in parts.netloc
     except ValueError:
         return False
-    return has_host and _is_word(address) and address in {f"http://{parts.netloc}", f"https://{parts.netloc}"}
+    return has_host and _is_plain_text(address) and address in {f"http://{parts.netloc}", f"https://{parts.netloc}"}
 
 
 def _check_plugin(plugin: Plugin) -> None:
@@ -135,10 +146,9 @@ def _check_plugin(plugin: Plugin) -> None:
     if plugin.kind == "kms":
         _require(re.fullmatch(_WORD, plugin.key), "-kms-key must have letters and digits, and between them . _ -")
     if plugin.listen:
-        fits = _HOST_AND_PORT.fullmatch(plugin.listen)
-        _require(
-            fits and 0 < int(fits[1]) < 1 << 16, f"-{plugin.kind}-listen must be HOST:PORT, such as 127.0.0.1:8110"
-        )
+        found = _HOST_AND_PORT.fullmatch(plugin.listen)
+        is_valid = found is not None and 0 < int(found["port"]) <= _PORT_MAX
+        _require(is_valid, f"-{plugin.kind}-listen must be HOST:PORT, such as 127.0.0.1:8110")
 
 
 def _check_mount(flag: str, path: str) -> None:
@@ -168,7 +178,7 @@ def _check_paths(plan: Plan) -> None:
         _require(is_short, f"-socket-dir is too long: the path of a socket has at most {SOCKET_BYTES_MAX} bytes")
 
 
-def _is_word(text: str) -> bool:
+def _is_plain_text(text: str) -> bool:
     return bool(text) and text.isprintable() and " " not in text
 
 

@@ -1,5 +1,8 @@
 """The operations of the cert auth method.
 
+A client logs in with the certificate of its TLS connection. A role (`roles.py`) says which certificates it accepts, and may
+require that an OCSP responder confirms that the certificate is not revoked.
+
 A login that names no role tries all roles, which can take too long for the event loop. So `_search` is a generator that
 yields None after each small piece of work, a *step*. `login` runs the first `STEPS_AT_ONCE` steps itself. If they find a role
 that needs no OCSP, a standby or worker can prepare the login. Otherwise a coroutine continues the same generator, and lets
@@ -53,10 +56,15 @@ ROLES_MAX: Final = 4096
 STEPS_AT_ONCE: Final = 256
 """A longer search continues in a coroutine, like one that needs OCSP. Only the leader runs those."""
 STEPS_PER_ROLE: Final = 16
+"""Reading a role and verifying the client's chain against it counts as this many steps."""
 CACHE_MAX: Final = 100_000
 OCSP_CACHE_DEFAULT: Final = 100
 BY_KEY_IDS: Final = "key ids"
-"""The evidence of a token from Vault, which does not keep the certificate of a login."""
+"""The `evidence` of a token that was imported from Vault.
+
+A token's evidence is normally a hash that identifies the certificate of its login, for comparison at a renewal. Vault does
+not keep that certificate, so the renewal of an imported token compares the key ids in its metadata.
+"""
 _UNTRUSTED: Final = "invalid certificate or no client certificate supplied"
 _NO_MATCH: Final = "no chain matching all constraints could be found for this login certificate"
 ROLES: Final = Collection("certs/{name}", "cert", Role, str.lower)
@@ -106,6 +114,7 @@ class Cert(RevocationListOperations):
     """Login with TLS client certificates."""
 
     type = "cert"
+    # `sdk/engine/base.py` explains each of these declarations.
     recoverable = (Recoverable("certs/{name}"),)
     compared = (
         Compared(Loss.OLD_LOGINS, "cert/", Role, lambda role: [role.certificate], lambda name, _: f"certs/{name}"),
@@ -115,7 +124,7 @@ class Cert(RevocationListOperations):
     reported = (roles_in("cert/", area="certs/", is_lower_case=True),)
     importer = "conclave.methods.cert.importing:CertImporter"
     calls_outside = True
-    libraries = ()  # Few mounts fetch revocations.
+    libraries = ()  # The HTTP client is not imported in advance, because few mounts fetch revocations.
     only_reads_outside = True
     reads_certificates = True
     has_roles = True
@@ -126,14 +135,19 @@ class Cert(RevocationListOperations):
         """Log in with the client certificate of the connection."""
         search = _search(ctx, body.name.lower())
         with _naming_certificate(ctx):
+            # The first role that accepts the certificate; None if these steps have not found one.
             match = next(filter(None, itertools.islice(search, STEPS_AT_ONCE)), None)
             if match is not None and not match.role.ocsp_enabled:
                 return _login(ctx, match)
+        # A match has already left the generator, so it is put in front again, for its OCSP check.
         return _login_later(ctx, itertools.chain([match], search))
 
     def login_role(self, ctx: Context, path: str) -> str:
-        """Return the role that a login names. The limit of another role applies once the login has found it."""
-        return decode_fields(CertificateLogin, ctx.request)[0].name if path == "login" else ""
+        """Return the role that a login names, for rate limits. Without one, a role's limit applies once it is found."""
+        if path != "login":
+            return ""
+        body, _ = decode_fields(CertificateLogin, ctx.request)
+        return body.name
 
     async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
         """Check the client's certificate again, and return the role's current token parameters."""
@@ -219,6 +233,7 @@ def _login(ctx: MountContext, match: _Match) -> Response:
     if not metadata["common_name"]:
         raise InvalidRequest("missing name in alias: the certificate has no common name")
 
+    # The login may wait, for OCSP or a second factor. So the step that creates the token calls this.
     def confirm(storage: Storage) -> None:
         check_unchanged(storage, ROLES.path(name), role)
         if is_revoked(storage, chain):
@@ -238,6 +253,7 @@ def _login(ctx: MountContext, match: _Match) -> Response:
 
 
 def _is_of_login(certificate: Certificate, token: IssuedToken) -> bool:
+    """Tell whether this is the certificate with which a token has logged in, or a reissue of it."""
     if token.evidence != BY_KEY_IDS:
         return chains.identity(certificate) == token.evidence
     shown = chains.metadata(certificate, Role())  # Both ids may be empty, so the name counts, too.
@@ -247,10 +263,10 @@ def _is_of_login(certificate: Certificate, token: IssuedToken) -> bool:
 def _search(ctx: MountContext, wanted: str) -> Iterator[_Match | None]:
     """Yield the named role, or else each role, if it accepts the client's certificate apart from OCSP.
 
-    None marks the end of a step; a role counts as several.
+    Between the matches, it yields None at the end of each step, where the caller may pause.
 
     Raises:
-        InvalidRequest: after the last role.
+        InvalidRequest: after the last role. The generator never ends otherwise, so a caller stops at the match it accepts.
     """
     presented = chains.presented(ctx.request.client_certificates, _now(ctx))
     rejection = _UNTRUSTED
@@ -262,7 +278,8 @@ def _search(ctx: MountContext, wanted: str) -> Iterator[_Match | None]:
         role = ctx.storage.recall(ROLES.path(name), Role) if "/" not in name else None
         if role is not None and (trusted := chains.trusted_chain(presented, role, _now(ctx))):
             rejection = _NO_MATCH
-            if (yield from chains.constraint_steps(trusted[0], role)) and not is_revoked(ctx.storage, trusted):
+            meets_constraints = yield from chains.constraint_steps(trusted[0], role)
+            if meets_constraints and not is_revoked(ctx.storage, trusted):
                 yield _Match(name, role, trusted)
         yield from itertools.repeat(None, STEPS_PER_ROLE)
     raise InvalidRequest(rejection)
@@ -277,7 +294,7 @@ async def _match(ctx: MountContext, search: Iterator[_Match | None]) -> _Match:
                 problem = await _ocsp_problem(ctx, *match, _now(ctx)) if match.role.ocsp_enabled else ""
                 if not problem:
                     return match
-    except InvalidRequest:
+    except InvalidRequest:  # The search has no further role. If OCSP has forbidden one, the client learns the reason.
         if not problem:
             raise
     raise InvalidRequest(f"{_NO_MATCH}: {problem}")
@@ -303,6 +320,7 @@ async def _ocsp_problem(
             if not seconds_left():  # Earlier roles may have used the time, so this does not show an outage.
                 return "its OCSP status is unavailable: the request has no time left"
             # No responder can be reached. The status stays None, and the client is admitted only by `ocsp_fail_open`.
+    # A known revocation still counts if the status is unknown now, so that `ocsp_fail_open` cannot admit the client.
     if status != "good" and responders.was_revoked(certificates[0]):
         status = "revoked"
     if status == "good":
@@ -317,4 +335,5 @@ def _config(ctx: Context) -> Config:
 
 
 def _responder_of(name: str) -> str:
+    """Return the name under which `health_of` tracks the outages of a role's OCSP responders."""
     return f"OCSP responder of role {name.lower()}"

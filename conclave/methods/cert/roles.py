@@ -101,7 +101,7 @@ def changed(before: Role, sent: WriteRole, name: str) -> Role:
     Raises:
         InvalidRequest: a field is invalid.
     """
-    if sent.ttl is None:
+    if sent.ttl is None:  # `ttl` and `lease` are both older names of `token_ttl`, but `merged` knows only `ttl`.
         sent = structs.replace(sent, ttl=sent.lease)
     role = overwritten(before, sent)
     _check_sizes(role)
@@ -119,6 +119,7 @@ def check_usable(role: Role) -> None:
     trusted = _bundle(role.certificate, "certificate")
     if not trusted:
         raise InvalidRequest("failed to parse certificate")
+    # The first certificate decides whether the role trusts CAs, or exactly that one client certificate.
     if not is_authority(trusted[0]) and not allows_clients(trusted[0]):
         raise InvalidRequest("nonCA certificates should have TLS client authentication set as an extended key usage")
     if not all(map(_REQUIRED_EXTENSION.match, role.required_extensions or ())):
@@ -155,7 +156,7 @@ def _check_sizes(role: Role) -> None:
 
 
 def _check_ocsp(role: Role) -> None:
-    _bundle(ocsp_authorities(role), "ocsp_ca_certificates")
+    _bundle(ocsp_authorities(role), "ocsp_ca_certificates")  # only for its error if they are unreadable
     if len(role.ocsp_servers_override or ()) > RESPONDERS_MAX:
         raise InvalidRequest(f"'ocsp_servers_override' has at most {RESPONDERS_MAX} addresses")
     for address in ocsp_servers(role):

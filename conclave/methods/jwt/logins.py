@@ -1,4 +1,14 @@
-"""From a token to a login: the checks of its signature and claims, for logins with a token and through a browser."""
+"""From a token to a login: the checks of its signature and claims, for logins with a token and through a browser.
+
+Both kinds of login go through these stages:
+
+1. The token is *proven*: its signature is verified with a known key, or else with keys that are fetched now.
+2. Its standard claims are checked: issuer, subject, audience and times.
+3. If the configuration requires it, the provider's *directory* of users adds groups and fields (`completion.py`).
+4. The claims become a `Login`, and are compared with the role's `bound_claims`.
+
+`token_login` returns a coroutine only if a stage must wait. Otherwise, a standby or a worker can prepare the login.
+"""
 
 import json
 import logging
@@ -35,7 +45,10 @@ from conclave.sdk.jwt import (
 log = logging.getLogger(__name__)
 
 GLOB_WORK_MAX: Final = 50_000
-"""Wildcards times bytes of claims that are compared without a pause: a few milliseconds at worst."""
+"""Limit of the wildcards in `bound_claims` times the bytes of a token's claims, for a comparison without a pause.
+
+That takes a few milliseconds at worst. A larger comparison runs in a coroutine, and lets other requests run in between.
+"""
 LOGGED_CHARACTERS_MAX: Final = 16 * 1024
 _CONFIDENTIAL: Final = re.compile(r"token|secret|passw|credential|jwt|nonce|_hash|^sid$|key$", re.IGNORECASE)
 """Names of claims whose values are not logged."""
@@ -69,7 +82,7 @@ def token_login(attempt: Attempt, text: str, access_token: str) -> Response | La
     try:
         claims = proven_by_known_key(config, providers, token, algorithms)
     except BadToken as error:
-        if not providers or token.header.alg not in algorithms:
+        if not providers or token.header.alg not in algorithms:  # Then no new key could help.
             raise _unproven(error) from None
         return _login_with_new_key(attempt, providers, token, access_token)
     _check_token(attempt, claims)
@@ -136,17 +149,18 @@ async def browser_login(attempt: Attempt, begun: BegunLogin, returned: Returned)
     id_token = returned.id_token
     access_token = returned.access_token
     began_at = clock.get().now()
-    if not id_token:
+    if not id_token:  # The browser has brought a code, which the provider exchanges for the tokens.
         with provider.watching(LOGIN_ENDPOINTS):
             id_token, access_token = await browser.exchanged(provider, config, begun, returned.code)
     else:
-        await provider.login_page()  # This logs a failure of the discovery.
+        await provider.login_page()  # The page is not needed, but this call logs a failure of the provider's discovery.
     issuer = (await provider.endpoints()).issuer
     if config.bound_issuer and issuer != config.bound_issuer:
         raise InvalidRequest("the identity provider is not the bound issuer")
     try:
         algorithm, claims = await proven_id_token(ctx, config, id_token)
-        waited_seconds = int(clock.get().now() - began_at)  # The provider has issued the token meanwhile.
+        # `ctx.wall_ns` is from before the calls above. A token that was issued during them must not seem to be premature.
+        waited_seconds = int(clock.get().now() - began_at)
         browser.check_id_token(claims, config, role, begun, issuer, ctx.wall_ns / NANOSECONDS + waited_seconds)
         browser.check_hashes(claims, algorithm, at_hash=access_token, c_hash=returned.code)
     except BadToken as error:
@@ -155,7 +169,8 @@ async def browser_login(attempt: Attempt, begun: BegunLogin, returned: Returned)
         raise InvalidRequest("sub claim does not match bound subject")
     claims = {**claims, **await browser.user_information(provider, access_token, claims["sub"])}
     if role.logs_claims:
-        # `json.dumps` puts spaces between values, and a space ends an address for the log's redaction.
+        # The log's redaction takes everything up to the next space as part of an address. `json.dumps` puts spaces between
+        # values, so the claims after an address stay readable.
         text = json.dumps(_loggable(claims))[:LOGGED_CHARACTERS_MAX]
         log.debug("claims of an OIDC login", extra={"mount": ctx.mount.path, "role": name, "claims": text})
     return await _login_later(attempt, claims, access_token)
@@ -213,18 +228,28 @@ def _login(attempt: Attempt, claims: Claims) -> Login:
     check_verified(role, claims, user)
     public_issuers.check_login(config, role, claims.get("iss"))
     metadata = mapped(claims, role.claim_mappings)
-    if address := unverified_address(role, claims):  # Templates in policies read the metadata.
+    # Templates in policies read the metadata, so it must not have an email address that the provider has not verified.
+    if address := unverified_address(role, claims):
         metadata = {key: value for key, value in metadata.items() if value.lower() != address}
     metadata["role"] = name
     groups = group_names(claims, role.groups_claim) if role.groups_claim else None
 
-    def confirm(storage: Storage) -> None:  # Any login may wait: for the provider, or for a second factor.
+    # Any login may wait, for the provider or for a second factor. So the step that creates the token calls this.
+    def confirm(storage: Storage) -> None:
         if storage is not ctx.storage:  # Otherwise, this transaction has itself read the config and the role.
             check_unchanged(storage, "config", config)
             check_unchanged(storage, role_path(name), role)
 
-    is_counted = role.type == BROWSER  # A login through a browser has been counted at its beginning.
+    is_counted = role.type == BROWSER  # Such a login has counted for the role's rate limit at its beginning.
+    # The claim `sub` is an id, so its case matters even if it looks like an email address.
     kind = SubjectLogin if role.user_claim in ("sub", "/sub") else Login
     return kind(
-        user, user, role.parameters, metadata, confirm=confirm, groups=groups, role=name, is_role_counted=is_counted
+        alias_name=user,
+        display_name=user,
+        parameters=role.parameters,
+        metadata=metadata,
+        confirm=confirm,
+        groups=groups,
+        role=name,
+        is_role_counted=is_counted,
     )

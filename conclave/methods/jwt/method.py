@@ -101,6 +101,7 @@ class Jwt(RoleMethod):
     """Login with signed tokens or through a browser."""
 
     type = "jwt"
+    # `sdk/engine/base.py` explains these declarations.
     importer = "conclave.methods.jwt.importing:JwtImporter"
     preparable = frozenset({"login", "renewal"})
     calls_outside = True
@@ -117,7 +118,9 @@ class Jwt(RoleMethod):
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
         """Create or replace the configuration. It needs exactly one source of keys."""
         before = ctx.storage.get("config", Config) or Config(state_key=ctx.random(32))
-        is_confined = bool(ctx.request.namespace)
+        is_confined = bool(
+            ctx.request.namespace
+        )  # A mount in a namespace must not use the node's files or credentials.
         config = await ctx.call(lambda: checked(body, before, is_confined=is_confined))
         problem = await problem_of(config)
         if problem and not body.skip_jwks_validation:
@@ -125,6 +128,7 @@ class Jwt(RoleMethod):
 
         def write(step: MountContext) -> Response:
             step.storage.put("config", config)
+            # The outages of the old provider say nothing about the new configuration.
             health(step).forget(LOGIN_ENDPOINTS, USERINFO, DIRECTORY, *(each.key_set for each in before.providers))
             for advice in provider_config.warnings_about(config.provider_config):
                 step.advise(advice)
@@ -148,8 +152,9 @@ class Jwt(RoleMethod):
         config = ctx.storage.get("config", Config)
         role = changed(before, body)
         if before and role.allows_strangers is None and not public_issuers.open_issuer(config, before):
-            # A role that is imported, or older than `allow_strangers`, has None there, which admits strangers. If the role
-            # has kept them out so far, this write must not admit them without `allow_strangers=true`.
+            # At a public issuer, anybody can get a token, so a role without constraints admits strangers. A role that is
+            # imported, or older than `allow_strangers`, has None there, which permits that. If its constraints have kept
+            # strangers out so far, this write must not admit them without `allow_strangers=true`.
             public_issuers.check_role(config, structs.replace(role, allows_strangers=False))
         public_issuers.check_role(config, role)
         ctx.storage.put(role_path(name), role)
@@ -191,7 +196,7 @@ class Jwt(RoleMethod):
         return token_login(Attempt(ctx, config, name, role), text, clean_value(body.distributed_claim_access_token))
 
     def login_role(self, ctx: Context, path: str) -> str:
-        """Return the role of a login. A login through a browser counts once, at its beginning."""
+        """Return the role of a login, for rate limits. A login through a browser counts once, at its beginning."""
         if path == "login":
             name = decode_fields(TokenLogin, ctx.request)[0].role
         elif path == "oidc/auth_url":
@@ -241,11 +246,13 @@ class Jwt(RoleMethod):
             return form_post.expired_page()
         page = form_post.accepted_page(ctx.mount.path, body.state)
         posted = ctx.storage.get(posted_path(begun), Posted)
-        # A provider may revoke the tokens of a code that comes twice.
+        # The browser may post the same result again. Its code must not be exchanged twice: the provider may then revoke the
+        # tokens that it has issued for it.
         if posted and posted.has(body.code, body.id_token):
             return page
         returned = await form_post.checked(ctx, config, begun, Returned(body.code, body.id_token, body.problem))
         if not (returned.code or returned.id_token):
+            # Anybody can post, so a failure is not stored. Its reason stays in memory, for the client's GET.
             Problems.of(ctx).add(begun, returned.problem)
             return page
 
@@ -264,9 +271,10 @@ class Jwt(RoleMethod):
         begun = browser.opened(body.state, config.state_key, ctx.now_ns / NANOSECONDS)
         if begun is None or not config.client_id or _has_ended(ctx, begun):
             raise _failed(_EXPIRED)
-        if begun.client_nonce not in ("", body.client_nonce):
+        if begun.client_nonce and begun.client_nonce != body.client_nonce:
             raise InvalidRequest("invalid client_nonce")
         returned = _returned(ctx, config, begun, body)
+        # In the implicit flow, the browser brings the ID token itself instead of a code.
         proof = returned.id_token if config.is_implicit else returned.code
         if not proof:
             raise _failed(f"No code or id_token received. {returned.problem}".strip())
@@ -296,7 +304,8 @@ class Jwt(RoleMethod):
 
     @override
     def after_recovery(self, ctx: MountContext) -> None:
-        # The snapshot does not tell which logins have used their `state` since.
+        # The snapshot lacks the `ended/` records of later logins, so their `state` could be used again. A new key makes
+        # every earlier `state` invalid.
         if config := ctx.storage.get("config", Config):
             ctx.storage.put("config", structs.replace(config, state_key=ctx.random(32)))
 
@@ -329,7 +338,11 @@ def _failed(reason: str) -> InvalidRequest:
 
 
 def _returned(ctx: MountContext, config: Config, begun: BegunLogin, body: EndLogin) -> Returned:
-    """Return the result that finishes a login: the code in the request, unless that was posted before."""
+    """Return the provider's result for a login: the posted one, unless the request has another code.
+
+    A client sends `POSTED_CODE` instead of a code to ask for the posted result. If there is no result at all, the return
+    value has only the reason.
+    """
     posted = ctx.storage.get(posted_path(begun), Posted)
     has_code = body.code not in ("", POSTED_CODE) and not config.is_implicit
     if posted and (not has_code or posted.has(body.code)):

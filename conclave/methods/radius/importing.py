@@ -1,6 +1,7 @@
-"""The configuration and users of a radius mount of Vault or OpenBao.
+"""Imports the configuration and users of a radius mount from a snapshot of Vault or OpenBao.
 
-Both store a user's name as it was written. Vault finds it by that spelling, and OpenBao only if it is in lower case.
+Both store a user's name as it was written. Vault finds it by that spelling, and OpenBao only if it is in lower case. Conclave
+ignores case, so "Ada" and "ada" become one user. Neither may gain a right, so that user gets only their common policies.
 """
 
 from typing import override
@@ -37,7 +38,8 @@ class RadiusImporter(Importer):
     @override
     def import_login(self, ctx: ImportContext, login: SourceLogin) -> ImportedLogin:
         del ctx
-        return ImportedLogin(login.metadata, login.internal_data.get("password") or "")
+        # A renewal sends the user's password to the RADIUS server again.
+        return ImportedLogin(login.metadata, evidence=login.internal_data.get("password") or "")
 
 
 def _import_user(ctx: ImportContext, name: str, record: Record) -> None:
@@ -45,7 +47,7 @@ def _import_user(ctx: ImportContext, name: str, record: Record) -> None:
     if ctx.is_from_openbao and name != name.lower():
         raise Unsupported("its name has capitals, so its policies have never applied", remedy)
     policies = sorted(filter(None, record.texts("Policies")))
-    other = ctx.storage.get(USERS.path(name), User)
+    other = ctx.storage.get(USERS.path(name), User)  # The path is in lower case, so this finds another spelling.
     if other is not None and other.policies != policies:
         policies = sorted({*policies} & {*other.policies})
         ctx.note(f"users/{name}", "names that differ only in case become one user, with their common policies", remedy)

@@ -1,4 +1,8 @@
-"""What botocore does for the client: Signature Version 4, and the node's credential chain."""
+"""The two parts of the AWS client that use botocore: signing a request (Signature Version 4), and finding the node's key.
+
+Without a configured `access_key`, calls use the node's own credentials. botocore's *credential chain* finds them, by trying
+one source after another. That can block or fail, so `NodeCredentials` runs it in a thread, and keeps the last key.
+"""
 
 import asyncio
 import logging
@@ -20,9 +24,12 @@ from conclave.sdk.errors import InvalidRequest, Unavailable
 CHAIN_SECONDS_MAX: Final = 5.0
 """How long calls wait for the credential chain if they can use its previous result."""
 CACHED_SECONDS: Final = 60
-"""How long its result is used. botocore refreshes a session at least ten minutes before it expires."""
+"""How long a key from the chain is used without a new lookup.
+
+botocore refreshes a session at least ten minutes before it expires.
+"""
 STALE_SECONDS_MAX: Final = 480
-"""How long that result is used while the chain fails."""
+"""How long after its lookup a key is still used while the chain fails or hangs."""
 
 
 def load_botocore() -> None:
@@ -59,10 +66,10 @@ class NodeCredentials:
 
     def __init__(self, region: str = "") -> None:
         self._region = region
-        self._credentials: Any = None
-        self._lookup: asyncio.Future[Key | str] | None = None
-        self._begun = 0.0
-        self._known: Key | None = None
+        self._credentials: Any = None  # botocore's object, which refreshes itself
+        self._lookup: asyncio.Future[Key | str] | None = None  # the latest run of `_look_up`
+        self._begun = 0.0  # when that run began
+        self._known: Key | None = None  # the last key that was found, for use while later lookups fail
         self._known_until = 0.0
 
     async def key(self) -> Key:
@@ -78,7 +85,10 @@ class NodeCredentials:
         begun = self._begun
         now = time.monotonic()
         known = self._known if now < self._known_until else None
-        seconds = min(seconds_left() / 2, begun + CHAIN_SECONDS_MAX - now) if known else seconds_left()
+        if known:  # There is a key to fall back on, so leave at least half of the request's time for the call to AWS.
+            seconds = min(seconds_left() / 2, begun + CHAIN_SECONDS_MAX - now)
+        else:
+            seconds = seconds_left()
         await asyncio.wait([lookup], timeout=seconds)
         found = lookup.result() if lookup.done() else "their source does not respond"
         if isinstance(found, Key):
@@ -100,7 +110,7 @@ class NodeCredentials:
                 return "none were found"
             found = self._credentials.get_frozen_credentials()
             key = Key(found.access_key, found.secret_key, found.token or "")
-            parts = (key.access_key, key.secret_key, key.token or "none")
+            parts = (key.access_key, key.secret_key, key.token or "none")  # A key without a token passes the check.
             return key if all(map(KEY_TEXT.fullmatch, parts)) else "they are not single words of ASCII characters"
         except Exception as error:  # noqa: BLE001  # the edge of a library, whose messages may quote credentials
             return f"botocore reports {type(error).__name__}"

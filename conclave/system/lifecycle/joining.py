@@ -1,11 +1,15 @@
 """Both sides of a join: the new node's requests, and the admission by the leader.
 
-    begin              the new node queries a cluster's number of shares
-    create_challenge   the leader returns a secret that only the unseal key opens
-    admit              the leader checks the proof, and adds the member
+A new node becomes a member by proving that it has the cluster's unseal key, from key shares or from an automatic seal:
 
-`join/joiner.py` sends the new node's requests. Messages recorded from a real server;
-source: Vault's page "Integrated storage".
+    begin              the new node contacts the cluster, and learns its seal, such as the number of shares
+    create_challenge   the leader returns a secret that only the unseal key opens
+    admit              the leader checks the new node's proof that it has opened the secret, and adds the member
+
+`join/joiner.py` sends the new node's requests. A node is DETACHED until it has founded or joined a cluster. It is *invited*
+if `setup -join` has written its configuration, and then joins only the cluster in its `retry_join` blocks.
+
+Messages recorded from a real server; source: Vault's page "Integrated storage".
 """
 
 import os
@@ -57,7 +61,10 @@ class Joining:
         self._discovery = PeerDiscovery(node.membership, node.spawn)
 
     async def begin(self, target: JoinTarget, *, is_voter: bool = True, keep_trying: bool = False) -> None:
-        """Contact a cluster in order to join it. A member that misses others exchanges addresses; else nothing happens.
+        """Contact a cluster in order to join it.
+
+        If this node is a member already, it only exchanges addresses with the target, and only while it cannot reach a voter
+        (`join/discovery.py`).
 
         Raises:
             InvalidRequest: another cluster has invited this node.
@@ -73,9 +80,11 @@ class Joining:
             await self._discovery.begin(target, keep_trying=keep_trying)
 
     async def _inviters_with(self, address: str) -> Sequence[JoinTarget]:
-        """Return the nodes through which an invited node joins, if a client names this one. The client's CA is not trusted.
+        """Return the nodes through which an invited node joins, after a client has asked it to join at this address.
 
-        Only a cluster's own CA shows that a further address is a member's; an operator's CA also signs for other servers.
+        An address that is not an inviter's must prove to be a member's, with the inviter's TLS settings; a CA that the client
+        has sent is not trusted. That works only if the cluster manages its own CA, because an operator's CA also signs
+        for other servers.
         """
         named = structs.replace(self.inviters[0], leader_api_address=address.rstrip("/"))
         if any(each.leader_api_address == named.leader_api_address for each in self.inviters):
@@ -85,7 +94,7 @@ class Joining:
         raise InvalidRequest(INVITED)
 
     def retry(self, targets: Sequence[JoinTarget], *, is_voter: bool = True) -> None:
-        """Contact these nodes repeatedly: to join, until one responds; as a member, whenever it misses others."""
+        """Contact these nodes repeatedly: a new node until one responds, and a member whenever it cannot reach a voter."""
         self._joiner.retry(targets, is_voter=is_voter)
         self._discovery.look(targets)
 

@@ -25,14 +25,18 @@ class UnsafeOptions(Struct, frozen=True):
     """Operations that a node's configuration allows, although they can be dangerous."""
 
     unauthed_rekey: bool = False  # new shares without a token
-    unauthed_root_generation: bool = False  # a root token without one
+    unauthed_root_generation: bool = False  # a new root token without a token
     audit_creation: bool = False  # audit devices, which write to files of the server's host, through the API
 
     @property
     def opened(self) -> Works:
-        """The routes that need no token."""
-        rekey = Works.OPEN_FOR_REKEY if self.unauthed_rekey else Works.IN_ROOT
-        return rekey | Works.OPEN_FOR_ROOT if self.unauthed_root_generation else rekey
+        """The flags of the routes that need no token because of these options."""
+        opened = Works.IN_ROOT  # This is the empty set of flags.
+        if self.unauthed_rekey:
+            opened |= Works.OPEN_FOR_REKEY
+        if self.unauthed_root_generation:
+            opened |= Works.OPEN_FOR_ROOT
+        return opened
 
 
 class Lifecycle:
@@ -50,6 +54,8 @@ class Lifecycle:
         unsealing: unseals and seals.
         status: what this node reports about itself.
         authority: the secrets that let a node into the cluster.
+        ceremonies: the rekeys and the generation of a root token, which collect key shares.
+        seal_manager: the leader's changes of the seal, such as a migration.
     """
 
     def __init__(
@@ -68,6 +74,8 @@ class Lifecycle:
         self.authority = ClusterAuthority(vault, vault.background.wake)
         self.admission = Admission(vault, self.authority)
 
+        # The private parts are shared by the public ones: the joiner sends a new node's requests to a cluster, the unsealer
+        # gets the unseal key, and the opening opens the state with that key.
         self._joiner = Joiner(node.node_id, vault, self._may_join, self.seals.type)
         self.root_key_rotation = RootKeyRotation(vault, node.node_id, self._await_opening)
         self._opening = Opening(vault, self.root_key_rotation.stop_following, compares=node.takes_joins)
@@ -110,7 +118,7 @@ class Lifecycle:
         self._unsafe_options = unsafe_options
         self.vault.pipeline.planner.open(unsafe_options.opened)
 
-    # -- for parts that are built before what they ask for --
+    # -- callbacks, through which a part reaches something that is created or replaced after it --
 
     def _info(self) -> NodeInfo:
         return self.node  # The server replaces it once its listeners are known.

@@ -7,6 +7,11 @@
 Only fields with a value are sent, so the API applies its own defaults, and policies that restrict parameters work. An edit
 sends the other fields of the record back, unless the declaration says `keeps_omitted`. A stored secret is never in a control.
 A field that both the person and somebody else have changed is a conflict: nothing is sent until the person has seen that.
+
+A *control* is one field of the form (`controls.py`), and a *picker* is a control that offers existing objects, such as
+policies. The API does not return stored secrets, so an edit could erase one. Its control then has a *waiver*: a checkbox with
+which the person accepts the loss. Some writes can keep the secret instead, as long as the fields that decide who receives it,
+such as an address, are unchanged.
 """
 
 import re
@@ -30,7 +35,7 @@ SHOWN_AT_FIRST: Final = 6
 """The fields that are not folded away, unless the declaration or a page chooses them."""
 
 CANCELLED: Final = "cancelled"
-"""The button of a review that leads back to the form."""
+"""The name of the Cancel button on a page that lets the person review a form's input. It leads back to the form."""
 
 _FIELD_MENTION: Final = re.compile(r"(?<=[\"'`])\w+(?=[\"'`])|\b\w+_\w+\b|\A\w+")
 """The words of a message that may name a field: a quoted one, one with an underscore, and the first."""
@@ -63,6 +68,7 @@ class Form:
         fields = list(fields)
         widgets = widgets or {}
         proposed = proposed or {}
+        # Whether the write has the field `keep_stored`, in which it must be told the names of the secrets to keep.
         self._takes_kept_names = any(field.name == KEEP_STORED for field in fields)
         offered = [field for field in fields if _is_offered(field, first)]
         record = flattened(saved or {}, offered)
@@ -75,8 +81,8 @@ class Form:
         self.more = [control for name, control in self.controls.items() if name not in unfolded]
         self.error = ""  # one that belongs to no field
         self.warnings: list[str] = []
-        self.status = 200
-        self._may_overwrite = False
+        self.status = 200  # of the page; it changes with the first error
+        self._may_overwrite = False  # set by `is_unused` if a record with the new name may exist
 
     def _unfolded_names(self, first: Sequence[str], offered: Sequence[Field]) -> list[str]:
         """Return the names of the common controls, in order. One that must be filled in is never folded away."""
@@ -106,7 +112,7 @@ class Form:
     def groups(self) -> dict[str, list[Control]]:
         """The folded controls, by the titles of their groups."""
         groups: dict[str, list[Control]] = {}
-        for control in sorted(self.more, key=lambda each: not each.field.group):
+        for control in sorted(self.more, key=lambda each: not each.field.group):  # Those without a group come last.
             groups.setdefault(control.field.group or "More options", []).append(control)
         return groups
 
@@ -123,7 +129,8 @@ class Form:
             control.fill(ctx.form)
         if CANCELLED in ctx.form:
             return None
-        if any(control.rival is not None for control in self.controls.values()):
+        has_conflict = any(control.rival is not None for control in self.controls.values())
+        if has_conflict:
             self.error = "somebody else has changed this while you were editing. Your input is kept, and is not saved"
             self.status = 409
             return None
@@ -145,11 +152,15 @@ class Form:
 
     def _keeps(self, control: Control) -> bool:
         """Whether the write is to keep a stored secret that the form cannot send back."""
+        # A field with a `redaction` has a placeholder for the secret in its text, so a change need not replace the secret.
         is_replaced = control.is_waived or (control.is_changed and control.field.redaction is None)
         return control.can_keep and bool(control.waiver) and not (is_replaced or self._moved_by(control))
 
     def _moved_by(self, control: Control) -> list[str]:
-        """Return the labels of the changed or removed fields that decide who receives a secret."""
+        """Return the labels of the changed or removed fields that decide who receives a control's secret.
+
+        For example, a stored password is not kept if the address of its server changes.
+        """
         deciding_names = control.field.kept_while or ()
         deciding = [self.controls[name] for name in deciding_names if name in self.controls]
         return [each.label for each in deciding if each.is_changed or each.is_waived]
@@ -193,7 +204,10 @@ class Form:
         return reply
 
     def is_unused(self, name: str, noun: str, *, exists: bool | None) -> bool:
-        """Apply `check_unused` of a control, and show its error."""
+        """Check that the name in a control would replace no record. If it would, show the error there, and return False.
+
+        `exists` is None if the token cannot tell. The person must then accept the risk, and `send` sends every checkbox.
+        """
         try:
             self.controls[name].check_unused(noun, exists=exists)
         except InvalidRequest as error:
@@ -245,11 +259,17 @@ def common_names(fields: Sequence[Field]) -> list[str]:
 
 
 def flattened(record: Mapping[str, Any], fields: Iterable[Field]) -> dict[str, Any]:
-    """Return a record without the objects that only group fields of its write, such as `connection_details`."""
+    """Return a record in which the fields of its write are all at the top level.
+
+    A read may group them in an object: `{"connection_details": {"username": "a"}}` becomes `{"username": "a"}`.
+    """
     names = {field.read_name or field.name for field in fields}
     result = dict(record)
     for name, value in record.items():
-        if name not in names and isinstance(value, dict) and names.intersection(value) - record.keys():
+        if name in names or not isinstance(value, dict):
+            continue
+        only_nested = names.intersection(value) - record.keys()
+        if only_nested:
             del result[name]
             result = value | result
     return result

@@ -33,7 +33,7 @@ from conclave.workers.ipc.messages import REDO, Barrier, Record, Reply, Verdict
 from conclave.workers.worker.local_state import LocalState
 
 APPLY_SECONDS: Final = 0.001
-"""How long reads wait for entries that the main process is applying. A barrier would take longer."""
+"""How long reads on the leader wait for committed entries that the main process is applying. A barrier would take longer."""
 _decode_errors = msgspec.msgpack.Decoder(dict[int, bytes]).decode
 
 
@@ -50,7 +50,7 @@ class Worker(Protocol):
 
 
 class WorkerReads(Reader):
-    """The reads of one worker. The main process serves again what fails here."""
+    """The reads of one worker. If the worker cannot finish a read, the main process serves it from the start."""
 
     has_all_routes = False
 
@@ -59,7 +59,8 @@ class WorkerReads(Reader):
         self._worker = worker
         self._local = local
         self._channel = channel
-        # The configuration's generation and the mirror's count of resets, when the last batch began.
+        # The configuration's generation and the mirror's count of resets, when the last batch began. The first changes with
+        # the keys or the audit devices, and the second when the state is replaced. A read must not outlast either change.
         self._version = 0, 0
 
     @override
@@ -67,13 +68,15 @@ class WorkerReads(Reader):
         local = self._local
         try:
             view = local.view()
-        except Exception:  # noqa: BLE001  # `dispatch` meets it again, and relays each read.
+        except Exception:  # noqa: BLE001  # `dispatch` meets the same error, and relays each read.
             return None
         self._version = local.generation, local.mirror.resets
         return Batch(view, local.has_read_lease, local.styles)
 
     @override
     def _confirm(self, reads: list[Read]) -> None:
+        # `is_leading` means that this node has the read lease. The worker's own `has_read_lease` also requires that the
+        # mirror has every committed entry. So on the leader, a short wait can make the barrier unnecessary.
         if self._local.is_leading:
             asyncio.get_running_loop().call_later(APPLY_SECONDS, self._confirm_now, reads)
         else:
@@ -101,7 +104,7 @@ class WorkerReads(Reader):
 
     @override
     def _own_audit(self) -> None:
-        return None
+        return None  # A worker records reads only in batches, after their handlers.
 
     @override
     def _record(self, batch: Batch) -> Iterable[tuple[Read, Outcome]]:
@@ -111,11 +114,13 @@ class WorkerReads(Reader):
         status = local.status()  # This adopts a new configuration, if there is one.
         batch_generation, _ = self._version
         if status is None or local.generation != batch_generation:
+            # The lines may be for other audit devices than the present ones, so each read is relayed.
             self._recorded(batch.audited, REDO)
             return ()
         unwritten = local.audit_files.write(batch.lines, 2 * count)  # A read has a request and a response record.
         if unwritten:  # The main process writes these lines, and `_recorded` sends the responses after its reply.
-            message = Record(local.generation, unwritten, count, is_taken=len(unwritten) < len(batch.lines))
+            is_taken = len(unwritten) < len(batch.lines)  # by at least one device, which this worker has written
+            message = Record(local.generation, unwritten, count, is_taken=is_taken)
             self._channel.request(message, partial(self._recorded, batch.audited))
             return ()
         count_batch(local.pipeline.metrics, count, began_seconds)
@@ -123,7 +128,9 @@ class WorkerReads(Reader):
 
     def _recorded(self, audited: list[tuple[Read, Outcome]], reply: Reply) -> None:
         if reply.verdict is Verdict.DONE:
-            respond(with_errors(audited, {at: outcomes.decode(it) for at, it in _decode_errors(reply.data).items()}))
+            # A read whose records no device has accepted gets an error instead of its outcome.
+            errors = {position: outcomes.decode(error) for position, error in _decode_errors(reply.data).items()}
+            respond(with_errors(audited, errors))
         else:
             self._refused((read for read, _ in audited), reply)
 
@@ -132,7 +139,10 @@ class WorkerReads(Reader):
         self._worker.spawn(self._slow_log.watch(self._finish(read, result, self._version), read.request))
 
     async def _finish(self, read: Read, result: Outcome | Later, version: tuple[int, int]) -> None:
-        """Wait for an outcome, and give it a batch of its own. A thread hashes a large one."""
+        """Wait for an outcome, and audit and send it in a batch of its own. A thread builds the records of a large one.
+
+        `version` is the `_version` with which the read began.
+        """
         try:
             outcome = await _outcome_of(result)
             batch = self._begin_in(version)
@@ -141,8 +151,9 @@ class WorkerReads(Reader):
                 add()
             else:
                 await self._pipeline.runtime.in_thread(add)
-                self._begin_in(version)
+                self._begin_in(version)  # only to check that nothing has changed while the thread ran
         except (Exception, SystemExit) as error:  # noqa: BLE001  # the edge of a request
+            # After a change, the error may be a mere result of it. `NeedsLeader` lets the main process serve the read.
             is_same_state = version == (self._local.generation, self._local.mirror.resets)
             self._fail(read, error if is_same_state else NeedsLeader())
         else:

@@ -1,7 +1,9 @@
 """Turns the errors of gRPC into those of a store. Pure.
 
-The messages appear in sys/health, so they name no host, user or file. etcd's own texts name none; gRPC's are not passed on.
-Source of the texts: etcd's api/v3rpc/rpctypes/error.go.
+A *member* is here one server of the etcd cluster, not a node of Conclave.
+
+The messages appear in sys/health, so they must name no host, user or file. etcd's own texts name none, so they may be
+quoted; gRPC's texts are never passed on. Source of the texts: etcd's api/v3rpc/rpctypes/error.go.
 """
 
 from typing import Final
@@ -42,6 +44,7 @@ class Denied(StoreMisconfigured):
 _NO_SPACE: Final = "etcd has reached its quota (NOSPACE); compact and defragment it, then run `etcdctl alarm disarm`"
 _NO_TOKEN: Final = LoginNeeded, "etcd rejects this node's auth token"
 _TOO_LARGE: Final = StoreMisconfigured, "etcd limits requests to less than 1.5 MiB; raise its --max-request-bytes"
+# By a part of a failed call's details: the class and the message of its error. The first match applies.
 _KNOWN: Final[dict[str, tuple[type[StoreError], str]]] = {
     "database space exceeded": (StoreError, _NO_SPACE),
     "required revision": (NoSuchRevision, "etcd does not have this revision"),

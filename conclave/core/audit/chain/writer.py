@@ -1,6 +1,10 @@
 """Adds the field `chain` to the records of one device on one node.
 
-A record counts only if its device has accepted it, so a failed write leaves no gap.
+That field links each record to the one before it by a MAC, so that `audit verify` can detect a changed or missing record
+(`links.py` has the format). A *run* is an uninterrupted series of numbered records. Its *checkpoint* is committed to the
+cluster, and names the record that the log must reach; so a log whose end was cut off is detected, too.
+
+A record counts only if its device has accepted it, so a failed write leaves no gap in the numbers.
 
 A run has two positions: `tail` is its last record, and `_due` is the record that its next checkpoint names. They differ after
 the requests of `audit verify`, which are audited, too. An operator may be verifying a copy of the log, which lacks those
@@ -20,9 +24,15 @@ class Run:
     """An uninterrupted series of records.
 
     Args:
+        key: for the MACs of its records.
         start: its identity, as a checkpoint without records.
         previous: the last known checkpoint of this node for the same log.
         prefix: the text that the device puts before each record.
+
+    Attributes:
+        epoch: identifies its key.
+        label: names the run in each of its records.
+        tail: the number and the MAC of its last record.
     """
 
     def __init__(self, key: bytes, start: Checkpoint, previous: Checkpoint | None, prefix: bytes) -> None:
@@ -31,6 +41,7 @@ class Run:
         self._prefix = prefix
         self.epoch = start.epoch
         self.label = f"{start.log}.{node_tag(start.node_id)}.{start.run}".encode()
+        # Record 1 has no MAC to follow, so it links to the previous run instead.
         self.tail = self._due = (0, link_to(previous))
 
     def write(self, device: Device, lines: list[bytes], *, is_verification: bool = False) -> None:
@@ -61,7 +72,7 @@ class Run:
 
 
 class Keeper(Protocol):
-    """Commits the checkpoints of a node's chains."""
+    """Commits the checkpoints of a node's chains (`core/background/checkpointer.py`)."""
 
     is_awake: bool
 
@@ -88,7 +99,9 @@ class Writer(Chain):
         try:
             run.write(device, lines, is_verification=is_verification)
         except LineTorn, WriteTimedOut:
-            self.end_run()  # A verifier accepts a torn or uncounted line only before the start of a run.
+            # The log has a part of a record, or may still get a whole one that the run has not counted. A verifier accepts
+            # such a line only before the start of a run, so the next record must start a new one.
+            self.end_run()
             raise
         if not self._keeper.is_awake and not is_verification:
             self._keeper.wake()

@@ -5,8 +5,9 @@ The write is planned, authorized, audited and run like the direct request. It di
 * It counts as no further use of the token, and for no rate limit.
 * If it needs an approval, it is denied instead of held.
 * Its response is never wrapped.
-* Each of its steps runs within a step of the outer request. So both are authorized again, and the entries belong to the
-  outer request: if the leader fails, no node takes that request for one that has not happened.
+* Each of its atomic steps runs within a step of the *outer* request, which is the one that the client has sent. So each step
+  authorizes both requests again. The log entries also belong to the outer request: if the leader fails after one of them, no
+  node concludes that the outer request has not happened.
 
 For example, `sys/access/add-member` with the id `ID` writes a group. The audit log then has the request `ID`, the request
 and the response `ID.1` at `identity/group/name/…`, and the response `ID`.
@@ -37,8 +38,9 @@ class Write(NamedTuple):
 
     Attributes:
         path: starts in the namespace of the outer request.
-        supplement: what no client can send, for a handler of the core's own engines. Policies and the audit log do not see
-            it, so it must permit nothing beyond the fields.
+        supplement: additional input for a handler of the core's own engines, which no client can send; for example, the one
+            member that joins a large group. Policies and the audit log do not see it, so it must permit nothing beyond
+            the fields.
     """
 
     path: str
@@ -52,7 +54,11 @@ class Write(NamedTuple):
 
 
 type Planned = Callable[[RequestContext], Write]
-"""It is called once, in the step that starts the handler. So a list in the fields keeps what others have changed before."""
+"""Works out a write from the current state.
+
+It is called once, in the step that starts the write's handler, so no other request runs in between. For example, it can read
+a group's members and add one, without losing a member that another request has just added.
+"""
 
 
 class Node(Protocol):
@@ -66,7 +72,7 @@ async def write(node: Node, ctx: RequestContext, planned: Planned) -> Response:
     """Make a write, and return its response after its commit and its audit records.
 
     Args:
-        ctx: of a coroutine that is declared as writing; not that of one of its steps.
+        ctx: that of the outer handler, a coroutine with `writes=True`; not the context that one of its steps gets.
 
     Raises:
         RequestError: as for the direct request. A denial names the missing right.
@@ -84,7 +90,7 @@ async def write(node: Node, ctx: RequestContext, planned: Planned) -> Response:
 
 @contextmanager
 def recording_failure(outer: RequestContext, record: Callable[[RequestError], object]) -> Iterator[None]:
-    """Give the failure of a block to `record` if it is final, and raise it on."""
+    """Pass the error of a block to `record`, for the audit log, if the write has certainly failed. Always raise it again."""
     assert outer.attempt is not None, "only a write is recorded"
     try:
         yield
@@ -130,14 +136,15 @@ class _Sending:
         self._outer = outer
         self._audit = audit
         self._request_id = request_id
-        self._later: Later | None = None
+        self._later: Later | None = None  # the handler's coroutine, if it has returned one
 
     async def run(self, planned: Planned) -> Response:
         try:
             result = await self._outer.atomically(partial(self._start, planned))
             return result if isinstance(result, Response) else await result
         finally:
-            if self._later is not None:  # It has not run if its first step was lost.
+            # If the step of `_start` was not committed, the coroutine that it has created was never awaited.
+            if self._later is not None:
                 self._later.close()
 
     def _start(self, planned: Planned, outer_step: MountContext) -> Response | Later:
@@ -203,6 +210,7 @@ class _Context(RequestContext):
 
     @override
     async def atomically[T](self, step: Callable[[MountContext], T]) -> T:
+        # The pipeline expects a response from a step, so the result travels as the data of one.
         response = await self._perform(lambda inner: Response(step(inner)), is_last=False)
         result: T = response.data
         return result
@@ -210,7 +218,8 @@ class _Context(RequestContext):
     @override
     async def conclude(self, step: Step) -> Response:
         response = await self._perform(step, is_last=True)
-        self.warnings = []  # The response has them, and the pipeline cannot tell that it is complete.
+        # The response already has the warnings. The pipeline cannot tell that it is complete, and would add them again.
+        self.warnings = []
         return response
 
     async def _perform(self, step: Step, *, is_last: bool) -> Response:

@@ -72,7 +72,7 @@ def read_bundle(text: str, field: str) -> tuple[list[Certificate], list[PrivateK
     keys = [load_private_key(block) for label, block in objects if label.endswith("PRIVATE KEY")]
     if not certificates and not keys:
         raise InvalidRequest(f"{field} contains no certificate or key in PEM form; to send a file, write {field}=@FILE")
-    for key in keys:
+    for key in keys:  # A role that allows any type leaves only the general rule: no weak RSA keys.
         check_key(Role(key_type="any"), kind_of(key.public_key()))
     return certificates, keys
 
@@ -94,12 +94,14 @@ async def _import(ctx: Context, text: str, field: str, *, accepts_keys: bool) ->
 
 
 def _store(ctx: MountContext, certificates: Sequence[Certificate], private_keys: Sequence[PrivateKey]) -> Response:
+    """Add the keys and certificates to the mount's catalog of issuers and keys, in one step."""
     catalog = editable_catalog(ctx.storage)
-    # Each of these comes with a flag that tells whether it is new.
+    # Both lists have pairs: the object in the catalog, and whether it is new. One that the mount already has is not added.
     keys = [catalog.add_key(ctx, key) for key in private_keys]
     issuers = [catalog.add_issuer(new_uuid(ctx.random), certificate) for certificate in certificates]
     new_issuers = [issuer for issuer, is_new in issuers if is_new]
-    _adopt(ctx, catalog, new_issuers)
+    _apply_revocations(ctx, new_issuers)
+    _update_default(ctx, catalog, new_issuers)
     catalog.save(ctx)
     for issuer in new_issuers:
         issuer.emit(ctx, "pki/issuer-create")
@@ -111,13 +113,18 @@ def _store(ctx: MountContext, certificates: Sequence[Certificate], private_keys:
     return Response({"mapping": mapping, **_ids(issuers, "issuers"), **_ids(keys, "keys")})
 
 
-def _adopt(ctx: Context, catalog: Catalog, new: Sequence[Issuer]) -> None:
-    """Apply earlier revocations to new issuers, and move the default if it follows the latest issuer."""
+def _apply_revocations(ctx: Context, new: Sequence[Issuer]) -> None:
+    """Mark the new issuers whose certificates this mount has revoked earlier, and forbid them to issue."""
     for issuer in new:
         revocation = REVOCATIONS.get(ctx.storage, issuer.certificate.serial_number)
+        # Another CA may use the same serial number, so the revocation must be from the one that has signed this issuer.
         if revocation is not None and revocation.authority == issuer.parent:
             issuer.revoked_ns = revocation.revoked_ns
             issuer.settings.usage.remove(ISSUING)
+
+
+def _update_default(ctx: Context, catalog: Catalog, new: Sequence[Issuer]) -> None:
+    """With `default_follows_latest_issuer`, make a new issuer the default if it is the only new one that can issue."""
     able = [issuer for issuer in new if issuer.can(ISSUING)]
     if catalog.default_follows_latest_issuer and len(able) == 1:
         catalog.default_issuer = able[0].id

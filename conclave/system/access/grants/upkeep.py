@@ -1,13 +1,18 @@
 """Keeps the stored grants in today's form: converts those of release 0.6.0, deletes void ones, and follows a kv upgrade.
 
-A *former* grant is one that release 0.6.0 has stored as a policy; a role assigns that policy, or a group called its
-*carrier* (`core/grants/former.py`). A grant is *void* once it has expired or lost its mount.
+A *grant* gives its *subject*, which is an entity, a group or a role, a level of access to an object in a mount. It may
+require an approval for that access. Today it is a record (`core/grants/records.py`).
+
+A *former* grant is one that release 0.6.0 has stored as a policy, with a comment called its *header*. Either a role assigns
+that policy, or a *carrier* does: a group whose only member is the subject (`core/grants/former.py`). A grant is *void* once
+it has expired or lost its mount.
 
 Nothing here decides a request. A former grant means the same before its conversion, and a void one permits nothing.
 
 A former grant is an *orphan* if it has lost its subject: that was deleted, or Terraform has taken the policy from the role.
-As a record, it would come back. But a role's tokens keep its name, and somebody may have assigned it by hand. So it stays a
-policy as long as anybody holds it in these ways.
+Converting it would give the subject the access again. Deleting it could take access from others: the role's existing tokens
+still name the policy, and somebody may have assigned it by hand. So it stays a policy as long as anybody holds it in these
+ways, and is deleted afterwards.
 """
 
 import asyncio
@@ -62,7 +67,7 @@ type _Subjects = Mapping[str, Sequence[Subject]]
 
 
 async def keep_grants(node: LocalNode, scope: Scope) -> None:
-    """Run until the scope ends."""
+    """Wait until the cluster's upgrade allows grants as records, and then `tidy` periodically until the scope ends."""
     while node.membership.cluster_version() < Feature.GRANTS.version:  # noqa: ASYNC110  # Nothing announces the version.
         await asyncio.sleep(UPGRADE_CHECK_SECONDS)
     while True:
@@ -127,6 +132,7 @@ class _Visit:
             if not subjects[name] and _is_unedited(view, name):
                 orphans.append(name)
         held = await upgrade.still_held(reader, {name: headers[name] for name in orphans})
+        # `held` has the orphans that must stay. It gives one its role again if only the role's auth method has moved.
         await self._change_each(partial(_convert, runtime, subjects | held), headers)
         await self._change_each(_end_unedited, [name for name in orphans if name not in held])
 
@@ -155,13 +161,16 @@ def _in_namespace(
 
 
 def _is_outdated(view: StateView, grants: Grants, grant: Grant) -> bool:
+    """Tell whether `_sweep` has work to do on a grant."""
+    # A grant that `only_binds` has already lost its rights, and remains only for the approval that it requires.
     if _has_lost_mount(view, grants, grant) and not grant.only_binds:
         return True
     return _is_useless(view, grants, grant) or (_is_old(view, grant) and bool(grants.former_text(grant.name)))
 
 
 def _is_useless(view: StateView, grants: Grants, grant: Grant) -> bool:
-    """A step of the clock can be corrected, so only the stored expiry counts."""
+    """Tell whether a grant can be deleted: it has expired, or has lost its mount and requires no approval that must stay."""
+    # A jump of the clock can end a grant early, but may be corrected later. So only the stored expiry counts here.
     if 0 < grant.expires_ns <= view.now_ns:
         return True
     return _has_lost_mount(view, grants, grant) and not grants.keeps_approval(grant)
@@ -177,6 +186,7 @@ def _is_old(view: StateView, grant: Grant) -> bool:
 
 
 def _sweep(view: StateView, name: str) -> None:
+    """Delete a void grant, or end its rights if its approval must stay. Drop an old grant's former policy text."""
     grants = Grants(view)
     if grant := grants.get(name):
         if _is_useless(view, grants, grant):
@@ -193,11 +203,13 @@ def _sweep(view: StateView, name: str) -> None:
 def convert_on(ctx: RequestContext, view: StateView, mount_path: str) -> None:
     """Convert the former grants on a mount before it moves or changes its version, because their rules could not follow.
 
-    The same goes for the grants of an auth method's roles. Orphans end, because their rules could mean more afterwards.
+    If the mount is an auth method, this converts the grants of its roles. Orphans are deleted: their rules have fixed paths,
+    which could permit more after the change.
 
     Raises:
         Unavailable: it has some, and the upgrade is not finished, or they are too many for one step.
     """
+    # A grant on the mount can be stored in this namespace or in one above it. `start` is the path from there to here.
     for home, start in homes_of(view):
         path = start + mount_path
         found = [*former.names_on(home, path), *former.names_in(home, path)]
@@ -216,19 +228,27 @@ def _convert_now(runtime: Runtime, view: StateView, names: Collection[str]) -> N
         raise Unavailable("the grants on this mount are still being converted after the upgrade; try again shortly")
     for name in names:
         _convert(runtime, subjects, view, name)
-        _end_unedited(view, name)
+        _end_unedited(view, name)  # A policy that is still there could not be converted, such as an orphan.
 
 
 def _carried(carriers: Iterable[Group]) -> dict[str, Sequence[Subject]]:
-    """Return the `_Subjects` of the policies in carriers. A grant and its carrier were both named after the subject."""
+    """Return the `_Subjects` of the policies in carriers.
+
+    Several carriers may have the same policy. A grant and its own carrier were both named after the subject, so the subject
+    of a carrier whose name matches the policy's comes first.
+    """
     found: defaultdict[str, list[Subject]] = defaultdict(list)
     for carrier in carriers:
         subject = former.subject_of(carrier)
         own_start = GRANT_POLICIES + carrier.name.removeprefix(GRANT_GROUPS).rpartition("-")[0] + "-"
         for name in carrier.policies:
-            others = found[name]
-            if subject:
-                others.insert(0 if name.startswith(own_start) else len(others), subject)
+            subjects = found[name]  # The policy gets an entry even if the carrier has lost its member.
+            if not subject:
+                continue
+            if name.startswith(own_start):
+                subjects.insert(0, subject)
+            else:
+                subjects.append(subject)
     return dict(found)
 
 
@@ -281,6 +301,7 @@ def _convert(runtime: Runtime, subjects: _Subjects, view: StateView, name: str) 
     record = former.as_record(view, name, subjects[name][0], place)
     if record is None:
         return
+    # A grant with an approval has a second policy, which a carrier gives to the group of its approvers.
     approvers = subjects.get(name + APPROVERS)
     if approvers is not None and record.has_approval:
         record = structs.replace(record, approvers_id=_approvers_among(approvers, record.approvers_id))
@@ -289,14 +310,21 @@ def _convert(runtime: Runtime, subjects: _Subjects, view: StateView, name: str) 
 
 
 def _has_lost_object(runtime: Runtime, header: Header, place: Place) -> bool:
-    """Tell whether the role or the key of a grant was deleted. Release 0.6.0 has left its grants for a successor."""
+    """Tell whether the role or the key that a grant lets its subject use was deleted.
+
+    Release 0.6.0 has kept such a grant, which would then apply to a new object of the same name.
+    """
     if header.level != "use" or place.view.is_sealed or place.view.engine_of(place.mount) is None:
         return False
     return InnerRead(place.view, runtime, place.mount, header.path.removeprefix(place.start)).data() is None
 
 
 def _approvers_among(carried: Sequence[Subject], named_id: str) -> str:
-    """Return the group that was given the right to approve. Since then, another one may have got its name."""
+    """Return the id of the group that was given the right to approve; "" if there is none.
+
+    `named_id` is the group that now has the name in the grant's header. That may be another group than at the time of the
+    grant, so it counts only if it is among the `carried` ones, which have the approvers' policy.
+    """
     ids = [each.id for each in carried]
     if named_id in ids:
         return named_id
@@ -311,17 +339,23 @@ def _clear_carrier(view: StateView, group_id: str) -> None:
         return
     subject = former.subject_of(carrier)
     kept = [name for name in carrier.policies if _is_needed(view, name, subject)]
+    # If somebody has added further members to a carrier, the carrier itself is the subject of its grants.
     is_subject = subject is not None and subject.id == carrier.id
     if not (kept or is_subject or groups.parent_ids(group_id)):
         groups.delete(carrier)
-    elif is_subject:  # Commands refuse the name of a carrier, so its grants could not be removed.
+    elif is_subject:
+        # It must become an ordinary group: commands refuse the name of a carrier, so nobody could remove its grants.
         groups.save(structs.replace(former.as_ordinary(carrier), policies=kept))
     elif kept != carrier.policies:
         groups.save(structs.replace(carrier, policies=kept))
 
 
 def _is_needed(view: StateView, name: str, subject: Subject | None) -> bool:
-    """Tell whether a carrier gives its member something by a name that the member would not have otherwise."""
+    """Tell whether a carrier must keep a policy's name, because its member would otherwise lose something.
+
+    That applies to a policy that is no grant, to a former grant that is not converted, and to a converted grant whose
+    record does not belong to this member.
+    """
     grants = Grants(view)
     if not GRANT_POLICY.fullmatch(name):
         return True

@@ -1,4 +1,8 @@
-"""The ceremonies that one node holds in memory, and when it discards them. `ceremonies.py` has their rules."""
+"""The ceremonies that one node holds in memory, and when it discards them.
+
+A *ceremony* collects key shares, one at a time, until it has a quorum. It then creates new shares (a rekey) or a new root
+token. `ceremonies.py` has the rules.
+"""
 
 from conclave.core.local_node import Event, LocalNode
 from conclave.core.scope import Scope
@@ -10,12 +14,12 @@ class Ceremonies:
 
     def __init__(self, node: LocalNode) -> None:
         self.rekey = Rekey()
-        self.recovery_rekey = Rekey()
+        self.recovery_rekey = Rekey()  # for the recovery keys of an automatic seal
         self.root_generation = RootGeneration()
         self._node = node
 
     def hold(self, scope: Scope) -> None:
-        """Discard the entered shares of a rekey or a root generation with the scope, and at each change of the role."""
+        """Arrange for `cancel` when the scope of `Level.ACTIVE` ends, and when the cluster's role in replication changes."""
         scope.defer(self.cancel)
         self._node.subscribe(scope, Event.ROLE_CHANGED, self.cancel)
 

@@ -1,5 +1,11 @@
 """Gets the unseal key of a sealed node: from key shares, or from the key service of an automatic seal.
 
+With an automatic seal, the shares that operators hold are *recovery keys*. They do not contain the unseal key: the node
+fetches that from the service, and only checks them. A *migration* moves the cluster to another seal (`migration.py`). A
+DETACHED node has no state yet, and uses the unseal key to prove that it may join a cluster.
+
+Here, the *configuration* is the node's file (`self._seals`), while a `SealConfig` describes the seal that the state has now.
+
 Rules it enforces:
 
 * A node with an automatic seal joins and unseals by itself, and retries for as long as the key service fails.
@@ -97,7 +103,9 @@ class Unsealer:
         self._seal_manager.migration_key = None
 
     def seal_config_changed(self) -> None:
-        """Discard the entered shares, which belong to an old key. A migration keeps the shares valid."""
+        """Discard the shares that were entered so far, because they belong to an old key."""
+        # The shares stay in two cases. A node that is behind may only now be applying a change from before they were entered.
+        # And a change of the seal's type is a migration, which keeps the shares valid.
         if self.progress.count and not self._opening.is_behind and self._known_config().type == self._entered_for:
             self.progress.reset()
 
@@ -105,7 +113,7 @@ class Unsealer:
 
     async def enter(self, text: str, *, is_migration: bool) -> None:
         """Enter one key share or recovery key; see `Unsealing.unseal`."""
-        if is_migration and self._seals == Seals():
+        if is_migration and self._seals == Seals():  # No automatic seal is configured, neither a new nor an old one.
             raise InvalidRequest(NO_MIGRATION)
         if not self._vault.is_sealed:
             return
@@ -116,11 +124,11 @@ class Unsealer:
         self._check_entry(config, is_migration=is_migration)
         self._entered_for = config.type
         key = self.progress.add(share, threshold=config.secret_threshold)
-        if key is None:
+        if key is None:  # More shares are needed.
             return
         await self._open(await self._unseal_key_for(key))
         self._is_held = False
-        if is_migration:
+        if is_migration:  # The seal manager migrates with this key when this node leads.
             self._seal_manager.migration_key = key
             self._seal_manager.housekeeping.wake()
         self.automatic.wake()
@@ -129,12 +137,13 @@ class Unsealer:
         is_pending = self._seals.is_migration(config)
         if is_pending and not is_migration:
             raise InvalidRequest(MIGRATION_PENDING)
-        # A needless `migrate` is usually harmless: another node may have just completed the migration.
+        # A needless `migrate` is usually accepted: another node may have just completed the migration. It is rejected only
+        # if an operator has sealed this node, and the configuration has no old seal to migrate from.
         is_flag_needless = is_migration and not is_pending
         if is_flag_needless and self._is_held and self._seals.disabled is None:
             raise InvalidRequest(NO_MIGRATION)
         if config.is_automatic:
-            self._seals.service_for(config)
+            self._seals.service_for(config)  # This raises if the state's key service is not configured.
             if not config.secret_shares:
                 raise InvalidRequest(NO_RECOVERY_KEYS)
 
@@ -167,6 +176,7 @@ class Unsealer:
                 raise
 
     async def _attempt(self) -> None:
+        """Report whether the configured seal fits the state, and unseal through the key service if this node should."""
         self._vault.health.report(Check.SEAL_CONFIG, await self._mismatch())
         async with self._lock:
             await self._finish_migration()
@@ -174,7 +184,7 @@ class Unsealer:
                 return
             while (config := self._needed_config()) is not None:
                 unseal_key = await self._seals.unseal_key(config)
-                if config == self._needed_config():
+                if config == self._needed_config():  # If the seal has changed during the call, fetch the key again.
                     await self._open(unseal_key)
                     return
 
@@ -185,7 +195,9 @@ class Unsealer:
         if config is not None and self._seals.is_migration(config):
             return AWAITS_MIGRATION if is_sealed else OTHER_SEAL
         if config is not None and config.stored_key is not None:
-            try:  # A seal with another address or a newer key may still open the state.
+            # A seal with another fingerprint may only have another address or a newer key, and still open the state. An
+            # unsealed node tries that now, instead of finding out at its next restart.
+            try:
                 if self._seals.service_for(config).fingerprint != config.stored_key.fingerprint and not is_sealed:
                     await self._seals.unseal_key(config)
             except SealFailed as error:
@@ -208,7 +220,11 @@ class Unsealer:
         return config if config.is_automatic else None
 
     async def _finish_migration(self) -> None:
-        """Drop the key of a completed migration. If this node has missed the new root key, use the key once more."""
+        """Drop the key from the shares of a migration once that is complete.
+
+        After a migration to key shares, this node may be sealed because it has missed the new root key. The dropped key is
+        then the unseal key, so it is used once more. `_open` leaves an unsealed node as it is.
+        """
         key = self._seal_manager.migration_key
         config = self.seal_config()
         if key is None or config is None or self._seals.is_migration(config):
@@ -240,7 +256,10 @@ class Unsealer:
     async def _wait_for_repair(self) -> None:
         """Wait briefly for a repair that may come, because the records for unsealing may be among the damaged ones."""
         store = self._vault.store
-        is_alone = store.applied[0] > 0 and len(self._vault.membership.peers()) <= 1  # A lost state has no members.
+        # The only member of a cluster gets no repair. But a node that has lost its whole state knows no members, so it
+        # counts as alone only if it has applied entries.
+        applied_index, _ = store.applied
+        is_alone = applied_index > 0 and len(self._vault.membership.peers()) <= 1
         if not store.is_corrupt or is_alone:
             return
         with contextlib.suppress(TimeoutError):
@@ -269,5 +288,6 @@ class Unsealer:
                 await self._wait_for_repair()
                 await self._open(unseal_key)
                 return
-            store.gate.require_intact()  # Otherwise, the shares may be right.
+            # A damaged state can reject the right shares. So report the damage, if there is any, instead of a wrong key.
+            store.gate.require_intact()
             raise

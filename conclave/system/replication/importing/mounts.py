@@ -1,4 +1,11 @@
-"""The mount tables of a namespace. Mounts keep their accessors, which aliases, policy templates and MFA refer to."""
+"""Imports the mount tables of one namespace from a snapshot of Vault or OpenBao, the *source*.
+
+Each entry of a table becomes a mount of this cluster, and a `MountImport`, with which the engine's importer later copies the
+records. Mounts keep their accessors, which aliases, policy templates and MFA refer to.
+
+A mount that Conclave cannot take over raises `Unsupported`; `namespace.item` reports it, and the import goes on. An
+*obstacle* is data of this cluster that is in a mount's way. Obstacles are collected, and make the whole import fail.
+"""
 
 import gzip
 import pkgutil
@@ -24,7 +31,7 @@ PLUGIN_CATALOG: Final = "core/plugin-catalog/"
 _TOKEN_TYPES: Final = ("", "service", "batch", "default-service", "default-batch")
 """By the number that the source stores."""
 _AGENT_REGISTRY: Final = "agent_registry"
-"""The type of a mount that every Vault has."""
+"""The type of a mount that every Vault has. If it has no records, it is left out without a report."""
 _LISTS: Final = (
     "allowed_managed_keys",
     "allowed_response_headers",
@@ -33,6 +40,7 @@ _LISTS: Final = (
     "delegated_auth_accessors",
     "passthrough_request_headers",
 )
+# The fields of an entry that are dropped without a report.
 _DERIVED: Final = ("backend_aware_uuid", "namespace_id", "running_plugin_version", "table")
 _KEEP_ENGINE: Final = "keep the old server for its clients, or give them static credentials from a kv mount"
 _KEEP_METHOD: Final = "move its clients to another auth method, such as jwt, oidc, cert or approle"
@@ -45,7 +53,8 @@ def import_mounts(namespace: NamespaceImport, obstacles: Obstacles) -> None:
             path = prefix + entry.text("path")
             if entry.get("type") == _AGENT_REGISTRY and not any(namespace.source.names(data_path(entry))):
                 continue
-            with namespace.item(path, "" if path in FIXED_PATHS else kind, entry):
+            counted_as = "" if path in FIXED_PATHS else kind  # The report does not count the mounts that always exist.
+            with namespace.item(path, counted_as, entry):
                 _import_mount(namespace, _mount_of(entry, path, namespace.view.now_ns), entry, obstacles)
             if path not in namespace.mounts and path != SYSTEM_PATH:
                 namespace.skipped_mounts[path] = entry
@@ -103,7 +112,7 @@ def _lockout_of(config: Record) -> LockoutSettings:
         config.integer("lockout_threshold"),
         config.seconds("lockout_duration"),
         config.seconds("lockout_counter_reset"),
-        config.flag("disable_lockout") or None,
+        config.flag("disable_lockout") or None,  # False becomes None, which means that the mount does not set it.
     )
 
 
@@ -113,7 +122,8 @@ def _import_mount(namespace: NamespaceImport, mount: Mount, entry: Record, obsta
     engine = None if mount.path == SYSTEM_PATH else _engine_of(namespace, mount, entry)
     built_in = table.at(mount.path) if mount.path in FIXED_PATHS else None
     if built_in:
-        mount = structs.replace(mount, uuid=built_in.uuid)  # this cluster's records stay
+        # A mount such as `identity/` exists already. It keeps its uuid, and so its records, but takes the source's settings.
+        mount = structs.replace(mount, uuid=built_in.uuid)
         _note_lost_tuning(namespace, built_in, mount)
         table.put(mount)
     elif obstacle := _obstacle_of(view, mount):
@@ -147,6 +157,7 @@ def _engine_of(namespace: NamespaceImport, mount: Mount, entry: Record) -> Engin
         raise Unsupported(f"the {what} {mount.type} cannot import records", "enable and configure it after the import")
     if entry.flag("tainted"):
         raise Unsupported("it was being disabled or moved", "to keep it, let the move end, and take a new snapshot")
+    # The source may have used a plugin with the name of one of Conclave's built-in engines.
     if mount.engine_key not in engines.plugins and _is_external(namespace.run.source, mount, entry):
         if mount.is_auth:  # its own code may reject logins that the built-in method accepts
             reason = f"it is served by an external plugin, which may check more than the built-in {mount.type}"
@@ -157,7 +168,10 @@ def _engine_of(namespace: NamespaceImport, mount: Mount, entry: Record) -> Engin
 
 
 def _is_external(root: Source, mount: Mount, entry: Record) -> bool:
-    """Whether a plugin of the catalog serves a mount. One without a version hides the built-in engine of its name."""
+    """Whether an external plugin, from the source's plugin catalog, has served a mount.
+
+    If the mount names no version, a plugin in the catalog takes precedence over the built-in engine of the same name.
+    """
     version = entry.text("plugin_version")
     has_hash = bool(entry.text("running_sha256"))
     if version:

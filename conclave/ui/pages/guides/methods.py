@@ -1,4 +1,4 @@
-"""Sets up OIDC or Kubernetes: the configuration, a first role, and a test login.
+"""The guided setup of an auth method for OIDC or Kubernetes: the configuration, a first role, and a test login.
 
 Each step is one write, and the mount's records tell which step is next. So anybody can continue a setup later.
 """
@@ -41,6 +41,7 @@ _TOKENS: Final = ("token_policies", "token_ttl", "token_max_ttl")
 @action("", "guide", engine="auth/oidc")
 @action("", "guide", engine="auth/jwt")
 async def guide(ctx: PageContext) -> Response:
+    # The GET shows the form of the next step. The POST submits it, and shows it again if its input is rejected.
     try:
         config = await ctx.api.read(f"{ctx.mount.path}config")
     except NotFound:
@@ -49,6 +50,8 @@ async def guide(ctx: PageContext) -> Response:
     step = _step_of(config, roles)
     if ctx.is_post and ctx.form.get("step") != str(step):
         raise InvalidRequest("this method was changed meanwhile; reload the page")
+    # The callbacks are the addresses to which the provider may send a browser back: that of this interface, and that of the
+    # CLI. With `namespace_in_state`, the namespace travels in the login's `state` instead of the address.
     namespace = "" if config.get("namespace_in_state", True) else ctx.namespace
     callbacks = [oidc.callback_address(ctx, _name_of(ctx), namespace), _CLI_CALLBACK] if _is_oidc(ctx) else []
     if step == _CONFIG_STEP:
@@ -92,7 +95,7 @@ def _name_of(ctx: PageContext) -> str:
 def _config_form(ctx: PageContext) -> Form:
     if not _is_oidc(ctx):
         return Form.of(ctx.mount, "config")
-    # The role does not exist yet, so this field refers to nothing.
+    # This replaces the declared field, which refers to an existing role. The role does not exist yet.
     extra = [Field("default_role", description="The next step creates it.")]
     form = Form.of(
         ctx.mount,
@@ -108,13 +111,14 @@ def _config_form(ctx: PageContext) -> Form:
 
 def _role_form(ctx: PageContext, config: Mapping[str, Any], callbacks: list[str]) -> Form:
     proposed = {"name": _DEFAULT_ROLE, "token_ttl": "1h"}
-    if _is_oidc(ctx):  # A renewal does not ask the provider, so the maximum ends a leaver's access.
+    if _is_oidc(ctx):
+        # A renewal does not ask the provider. So it is `token_max_ttl` that ends the access of a person who has left.
         proposed |= {"token_ttl": "8h", "token_max_ttl": "8h", "user_claim": "email", "oidc_scopes": "email"}
         proposed |= {"allowed_redirect_uris": "\n".join(callbacks)}
     first = ("name", *(_OIDC_ROLE if _is_oidc(ctx) else _KUBERNETES_ROLE), *_TOKENS)
     return Form.of(
         ctx.mount,
-        "role/new",
+        "role/new",  # Any name finds the declaration of `role/{name}`.
         extra=[] if config.get("default_role") else [_NAME],
         without=["role_type"],
         first=first,

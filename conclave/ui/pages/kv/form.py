@@ -1,5 +1,8 @@
-"""The form of the editor: from its fields to a `Draft`, and back to the page.
+"""The form of the editor for kv secrets: from its fields to a `Draft`, and back to the page.
 
+The editor shows a secret as rows of keys and values, or as JSON. A `Draft` is the edited content. Instead of the stored
+values, the form has a *fingerprint* of each, an HMAC. With these, a save can tell which keys somebody else has changed
+meanwhile (`draft.py`).
 No server stores anything about an edit. The form has all of it, so any node can take the next step, also after a restart.
 """
 
@@ -28,6 +31,7 @@ ROWS_MAX: Final = 500
 KEYS_MAX: Final = 5000
 """Keys in the JSON editor; the form has a fingerprint of each."""
 
+# The form's fields for each row, in the order of the arguments of `_row`.
 _ROW_FIELDS: Final = ("origin", "key", "value", "type", "stored")
 
 
@@ -77,7 +81,9 @@ class Editor:
         salt = new_salt(store.ctx)
         draft = Draft.of(fingerprint_key(store.ctx, salt), snapshot.data)
         is_large = len(draft.rows) > ROWS_MAX
-        start = Start(secret is None, "closed" if is_large else "rows", snapshot.version, salt, {})
+        start = Start(
+            is_new=secret is None, mode="closed" if is_large else "rows", version=snapshot.version, salt=salt, base={}
+        )
         return cls(store, secret, start, draft)
 
     @classmethod
@@ -104,6 +110,7 @@ class Editor:
             self.errors["json"] = 'a secret is a JSON object, such as {"password": "…"}'
 
     def _take_dotenv(self) -> None:
+        """Add the values of a .env file to the rows. Its text is pasted, or `static/kv.js` has sent a file as base64."""
         try:
             if chosen := self.store.ctx.form.get("dotenv_file"):
                 self.dotenv = decode_text(_from_base64(chosen), ".env")
@@ -122,7 +129,7 @@ class Editor:
             self.dotenv = ""
 
     def show_as_json(self, stored: Mapping[str, Any]) -> bool:
-        """Change to the JSON editor, with all values; False if one is invalid or unknown."""
+        """Change to the JSON editor, with all values; False if one is invalid, or the token may not read it."""
         data = self.draft.data(stored)
         if data is None or UNKNOWN in data.values():
             return False
@@ -131,7 +138,14 @@ class Editor:
         return True
 
     def render(self, status: int = 200, **values: Any) -> Response:
-        start = Start(self.secret is None, self.mode, self.version, self._salt, dict(self.draft.base))
+        """Return the editor's page. `conflict`, `may_exist` or `taken` in `values` tells why a save was rejected."""
+        start = Start(
+            is_new=self.secret is None,
+            mode=self.mode,
+            version=self.version,
+            salt=self._salt,
+            base=dict(self.draft.base),
+        )
         return self.store.ctx.render(
             "kv/editor.html",
             status=status,
@@ -146,6 +160,7 @@ class Editor:
 
 
 def start_in(ctx: PageContext) -> Start:
+    """Return the hidden state of the submitted form."""
     try:
         return msgspec.json.decode(ctx.form.get("start", ""), type=Start)
     except msgspec.DecodeError:
@@ -153,7 +168,11 @@ def start_in(ctx: PageContext) -> Start:
 
 
 def new_salt(ctx: PageContext) -> str:
-    """Return the salt for a form. It names the key's epoch, so that the form outlasts a rotation."""
+    """Return the salt for a form, as "EPOCH.RANDOM".
+
+    The key of the fingerprints is derived from that of the cookies, which is rotated. The epoch tells which cookie key the
+    form began with, so that the form outlasts a rotation.
+    """
     keys = ctx.cookies.keys
     assert keys is not None, "the page is authenticated"
     return f"{keys.epoch}.{secrets.token_urlsafe(12)}"
@@ -188,11 +207,15 @@ def _is_blank(row: Row) -> bool:
 
 
 def _row(origin_field: str, key: str, text: str, kind: str, stored: str) -> Row:
+    """Return a submitted row. `origin_field` names the stored key that it came from, and is empty for a new row.
+
+    `stored` is "keep" if the page did not show the value. The value then stays, unless the person has typed a new one.
+    """
     origin = key_in(origin_field) if origin_field else None
     if origin is not None and key == re.sub(r"[\r\n]", "", origin).replace("\0", "\ufffd"):
         key = origin  # The key is unchanged: a form's field cannot hold a line break or a NUL.
     is_kept = origin is not None and stored == "keep" and not text
-    return Row(key, origin, None if is_kept else text, kind == "json")
+    return Row(key, origin, text=None if is_kept else text, is_json=kind == "json")
 
 
 def _from_base64(text: str) -> bytes:

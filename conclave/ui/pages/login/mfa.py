@@ -21,7 +21,7 @@ _REASONS: Final = {
     "MFA secret not present": "you have no authenticator for this method; ask an administrator to set one up",
     "maximum TOTP validation attempts exceeded": "too many wrong codes{rest}",
 }
-"""Messages for people, by the start of the API's."""
+"""The text that the page shows, by the start of the API's reason. `{rest}` stands for the remainder of that reason."""
 
 
 @page(LOGIN_PATH, view="mfa", authenticated=False)
@@ -47,6 +47,8 @@ async def validate_codes(ctx: PageContext) -> Response:
         return await attempts.proceed(ctx, unfinished.attempt, reply.auth)
     except RequestError as error:
         message = filters.message(error)
+        # The form is shown again after a wrong code ("failed to satisfy …"), and after a failure such as an outage. Any other
+        # rejection ends this login.
         is_rejection = isinstance(error, (InvalidRequest, PermissionDenied))
         can_retry = not is_rejection or message.startswith("failed to satisfy")
         if can_retry:
@@ -67,7 +69,10 @@ def _typed_codes(ctx: PageContext, unfinished: UnfinishedLogin) -> dict[str, str
 
 
 def _problems(message: str, methods: dict[str, str]) -> dict[str, str]:
-    """Return the reasons that a rejection gives for these methods, by their ids."""
+    """Return the reasons that a rejection gives for these methods, by their ids.
+
+    The message looks like `failed to satisfy enforcement NAME. error: method "a": REASON; method "b": REASON`.
+    """
     problems = {}
     for method_id, name in methods.items():
         if found := re.search(rf'method "{re.escape(name)}": (.*?)(?:; method "|\Z)', message):

@@ -1,6 +1,11 @@
-"""Login at an identity provider, which returns to Vault's callback address.
+"""Login at an identity provider (OIDC). The callback has the same address as in Vault's web interface.
 
-An encrypted cookie holds the client nonce, so only the browser that began a login can finish it, at any node.
+    `begin_login`           gets the provider's login page from the auth method, and sends the browser there
+    `take_posted_result`    only in the response mode `form_post`: the browser returns with a POST
+    `end_login`             the browser returns with a GET, and the auth method exchanges the result for a token
+
+The auth method finishes a login only with the *client nonce* that began it, a random string. An encrypted cookie holds that
+nonce, so only the browser that began a login can finish it, at any node.
 """
 
 import hashlib
@@ -21,7 +26,7 @@ from conclave.ui.submission import Fields
 
 COOKIE: Final = "oidc-login"
 LOGIN_SECONDS_MAX: Final = 600
-"""The time limit of the auth method."""
+"""The lifetime of the cookie. It equals the auth method's time limit for a login."""
 
 _CALLBACK: Final = VAULT_PREFIX + "auth/{mount...}/oidc/callback"
 _RESULT_FIELDS: Final = ("state", "code", "error", "error_description")
@@ -33,7 +38,7 @@ class BegunLogin(Struct, frozen=True, array_like=True):
 
     attempt: Attempt
     client_nonce: str
-    state_digest: bytes
+    state_digest: bytes  # of the `state`, which identifies the login, and which the provider sends back
 
 
 @action(LOGIN_PATH, "oidc", authenticated=False)
@@ -82,7 +87,7 @@ async def _page_of_provider(ctx: PageContext, attempt: Attempt, client_nonce: st
 async def end_login(ctx: PageContext, mount: str) -> Response:
     begun = ctx.cookies.get(COOKIE, BegunLogin)
     result = {name: ctx.query.get(name, "") for name in _RESULT_FIELDS}
-    if begun is None or (begun.attempt.mount, begun.state_digest) != (mount, _digest(result["state"])):
+    if begun is None or begun.attempt.mount != mount or begun.state_digest != _digest(result["state"]):
         attempt = Attempt("oidc", mount, namespace=_namespace_of(ctx, result["state"]))
         return await form.rejected(ctx, begun.attempt if begun else attempt, InvalidRequest(_UNKNOWN))
     ctx.cookies.delete(COOKIE)
@@ -100,7 +105,8 @@ async def end_login(ctx: PageContext, mount: str) -> Response:
 async def take_posted_result(ctx: PageContext, fields: Fields, mount: str) -> Response:
     """Pass a result in the mode `form_post` to the auth method, which keeps it.
 
-    Browsers send no cookies with a POST from another site, but they do with the GET that follows.
+    Browsers send no cookies with a POST from another site, so this cannot finish the login. It redirects to `end_login`,
+    whose GET has the cookie.
     """
     result = {name: fields.get(name, "") for name in (*_RESULT_FIELDS, "id_token")}
     namespace = _namespace_of(ctx, result["state"])
@@ -117,7 +123,7 @@ def _callback_path(mount: str) -> str:
 
 
 def _namespace_of(ctx: PageContext, state: str) -> str:
-    """Return the namespace of a callback; with `namespace_in_state`, the auth method has moved it there."""
+    """Return the namespace of a callback; with `namespace_in_state`, the auth method has appended it to the `state`."""
     return state.partition(",ns=")[2] or ctx.namespace
 
 

@@ -1,4 +1,8 @@
-"""How far a node has come, and the page that it needs next. The query's `next` is carried through all of them."""
+"""How far a node has come in its setup, and which page it needs next: initialize, join a cluster, or unseal.
+
+The query parameter `next` is the address that the person wanted at first. Each page of the setup passes it on, and the last
+one leads there.
+"""
 
 from typing import Any, Final, NamedTuple
 
@@ -18,7 +22,7 @@ class Progress(NamedTuple):
     """The responses of `sys/seal-status` and `sys/storage/raft/join-status`."""
 
     seal: dict[str, Any]
-    stage: str
+    stage: str  # of a join: "none", "contacting", "contacted", "catching-up" or "member"
 
     @property
     def is_automatic(self) -> bool:
@@ -34,7 +38,8 @@ class Progress(NamedTuple):
     def takes_shares(self) -> bool:
         """Whether entering a share can help now."""
         is_busy = self.stage == "catching-up" or self.seal["removed_from_cluster"]
-        return bool(self.seal["sealed"] and self.seal["t"] and not is_busy)
+        threshold = self.seal["t"]  # the number of shares that are needed; 0 if none are known
+        return bool(self.seal["sealed"] and threshold and not is_busy)
 
 
 def node_api(ctx: PageContext) -> ApiClient:
@@ -44,12 +49,14 @@ def node_api(ctx: PageContext) -> ApiClient:
 
 async def progress_of(ctx: PageContext) -> Progress:
     api = node_api(ctx)
-    return Progress(await api.read("sys/seal-status"), (await api.read(f"{JOIN_PATH}-status"))["stage"])
+    seal_status = await api.read("sys/seal-status")
+    join_status = await api.read(f"{JOIN_PATH}-status")
+    return Progress(seal_status, join_status["stage"])
 
 
 def step_address(ctx: PageContext, path: str, **query: str) -> str:
     """Return the address of another page of the setup."""
-    return ctx.url(path, **query, next=own_address(ctx.query.get("next", ""), ""))
+    return ctx.url(path, **query, next=own_address(ctx.query.get("next", ""), default=""))
 
 
 def address_after(ctx: PageContext, progress: Progress, path: str) -> str:
@@ -57,8 +64,10 @@ def address_after(ctx: PageContext, progress: Progress, path: str) -> str:
     if not progress.seal["initialized"]:
         is_useless = path == UNSEAL_PATH or (path == JOIN_PATH and not progress.takes_joins)
         return step_address(ctx, INIT_PATH) if is_useless else ""
-    if path == JOIN_PATH and progress.stage == "contacted":  # it can still choose another cluster
+    if (
+        path == JOIN_PATH and progress.stage == "contacted"
+    ):  # The node is no member yet, and can choose another cluster.
         return ""
     if progress.seal["sealed"] or ctx.is_sealed:  # a worker learns of the unsealing slightly later
         return "" if path == UNSEAL_PATH else step_address(ctx, UNSEAL_PATH)
-    return own_address(ctx.query.get("next", ""), ctx.url(""))
+    return own_address(ctx.query.get("next", ""), default=ctx.url(""))

@@ -1,4 +1,9 @@
-"""The inbox of approvals, and the page of one request: approvers decide there, and the requester gets the result."""
+"""The inbox of approvals, and the page of one request: approvers decide there, and the requester gets the result.
+
+A call that needs an approval is *filed*: the API holds it instead of running it, and returns a wrapping token, which the
+requester's browser keeps in a cookie (`ui/held_requests.py`). That token's accessor identifies the request. After the
+approval, the requester *releases* the request: unwrapping the token runs the call.
+"""
 
 from http import HTTPStatus
 
@@ -59,7 +64,9 @@ async def request_approval(ctx: PageContext) -> Response:
         if NEEDS_REASON in "".join(error.messages):
             raise InvalidRequest("this request needs a reason") from None
         raise
-    return ctx.redirect(filed) if isinstance(filed, str) else _result_page(ctx, filed, call.path)
+    if isinstance(filed, str):  # the address of the request's page
+        return ctx.redirect(filed)
+    return _result_page(ctx, filed, call.path)  # The call needed no approval, and has run.
 
 
 @page(_REQUEST)
@@ -67,7 +74,7 @@ async def show_request(ctx: PageContext, accessor: str) -> Response:
     try:
         found = (await _send(ctx, "request", accessor)).data
         is_held = True
-    except NotFound:
+    except NotFound:  # The API no longer holds the request, but the history may have it.
         found = (await _send(ctx, "history", accessor)).data
         is_held = False
     if is_open := found["status"] in OPEN:
@@ -117,12 +124,14 @@ async def release(ctx: PageContext, accessor: str) -> Response:
     if not (token := wrapping_token(ctx, accessor)):
         raise InvalidRequest("only the session that has sent this request can run it")
     path = found["namespace"] + found["request_path"]
+    # The request runs only once, so look up the mount first: a failure after the unwrapping would lose the result.
     mount = await ctx.mounts.at(path.removeprefix(f"{ctx.namespace}/"))
     reply = await ctx.api.using(token=token).write(UNWRAP)
     is_write = found["request_operation"] in ("create", "update", "patch")
     is_versioned_kv = mount is not None and mount.kind == "kv-v2"
     if is_write and is_versioned_kv and reply.status == HTTPStatus.OK:
-        reply = Reply(warnings=reply.warnings)  # The new version's number and time are nothing to copy.
+        # The reply has only the new version's number and time. Without them, the person gets a notice instead of a page.
+        reply = Reply(warnings=reply.warnings)
     return _result_page(ctx, reply, path)
 
 
@@ -130,10 +139,11 @@ def _result_page(ctx: PageContext, reply: Reply, path: str) -> Response:
     has_contents = reply.data or reply.auth or reply.wrap_info or reply.raw
     if not has_contents:
         return ctx.redirect(ctx.url(INBOX), f"The request for {printable(path)} has run.", reply.warnings)
-    # A lease and a child token are revoked together with the session's token.
+    # A lease and a child token are revoked together with the session's token. With `dependent`, the page warns of that.
     is_child_token = reply.auth and not reply.auth.get("orphan")
     dependent = f"Credentials from {path}" if reply.lease_id or is_child_token else ""
-    return contents_page(ctx, reply, path, f"Result of {printable(path)}", [("Approvals", ctx.url(INBOX))], dependent)
+    trail = [("Approvals", ctx.url(INBOX))]
+    return contents_page(ctx, reply, path, title=f"Result of {printable(path)}", trail=trail, dependent=dependent)
 
 
 async def _send(ctx: PageContext, route: str, accessor: str, **fields: str) -> Reply:

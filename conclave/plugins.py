@@ -1,5 +1,8 @@
 """Plugins: the engines, auth methods, database plugins and seals of installed packages (ADR 0028).
 
+A package declares each plugin as an *entry point* in its metadata: a group from `GROUPS`, a name, and the place of a class.
+Each group has a *registry*, which maps names to classes, and imports a class when it is first needed (`sdk/registry.py`).
+
 * Only the packages that the configuration names are looked at. Without any, no metadata is read.
 * `find` reads their entry points, and `add` puts these into the registries. Neither imports a plugin.
 * A plugin replaces nothing: neither a built-in nor another plugin.
@@ -27,7 +30,9 @@ GROUP_PREFIX: Final = "conclave."
 NAME: Final = re.compile(r"[a-z][a-z0-9_-]{0,63}")
 NAME_RULE: Final = "needs a name of at most 64 lower-case letters, digits, - and _"
 _PACKAGE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,199}")
+# The value of an entry point: `module:Class`, perhaps with extras in brackets, which are ignored.
 _REFERENCE: Final = re.compile(r"([\w.]+)\s*:\s*([\w.]+)\s*(?:\[.*\])?")
+# The values that already have a meaning as the `type` of a mount.
 _MOUNT_TYPES: Final = frozenset({*BUILT_IN_TYPES, *OLDER_TYPES, "kv-v1", "plugin"})
 
 
@@ -74,6 +79,7 @@ def add(points: Sequence[EntryPoint]) -> None:
     taken = {(point.group, point.name): point for point in added()}
     for point in points:
         group = GROUPS[point.group]
+        # This also takes the name, so that two of the new plugins cannot share one.
         other = taken.setdefault((point.group, point.name), point)
         if other != point:
             raise PluginError(f"{point} has the same name as that of {other.package}; name only one of the packages")
@@ -100,7 +106,7 @@ def remove(points: Iterable[EntryPoint]) -> None:
 def problem_of(point: EntryPoint) -> str:
     """Import an added plugin now, and return why it cannot be used; empty if it can. Not for the event loop."""
     try:
-        GROUPS[point.group].registry[point.name]
+        GROUPS[point.group].registry[point.name]  # The look-up imports the plugin, and runs `check`.
     except NotLoaded as error:
         return str(error)
     return ""
@@ -136,7 +142,7 @@ def _entry_points(package: str) -> Iterator[EntryPoint]:
 
 
 def check(base: str, name: str, found: object) -> None:
-    """Check the object that an entry point names.
+    """Check the imported object `found` that the entry point `name` refers to; `base` is `Group.base`.
 
     Raises:
         Unfit: it cannot serve as a plugin of its group.
@@ -148,7 +154,7 @@ def check(base: str, name: str, found: object) -> None:
     if issubclass(found, Engine):
         if getattr(found, "type", None) != name:
             raise Unfit(f'its class must have type = "{name}", the name of its entry point')
-        found()  # here, where a failure is harmless
+        found()  # A constructor that raises should do so during this check, where a failure is harmless.
         for each in found.declarations():
             if each.fields is not None:
                 check_complete(f"{found.__name__}.{each.handler_name}", each.operation, each.fields)

@@ -4,6 +4,10 @@ Every node announces itself, compacts its log, closes unused snapshots and renew
 members, promotes learners, removes dead members (if enabled), records new addresses, and offers a
 snapshot again if its receiver went silent. While it is sealed or unhealthy, it hands leadership to a fitter node.
 
+An *announcement* tells the peers how far this node's log reaches, whether it is sealed, and which faults it has. The *roster*
+keeps the announcements of all members. A *fitter* node has a better rank, which follows from its seal and its faults
+(`cluster/succession.py`).
+
 Four tasks share this work. The tasks for the log and the certificate run once a second. The other two run ten times a second
 while the node is *awake*. In an idle, healthy cluster the node *rests* instead (`_may_rest`): `_check_leadership` then runs
 once a second, and `_check_members` not at all. The rest ends when `_check_leadership` finds work, or with a call of `wake`.
@@ -41,7 +45,7 @@ CUT_ENTRIES: Final = 512
 
 
 class Housekeeping:
-    """The periodic work of one node; owned, and stopped, by `Components`."""
+    """The periodic work of one node; owned, and stopped, by `Components` in `components.py`."""
 
     def __init__(
         self,
@@ -75,8 +79,8 @@ class Housekeeping:
         self._clock = clock
         self._utc_now = utc_now
         self._tasks: list[asyncio.Task[None]] = []
-        self._in_snapshot_since: dict[int, float] = {}
-        self._is_cutting = False
+        self._in_snapshot_since: dict[int, float] = {}  # by Raft id: when the member's present offer was first seen
+        self._is_compacting = False
         self._is_awake = asyncio.Event()
         self._checked_index = 0  # the commit index at the last check
         self._hand_over = HandOver()
@@ -113,6 +117,7 @@ class Housekeeping:
             await pause()
 
     async def _pause(self) -> None:
+        # A resting node pauses for a slow round, unless `wake` ends its rest earlier.
         if self._is_awake.is_set():
             await asyncio.sleep(ROUND_SECONDS)
             return
@@ -139,21 +144,29 @@ class Housekeeping:
     async def _check_leadership(self) -> None:
         now = self._clock()
         is_connected = self._links.reaches_leader()
+        # A member whose release is too old to talk to may explain why no leader is reachable. That is reported at once.
         finding = TOO_OLD if not is_connected and self._roster.has_member_below_floor() else ""
         self._leader_watch.observe(now, is_connected=is_connected, finding=finding)
-        matches = self._driver.matches()
+
+        # Update the roster, and judge the health of all members.
+        matches = self._driver.matches()  # each member's last log index; empty unless this node leads
         own = rank_of(self._announcement())
         self._roster.announced(self._roster.raft_id, self._announcement())
         self._roster.watch(now, leads=self._driver.node_state is NodeState.LEADER)
         wall_clock_ns = int(self._utc_now().timestamp() * 1e9)
         changed = self._roster.assess(matches, self._driver.commit_index, now=now, wall_clock_ns=wall_clock_ns)
+
         if self._may_rest(now):
             self._is_awake.clear()
         else:
             self._is_awake.set()
         self._checked_index = self._driver.commit_index
+
+        # A node with a fault waits longer before it starts an election, so that a fitter voter wins.
         # `WARNING` is the best severity: a node without any condition has it, too (`rank_of`).
-        self._driver.defers_campaign = own.severity is not Severity.WARNING and self._roster.has_fitter_voter(own, now)
+        has_fault = own.severity is not Severity.WARNING
+        self._driver.defers_campaign = has_fault and self._roster.has_fitter_voter(own, now)
+
         if not self._driver.is_leader:
             return
         for peer in changed:
@@ -166,11 +179,13 @@ class Housekeeping:
         found = self._roster.fitter_successors(own, matches, now=now, contact_seconds_max=SUCCESSOR_CONTACT_SECONDS_MAX)
         if found:
             self._hand_over.tried(own, now)
-            self._driver.transfer(found[0])
+            self._driver.transfer(found[0])  # The best successor comes first.
 
     def _offer_snapshots_again(self, now: float) -> None:
-        taking = self._driver.peers_in_snapshot()
-        self._in_snapshot_since = {peer: self._in_snapshot_since.get(peer, now) for peer in taking}
+        # A receiver requests the pieces of a snapshot itself. If it stops, Raft is told that the transfer has failed. Raft
+        # then probes that member, and offers the snapshot again.
+        receivers = self._driver.peers_in_snapshot()
+        self._in_snapshot_since = {peer: self._in_snapshot_since.get(peer, now) for peer in receivers}
         for peer, since in self._in_snapshot_since.items():
             if self._sender.is_silent(peer, since):
                 self._driver.snapshot_failed(peer)
@@ -185,9 +200,10 @@ class Housekeeping:
     # -- the log --
 
     async def _check_log(self) -> None:
+        # Before it compacts the log, this task also sends the announcement and closes an unused snapshot.
         self._links.announce()
         self._sender.expire(has_receiver=bool(self._driver.peers_in_snapshot()))
-        if self._is_cutting:
+        if self._is_compacting:
             return
         facts = LogFacts(
             first=self._log.first_index,
@@ -200,20 +216,20 @@ class Housekeeping:
         )
         index = compaction_index(facts, trailing_entries=self._trailing_entries)
         if index is not None:
-            self._is_cutting = True
-            self._cut(index)
+            self._is_compacting = True
+            self._compact(index)
 
-    def _cut(self, index: int) -> None:
+    def _compact(self, index: int) -> None:
         """Compact the log up to an index, in steps."""
-        piece = min(index, self._log.first_index - 1 + CUT_ENTRIES)
+        step_index = min(index, self._log.first_index - 1 + CUT_ENTRIES)
 
         def done() -> None:
-            if piece < index and not self._driver.is_halted:
-                self._cut(index)
+            if step_index < index and not self._driver.is_halted:
+                self._compact(index)
             else:
-                self._is_cutting = False
+                self._is_compacting = False
 
-        self._writer.submit(Compact(piece), done)
+        self._writer.submit(Compact(step_index), done)
 
 
 async def _slow_pause() -> None:

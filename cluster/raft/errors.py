@@ -1,7 +1,9 @@
 """Errors of the Raft core.
 
-A `StepError` concerns a message of another node: drop and count it. A `ProposalDropped` concerns a request of this node: the
-caller may retry. A `CorruptLog` concerns this node's disk: the node must stop taking part.
+* A `StepError` comes from `Raft.step`, which handles a message of another node. The caller drops and counts that message.
+* A `ProposalDropped` concerns a request of this node: the caller may retry.
+* A `CorruptLog` concerns this node's disk: the node must stop taking part.
+* A `StorageError` goes the other way: the `LogStorage` from which the core reads its log raises it.
 """
 
 from enum import Enum

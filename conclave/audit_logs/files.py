@@ -1,4 +1,11 @@
-"""Reads the lines of an audit log from a file or pipe, plain, gzip or zstd, and undoes what an editor may have converted."""
+"""Reads an audit log from a file or pipe: plain, or compressed with gzip or zstd.
+
+A server writes UTF-8 with line feeds, and the audit chain hashes exactly those bytes. An editor that saves the log again may
+change its encoding or its line endings, or add a byte-order mark. This module undoes such *conversions*.
+
+`LogFile.lines` restores each line exactly, and notes the conversions. `LogFile.blocks` is for searches, which need speed
+instead of the exact bytes.
+"""
 
 import codecs
 import gzip
@@ -18,14 +25,15 @@ LINE_BYTES_MAX: Final = 256 << 20
 _PIECE_BYTES: Final = 1 << 16
 _BLOCK_BYTES: Final = 1 << 18
 _HEAD_BYTES: Final = 8
-_MARK: Final = "a byte-order mark"
+_BYTE_ORDER_MARK: Final = "a byte-order mark"
 _GZIP: Final = b"\x1f\x8b"
 _ZSTD: Final = b"\x28\xb5\x2f\xfd"
 _OTHER_COMPRESSIONS: Final = {b"BZh": "bzip2", b"\xfd7zX": "xz", b"PK\x03\x04": "zip"}
 
 
 class _Peeked(io.RawIOBase):
-    """A stream whose first bytes are known, with an optional limit."""
+    # A pipe cannot be rewound, but the first bytes are needed to detect the compression and the encoding. So this stream
+    # reads them into `head` at once, and still returns them in its first reads. It ends after `bytes_max`, if that is given.
 
     def __init__(self, stream: IO[bytes] | io.BufferedIOBase, bytes_max: int | None = None) -> None:
         self.head = self._unread = stream.read(_HEAD_BYTES)
@@ -46,9 +54,12 @@ class _Peeked(io.RawIOBase):
     def take(self, size: int) -> bytes:
         """Do the same as `read`, without its copies."""
         piece, self._unread = self._unread[:size], self._unread[size:]
-        if not piece:
-            piece = self._stream.read(size if self._left is None else min(size, self._left))
-            self._left = None if self._left is None else self._left - len(piece)
+        if piece:
+            return piece
+        if self._left is None:
+            return self._stream.read(size)
+        piece = self._stream.read(min(size, self._left))
+        self._left -= len(piece)
         return piece
 
 
@@ -56,7 +67,7 @@ class LogFile:
     """One input. A file is read up to its present size, because a server may be appending to it.
 
     Attributes:
-        conversions: the signs that a program has saved it again, each with the line of its first occurrence.
+        conversions: those that `lines` has found so far, in words, each with the number of the first line that shows it.
     """
 
     def __init__(self, name: str, stream: IO[bytes]) -> None:
@@ -87,8 +98,11 @@ class LogFile:
     def _lines(self) -> Iterator[bytes]:
         source = self._decompressed()
         encoding = _encoding_of(source.head)
-        if encoding != "utf-8":
-            self.conversions[_MARK if encoding == "utf-8-sig" else f"the encoding {encoding[:6].upper()}"] = 1
+        if encoding == "utf-8-sig":
+            self.conversions[_BYTE_ORDER_MARK] = 1
+        elif encoding != "utf-8":
+            family = encoding.removesuffix("-le").removesuffix("-be").upper()  # UTF-16 or UTF-32
+            self.conversions[f"the encoding {family}"] = 1
         errors = "surrogateescape" if encoding == "utf-8" else "replace"  # Invalid bytes reach the hash unchanged.
         text = io.TextIOWrapper(io.BufferedReader(source, _PIECE_BYTES), encoding, errors, newline="")
         for number, read in enumerate(iter(lambda: text.readline(LINE_BYTES_MAX), ""), 1):
@@ -97,7 +111,7 @@ class LogFile:
             line = read.encode(errors="surrogateescape")
             if line.startswith(codecs.BOM_UTF8):  # where files were joined
                 line = line.removeprefix(codecs.BOM_UTF8)
-                self.conversions.setdefault(_MARK, number)
+                self.conversions.setdefault(_BYTE_ORDER_MARK, number)
             if line.endswith((b"}\r\n", b"}\r")):
                 self.conversions.setdefault("CRLF line endings" if line.endswith(b"\n") else "CR line endings", number)
                 line = line.rstrip(b"\r\n") + b"\n"
@@ -110,10 +124,11 @@ class LogFile:
         pieces: Iterator[bytes] = iter(lambda: source.take(_BLOCK_BYTES), b"")
         if encoding != "utf-8":
             pieces = (text.encode() for text in codecs.iterdecode(pieces, encoding, "replace"))
-        rest = bytearray()
+        rest = bytearray()  # the start of a line whose end has not been read yet
         for read in pieces:
-            piece = read.replace(b"\r", b"\n")
-            if end := piece.rfind(b"\n") + 1:
+            piece = read.replace(b"\r", b"\n")  # CRLF thus adds an empty line.
+            end = piece.rfind(b"\n") + 1  # of the last whole line; 0 if the piece has no line feed
+            if end:
                 yield b"".join((rest, memoryview(piece)[:end]))
                 rest.clear()
             rest += piece[end:]
@@ -137,8 +152,8 @@ class LogFile:
 def _encoding_of(head: bytes) -> str:
     """Return the encoding of a log with these first bytes.
 
-    A log starts with NUL bytes if it was truncated while a writer held it open. They pass for big-endian UTF-16 or UTF-32,
-    but then do not read as the start of a record.
+    A log starts with a *hole* of NUL bytes if it was truncated while a writer held it open. `detect_encoding` takes a hole
+    for big-endian UTF-16 or UTF-32. But a log that really has such an encoding starts with ASCII characters other than NUL.
     """
     encoding = json.detect_encoding(head)
     start = head.decode(encoding, "replace")

@@ -1,8 +1,8 @@
 """Keys that Vault, OpenBao or their agents know and this server does not have: each is named in a warning, with the reason.
 
-A key is silent only where the server already behaves as its value says: `disable_mlock = true` is, `disable_mlock = false` is
-not. So a configuration written for another server loads, and nothing in it is silently ignored. The keys of `restrictions.py`
-are errors instead.
+So a configuration written for another server loads, and nothing in it is silently ignored. The warning is left out only if
+this server already behaves as the value says. For example, it never locks memory: `disable_mlock = true` is *silent*, and
+`disable_mlock = false` causes a warning. The keys of `restrictions.py` are errors instead of warnings.
 
 Keys are written with their enclosing blocks: `storage.max_entry_size`. A `*` at the end stands for any suffix.
 """
@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+# The usual sets of silent values: the spellings of false, those of true, and those of no value. Each includes "".
 NO: Final = (False, "false", "0", 0, "f", "")
 YES: Final = (True, "true", "1", 1, "t", "")
 NOTHING: Final[tuple[Any, ...]] = ("", 0, (), [], None)
@@ -165,13 +166,14 @@ UNSUPPORTED: Final[Mapping[str, UnsupportedKey]] = {
 }
 """Every key that is known and has no effect."""
 
-_FAMILIES: Final = tuple(key[:-1] for key in UNSUPPORTED if key.endswith("*"))
+_PREFIXES: Final = tuple(key.removesuffix("*") for key in UNSUPPORTED if key.endswith("*"))
 
 
 def unsupported_key(key: str) -> UnsupportedKey | None:
     """Return why a key does nothing, given with its enclosing blocks; None if no other server has it either."""
-    found = UNSUPPORTED.get(key)
-    if found is None:
-        family = next((family for family in _FAMILIES if key.startswith(family)), None)
-        found = None if family is None else UNSUPPORTED[family + "*"]
-    return found
+    if key in UNSUPPORTED:
+        return UNSUPPORTED[key]
+    for prefix in _PREFIXES:
+        if key.startswith(prefix):
+            return UNSUPPORTED[prefix + "*"]
+    return None

@@ -1,4 +1,9 @@
-"""Tells what a node's data directory holds, and sets aside a cluster whose set-up ended before its keys were shown."""
+"""Tells what a node's data directory holds, and sets aside the cluster of an interrupted `conclave setup`.
+
+If `setup` is interrupted after it has initialised a cluster, but before it has shown the keys, the next run starts again
+(`cli/setup/founding.py`). `set_aside` then moves the old data into a subdirectory. `require_unused` checks beforehand that
+nobody has used that cluster. `Machine` has the paths of this machine, and `Progress` is what the earlier run has noted.
+"""
 
 import gzip
 import json
@@ -17,18 +22,22 @@ from conclave.storage.errors import StorageError
 
 _ASIDE: Final = "unfinished-setup-"
 _OWN_PATHS: Final = re.compile(r"sys/(tls/config|mounts(/secret)?|auth(/userpass)?|policies/acl/admin)")
-"""All that `setup` requests with a token before it shows the keys."""
+"""All paths that `setup` itself requests with a token before it shows the keys."""
 
 
 def entries(machine: Machine) -> list[Path]:
-    """Return the content of the data directory, which may be a mount point and the user's home."""
+    """Return the node's files in the data directory, without data that was set aside.
+
+    The directory may be a mount point and the home of the server's user, so `lost+found` and dot files do not count either.
+    """
     return [each for each in machine.data.glob("*") if not each.name.startswith((_ASIDE, "lost+found", "."))]
 
 
 def has_cluster(machine: Machine) -> bool:
-    """Tell whether the state is that of a cluster, without the server's help."""
+    """Tell whether the data is that of an initialised cluster, which has a seal. This reads the disk, not the server."""
     try:
-        return read_state(ServerConfig(storage=RaftStorage(path=str(machine.data)), listener=())).seal is not None
+        config = ServerConfig(storage=RaftStorage(path=str(machine.data)), listener=())
+        return read_state(config).seal is not None
     except (StorageError, ValueError) as error:
         raise CommandError(f"{machine.data} has data that cannot be read: {error}") from error
 
@@ -36,7 +45,8 @@ def has_cluster(machine: Machine) -> bool:
 def require_unused(machine: Machine, progress: Progress) -> None:
     """Raise `CommandError` unless the audit log shows that nobody else has had a token."""
     try:
-        logs = machine.logs.glob(machine.audit_log.name + "*")
+        logs = machine.logs.glob(machine.audit_log.name + "*")  # including the rotated ones
+        # A log without signs of use proves nothing unless the server's configuration names it.
         is_audited = f'"{machine.audit_log}"'.encode() in machine.config_file.read_bytes()
         is_unused = is_audited and not any(_shows_use(log, progress.initialized_at) for log in logs)
     except OSError, EOFError, ValueError, KeyError:
@@ -49,6 +59,7 @@ def require_unused(machine: Machine, progress: Progress) -> None:
 
 
 def _shows_use(log: Path, since: float) -> bool:
+    # A use is a request since that Unix time with a valid token, whose record has policies, and that `setup` has not sent.
     with gzip.open(log) if log.suffix == ".gz" else log.open("rb") as lines:
         for line in lines:
             if not line.endswith(b"\n"):  # The record is incomplete.

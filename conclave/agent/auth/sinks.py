@@ -1,6 +1,10 @@
-"""Writes each new token to files: plain, wrapped, encrypted, or wrapped and then encrypted.
+"""Sinks: the files in which the agent leaves each new token for an application.
 
-Encryption is X25519 with AES-GCM, in the envelope of Vault Agent.
+A token is written plain, wrapped, encrypted, or wrapped and then encrypted. *Wrapped* means that the file has a single-use
+token instead, which the application exchanges for the real one at the server.
+
+For encryption, the application writes its public key to the file `dh_path`. Encryption is X25519 with AES-GCM, in the
+envelope of Vault Agent. The setting `aad` is the additional authenticated data of AES-GCM.
 """
 
 import json
@@ -27,7 +31,7 @@ RETRY_SECONDS_MAX: Final = 5.0
 
 
 class Sink(Worker):
-    """One file for the token.
+    """One file for the token. A thread calls `step`, which returns the time of its next call (`agent/threads.py`).
 
     Raises:
         AgentError: its directory, owner or variable does not exist.
@@ -39,16 +43,16 @@ class Sink(Worker):
         self._auth = auth
         self._upstream = upstream
         self._path = Path(settings.config.path)
-        self._written = ""
+        self._written = ""  # the last token that was written
         self._failures = 0
-        self._their_key = b""
+        self._their_key = b""  # the application's public key; empty until it is read, and without encryption
         self._aad = os.environ.get(settings.aad_env_var, "") if settings.aad_env_var else settings.aad
         if settings.aad_env_var and not self._aad:
             raise AgentError(f"sink {self._path}: the variable {settings.aad_env_var} is empty")
         if not os.access(self._path.parent, os.W_OK):
             raise AgentError(f"sink {self._path}: its directory does not exist or is not writable")
-        files.owner_ids(settings.config.owner, settings.config.group)
-        auth.followers.append(self.wake)
+        files.owner_ids(settings.config.owner, settings.config.group)  # only to reject an unknown name now
+        auth.followers.append(self.wake)  # Each change of the token causes a step.
 
     @property
     def is_complete(self) -> bool:
@@ -73,7 +77,7 @@ class Sink(Worker):
         return NEVER
 
     def step_locally(self) -> None:
-        """Take a step unless it needs the server, which may not respond."""
+        """Write the last token when the agent exits, unless it must be wrapped: the server may not respond."""
         if not self._settings.wrap_seconds:
             self.step()
 
@@ -100,7 +104,7 @@ def _public_key(path: str) -> bytes:
     try:
         key = b64decode(json.loads(files.read_value(path))["curve25519_public_key"])
     except ValueError, KeyError, TypeError:
-        key = b""
+        key = b""  # rejected below
     if len(key) != 32:
         raise AgentError(f"{path}: expected JSON with curve25519_public_key, 32 bytes in base64")
     return key

@@ -5,6 +5,9 @@ All settings go into one write, so an interruption leaves all of them or none.
 
 The *place* is the bucket or directory in the URL. Its *location* adds the endpoint, the region and the credentials. `before`
 has the present settings of the archive, and is empty for a new one.
+
+An archive writes a *base*, a full snapshot, once per `interval`, and keeps the newest `retain` bases. `formats/retention.py`
+converts between these two settings and the time to keep.
 """
 
 from pathlib import Path
@@ -23,6 +26,7 @@ NAME: Final = "offsite"
 _KEYS: Final = ("aws_access_key_id", "aws_secret_access_key", "aws_session_token")
 _PLACE: Final = ("storage_type", "aws_s3_bucket", "path_prefix")
 _OWN_FIELDS: Final = {*_PLACE, *_KEYS, "interval", "retain", "append_only", "aws_s3_endpoint", "aws_s3_region"}
+"""The fields that the URL or a flag of their own sets, so that -set may not."""
 _TEMPORARY_KEYS: Final = (
     "The credentials in your AWS_ variables are temporary, so backups would stop when they expire. "
     "Use -credentials=nodes for the role of the nodes, or -credentials=env to store them all the same"
@@ -59,7 +63,8 @@ class Enabling:
         names_at_place = [name for name, each in existing.items() if url_of(each) == url_of(self._place)]
         if len(names_at_place) > 1 and not self._name:
             raise UsageError(f"Several archives have this URL; choose one with -name: {', '.join(names_at_place)}")
-        name = self._name or next(iter(names_at_place), NAME)
+        default_name = names_at_place[0] if names_at_place else NAME
+        name = self._name or default_name
         before = existing.get(name, {})
         fields = self._location(before) | self._schedule(before) | self._extra_fields
         if before:
@@ -69,7 +74,8 @@ class Enabling:
             elif effects:
                 self._call.warn("\n".join(effects))
         else:
-            fields.setdefault("keep_existing", True)  # Earlier settings may have left more bases in the place.
+            # An earlier archive may have left more bases in the place than `retain`. The server then raises `retain`.
+            fields.setdefault("keep_existing", True)
         with doing("Error enabling backups"):
             response = self._call.client.needing_results().replaced(wrap_ttl="").write(f"{CONFIG}/{name}", fields)
         show_warnings(self._call, response.warnings if response else None)
@@ -87,7 +93,7 @@ class Enabling:
         return {"interval": interval, "retain": retain}
 
     def _location(self, before: dict[str, Any]) -> dict[str, Any]:
-        """Return the fields of the place and its credentials. Variables fill in only those of a new bucket."""
+        """Return the fields of the place and its credentials. The AWS_ variables are defaults only for a new bucket."""
         if self._place["storage_type"] == "local":
             return dict(self._place)
         if before.get("aws_s3_bucket") == self._place["aws_s3_bucket"]:
@@ -142,12 +148,16 @@ def _endpoint_fields(endpoint: str) -> dict[str, Any]:
 
 
 def _seconds(call: Call, flag: str) -> int:
-    """Return a duration, rounded up; 0 if it is not given. A bare 7 would mean seconds, where people think of days."""
+    """Return a flag's duration, rounded up to whole seconds; 0 if the flag is not given.
+
+    A number without a unit is rejected: "7" would mean seconds, where people think of days.
+    """
     if not call.flags.is_given(flag):
         return 0
     text = clean_value(call.flags.text(flag))
     try:
-        nanoseconds = 0 if text[-1:].isdigit() else parse_strict_duration_ns(text)
+        lacks_unit = text[-1:].isdigit()
+        nanoseconds = 0 if lacks_unit else parse_strict_duration_ns(text)
     except ValueError:
         nanoseconds = 0
     if nanoseconds <= 0:
@@ -175,7 +185,7 @@ def _losses(name: str, before: dict[str, Any], after: dict[str, Any]) -> list[st
             "Its backups stay in the old place, and its retention applies to those in the new one. "
             "To keep both archives, choose another -name."
         )
-    if after.get("append_only"):
+    if after.get("append_only"):  # Such an archive deletes nothing.
         return effects
     if keep_seconds_of(after) < keep_seconds_of(before) or before.get("append_only"):
         old = "everything" if before.get("append_only") else format_days(keep_seconds_of(before))

@@ -1,4 +1,10 @@
-"""Requests that need approvals: list, read, approve, deny, withdraw."""
+"""`approval list, read, approve, deny, withdraw`: the commands for requests that wait for other people's approval.
+
+A policy makes a request wait with a *control group*. Each *factor* of that group needs a number of approvals from the members
+of some identity groups. The *accessor* identifies the request. Once it has ended, the request is only in the *history*.
+
+The commands also work with OpenBao and Vault Enterprise, as far as these have the routes and the fields.
+"""
 
 from collections.abc import Iterable
 from contextlib import suppress
@@ -102,12 +108,14 @@ def withdraw(call: Call) -> int:
 
 
 def _send(call: Call, route: str, verb: str, **fields: str) -> dict[str, Any]:
-    body = {"accessor": clean_value(call.argument(0)), **{name: text for name, text in fields.items() if text}}
+    given = {name: text for name, text in fields.items() if text}
+    body = {"accessor": clean_value(call.argument(0)), **given}
     with doing(f"Error {verb} the request"):
         return _fetch(call, route, body)
 
 
 def _open_or_ended(call: Call, which: dict[str, str]) -> dict[str, Any]:
+    # The route for open requests calls the accessor of an ended request invalid, so the history is tried next.
     try:
         return _fetch(call, "request", which)
     except Rejected as error:
@@ -130,12 +138,16 @@ def _fetch(call: Call, route: str, body: dict[str, str] | None = None) -> dict[s
                 if route in _OF_OPENBAO
                 else "a current version of Conclave"
             )
+            # Only the message changes, so callers still see the error's type and cause.
             error.args = (f"{error}\nThis server does not support this command. It needs {needed}.",)
         raise
 
 
 def _facts(found: dict[str, Any]) -> dict[str, str]:
-    """Describe a request; OpenBao has fewer fields. The requester's text must not control the approver's terminal."""
+    """Return the texts that describe a request, by their titles. A text is empty if the server lacks its field.
+
+    All texts are made printable, because the requester's text must not control the approver's terminal.
+    """
     changes = found.get("changes") or {}
     # If the server has not compared the values, a listed key may be written with the value that it already has.
     changed_title = "Changes" if changes.get("values_compared") else "Overwrites"
@@ -197,4 +209,5 @@ def _json(value: Any) -> str:
 
 
 def _time(text: str | None) -> str:
+    # "2027-03-01T14:30:00.123Z" becomes "2027-03-01T14:30:00Z".
     return f"{text[:19]}Z" if text else ""

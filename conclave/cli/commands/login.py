@@ -1,4 +1,12 @@
-"""`login`: gets a token from an auth method, and stores it for later commands."""
+"""`login`: gets a token from an auth method, and stores it for later commands.
+
+    authenticate ▸ unwrap a wrapped token, if it is to be stored ▸ ask for the codes of MFA ▸ store the token ▸ show it
+
+There are three ways to authenticate. The method "token" only looks up an existing token, and "oidc" opens a browser. Each
+other method sends one request, which a function in `_BODIES` or from `_cloud_request` builds from the K=V pairs.
+
+A `Secret` is any response of the server. Here its `auth` has the token, or its `wrap_info` has a wrapping token.
+"""
 
 import os
 from collections.abc import Callable
@@ -77,7 +85,7 @@ def login(call: Call) -> int:
     if secret.wrap_info is not None and _wants_storing(call):
         secret = _unwrapped(call, secret.wrap_info["token"])
     secret = with_codes(call, secret)
-    if requirement_of(secret):
+    if requirement_of(secret):  # MFA is still required, because the codes could not be prompted for.
         return show_requirement(call, secret)
     if call.flags.boolean("token-only") or call.flags.boolean("no-print") or call.flags.text("field"):
         show_warnings(call, secret.warnings)
@@ -107,38 +115,42 @@ def _store_and_show(call: Call, secret: Secret) -> int:
             code = EXIT_SERVER
     if call.flags.boolean("no-print"):
         return code
-    return _show(call, secret, is_stored=is_stored) or code
+    shown_code = _show(call, secret, is_stored=is_stored)
+    return code if shown_code == EXIT_OK else shown_code
 
 
 def _authenticate(call: Call) -> Secret:
     method = call.flags.text("method").lower()
     if method == "token":
         return _look_up(call)
-    request = _BODIES.get(method) or _cloud_request(method)
-    if request is None and method != "oidc":
+    make_request = _BODIES.get(method) or _cloud_request(method)
+    if make_request is None and method != "oidc":
         raise UsageError(
             f'Unknown auth method: {method}. Use "conclave auth list" to see which are enabled; '
             f"some can only be used with the HTTP API.{did_you_mean(method, [*_BODIES, 'oidc', 'token'])}"
         )
     data = _fields(call, "token" if method == "github" else "password")
     path = (call.flags.text("path") or data.pop("mount", "") or method).strip("/")
-    if request is None:
+    if make_request is None:  # oidc
         result = browser_login(call, path, data)
-        _note(call, login_words(method, path, role=str(data.get("role", ""))))
+        _remember_login(call, login_words(method, path, role=str(data.get("role", ""))))
         return result
     if isinstance(data.get("password"), str):
         data["password"] = data["password"].rstrip("\r\n")  # from `echo PASSWORD |`, or from a file
     with doing("Error authenticating"):
-        suffix, body = request(call, data)
+        suffix, body = make_request(call, data)
         with _while_waiting(call, method, path, body):
             secret = call.client.replaced(token="").write(f"auth/{path}/login{suffix}", body)
-    if method in LOGIN_METHODS:
-        _note(call, login_words(method, path, suffix[1:]))
+    if method in LOGIN_METHODS:  # those that ask a person for the credentials
+        _remember_login(call, login_words(method, path, username=suffix.removeprefix("/")))
     return secret or Secret()
 
 
-def _note(call: Call, arguments: list[str]) -> None:
-    """Remember how to log in at a named server, for the advice after the token's expiry."""
+def _remember_login(call: Call, arguments: list[str]) -> None:
+    """Store this login's arguments, so that a later command can suggest them once the token has expired.
+
+    This applies only to a server that the user has given a name (`client/named_servers.py`).
+    """
     name = call.client.settings.server
     if name and _wants_storing(call):
         with suppress(OSError):
@@ -205,7 +217,7 @@ def _unwrapped(call: Call, token: str) -> Secret:
         return call.client.replaced(token=token, wrap_ttl="").unwrap() or Secret()
 
 
-# The request of each method: the rest of the path, and the body.
+# Builds a method's request from the K=V pairs. It returns the path after `login`, such as "/alice" or "", and the body.
 _Body = Callable[[Call, dict[str, Any]], tuple[str, dict[str, Any]]]
 
 
@@ -250,7 +262,8 @@ def _certificate(_call: Call, data: dict[str, Any]) -> tuple[str, dict[str, Any]
 
 def _cloud_request(method: str) -> _Body | None:
     """Return the request of a cloud's method; None for any other."""
-    if method not in ("aws", "azure", "gcp"):  # before the import, which conclave.pyz lacks
+    # The names are repeated here, because the one-file client `conclave.pyz` lacks the lazily imported `cloud_logins`.
+    if method not in ("aws", "azure", "gcp"):
         return None
 
     def request(call: Call, data: dict[str, Any]) -> tuple[str, dict[str, Any]]:
@@ -282,8 +295,10 @@ _BODIES: Final[dict[str, _Body]] = {
 def _store(call: Call, token: str) -> bool:
     """Store the token for later commands; if that fails, warn and return False."""
     settings = call.client.settings
-    if not settings.server and (name := variable(call.environment, "BAO_TOKEN", "VAULT_TOKEN")[0]):
-        call.warn(_SHADOWED.format(name=name))
+    if not settings.server:
+        name, _ = variable(call.environment, "BAO_TOKEN", "VAULT_TOKEN")
+        if name:
+            call.warn(_SHADOWED.format(name=name))
     try:
         TokenStore(call.environment, settings).write(token)
     except (OSError, CommandError, TextError) as error:

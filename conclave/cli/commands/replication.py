@@ -1,4 +1,11 @@
-"""`operator replication pair, status, switchover, promote`. Their steps are in `cli/replication/`."""
+"""`operator replication pair, status, switchover, promote`: the commands for disaster recovery with a second cluster.
+
+The *primary* serves clients, and writes its changes to a backup archive in numbered *segments*. A *secondary* that is paired
+with it replays those segments. A promoted secondary stores a *claim* in the archive, and so becomes its only writer.
+
+This file reads the flags; the steps are in `cli/replication/procedures.py`. There, `Run` applies `_RUN_FLAGS`, and
+`Run.complete` repeats a procedure after temporary failures. A `Cluster` without an address is the one of `-address`.
+"""
 
 from typing import Any, Final
 
@@ -114,6 +121,7 @@ def status(call: Call) -> int:
 
 
 def _fields(cluster: Cluster) -> dict[str, Any]:
+    # A cluster that does not report its status still gets a row. Its `reason` makes the command fail.
     try:
         return cluster.status_fields()
     except ServerError as error:
@@ -124,6 +132,7 @@ def _fields(cluster: Cluster) -> dict[str, Any]:
 def _row(fields: dict[str, Any]) -> list[str]:
     lag_seconds = fields.get("lag_seconds")
     lag = "" if lag_seconds is None else f"{lag_seconds:.1f}s"
+    # The last segment that a secondary has applied, or else the last one that a primary has written.
     segment = fields.get("last_remote_wal") or fields.get("last_dr_wal")
     pairings = fields.get("secondary_id") or ", ".join(fields.get("known_secondaries") or ())
     values = (fields["address"], fields["mode"], fields.get("state"), segment, lag, pairings)

@@ -2,6 +2,12 @@
 
 A snapshot is a gzipped tar file with the encrypted state, a manifest and SHA-256 sums. It is first written under a temporary
 name, so that an interrupted download never looks like a snapshot.
+
+`fetch` makes a *bundle*: a snapshot from a backup archive, with the *segments* of later writes up to one point in time. The
+other commands take a bundle like a snapshot.
+
+There are two checks of a file. `_check` compares only the SHA-256 sums of a plain snapshot. `_verified` reads every record of
+a snapshot or a bundle, as a restore does.
 """
 
 import gzip
@@ -162,7 +168,7 @@ def inspect(call: Call) -> int:
     is_implied = any([flags.is_given("depth"), flags.is_given("filter")])
     has_details = flags.boolean("details") if flags.is_given("details") else is_implied
     with reading(call, call.argument(0)) as file:
-        manifest = _verified(file, has_manifest=True) if is_bundle(file) else _check(file)
+        manifest = _verified(file, shows_manifest=True) if is_bundle(file) else _check(file)
         details = _details(file, flags.integer("depth"), flags.text("filter")) if has_details else {}
     if show_document(call, manifest | details):
         return EXIT_OK
@@ -200,16 +206,19 @@ def verify(call: Call) -> int:
     return EXIT_OK if show_document(call, shown) else show_rows(call, rows_of(shown))
 
 
-def _verified(file: Path, *, has_manifest: bool = False) -> dict[str, Any]:
+def _verified(file: Path, *, shows_manifest: bool = False) -> dict[str, Any]:
+    # Returns the fields to print.
     try:
         found = verify_snapshot(file)
     except Unusable as error:
         raise CommandError(f"{file} is not a valid snapshot: {error}") from error
     except OSError as error:
         raise CommandError(f"Error opening snapshot file: open {file}: {(error.strerror or '').lower()}") from error
-    shown = to_builtins(found.meta) | {"Version": found.version} if has_manifest else {"ID": found.meta.snapshot_id}
+    shown: dict[str, Any] = {"ID": found.meta.snapshot_id}
+    if shows_manifest:
+        shown = to_builtins(found.meta) | {"Version": found.version}
     shown |= {"Index": found.index, "Term": found.term, "Records": found.count, "Size": found.meta.size}
-    if found.segments:
+    if found.segments:  # a bundle, whose manifest describes only the snapshot in it
         shown |= {"Size": file.stat().st_size, "Time": rfc3339(found.date_ns), "Segments": found.segments}
     return shown
 
@@ -247,7 +256,10 @@ def _check(file: Path) -> dict[str, object]:
 
 
 def _members(unpacked: gzip.GzipFile) -> tuple[dict[str, str], dict[str, bytes]]:
-    """Return the digests of a tar's members, and the first bytes of those that are parsed, by name."""
+    """Return the digest of each member of a tar, and the content of the manifest and of the sums; both by name.
+
+    No more of a content is kept once it has reached `MANIFEST_BYTES_MAX`.
+    """
     digests: dict[str, str] = {}
     kept: dict[str, bytes] = {}
     with tarfile.open(fileobj=unpacked, mode="r|", bufsize=COPY_BYTES) as archive:

@@ -13,7 +13,7 @@ from conclave.client.errors import UsageError
 
 AUDIENCE: Final = "conclave"
 ANY: Final = "any"
-"""The answer that lifts an optional restriction. An empty one must not, because a shell variable can be unset."""
+"""The answer that lifts an optional restriction. An empty answer must not: it may come from an unset shell variable."""
 GITHUB_EVENTS: Final = ["push", "schedule", "workflow_dispatch"]
 """The events whose jobs may log in. Strangers can cause other events that run on the default branch, such as
 `pull_request_target`."""
@@ -23,7 +23,7 @@ REVIEWER_JWT: Final = "token_reviewer_jwt"
 
 class Platform(NamedTuple):
     title: str
-    method: str
+    method: str  # the type of its auth method
     questions: Mapping[str, str]  # their descriptions, by the names of the fields
     defaults: Mapping[str, str] = {}
 
@@ -126,9 +126,11 @@ _SHAPES: Final = {
 
 
 def check_plain(values: Mapping[str, str]) -> None:
-    """Reject text that a glob, a shell or a CI system would interpret. Quotes do not stop `*` or `${{ }}`.
+    """Reject an answer that does not have the shape of its field.
 
-    An engine and a folder can have quotes and dollar signs, so a text to paste must escape these two.
+    The shapes exclude text that a glob, a shell or a CI system would interpret. Quoting would not be enough, because quotes
+    do not stop `*` or `${{ }}`. But the answers `engine` and `folder` may contain quotes and dollar signs. So a caller must
+    escape those two answers in a text for the user to paste.
     """
     for name, shape in _SHAPES.items():
         if name in values and not re.fullmatch(shape.pattern, values[name], re.VERBOSE):
@@ -139,14 +141,14 @@ def check_plain(values: Mapping[str, str]) -> None:
 
 
 def config_of(values: Mapping[str, str]) -> dict[str, str]:
-    """Return the settings of the auth method that the answers have."""
+    """Return those answers that configure the auth method instead of the role, as the fields of its `config`."""
     if "issuer" in values:
         return {"oidc_discovery_url": values["issuer"].rstrip("/")}
     return {name: values[name] for name in ("kubernetes_host", "kubernetes_ca_cert", REVIEWER_JWT) if name in values}
 
 
 def role_of(kind: str, values: Mapping[str, str]) -> dict[str, Any]:
-    """Return a new role as a read shows it, so that a repeated setup recognizes it."""
+    """Return a new role, in the form in which the server would show it. A repeated setup can then compare the two."""
     role = _unbound_role(kind)
     return role | bounds_of(kind, {"audience": AUDIENCE, **values}, role)
 
@@ -211,7 +213,7 @@ def networks_in(answer: str) -> list[str]:
 
 
 def kind_of(method_type: str, role: Mapping[str, Any]) -> str:
-    """Return the platform of a role; `OTHER_JWT` for another issuer's tokens, and nothing if people log in with it."""
+    """Return the platform of a role; `OTHER_JWT` for another issuer's tokens, and "" if people log in with it."""
     if method_type in ("approle", "kubernetes"):
         return method_type
     if role.get("role_type") != "jwt":

@@ -5,12 +5,15 @@
     identity.groups.ids.<id>.id | name | metadata.<key>          of a group with the entity as a member
     identity.groups.names.<name>.id | name | metadata.<key>
 
-If a template has no value for an entity, the rule does not apply. The people who create entities may not be those who write
-policies. So a value that could widen the path (a slash, a `*`, a lone `+`) is rejected, and with it each request of that
-entity: omitting only that rule could omit a `deny`.
+An *entity* is one person or program, and an *alias* is its name at one auth mount. If a template has no value for an entity,
+the rule does not apply.
 
-Source: Vault's page "ACL policy path templating"; rejections measured on a real server, which also rejects a `+` within a
-value, where it is an ordinary character.
+The people who create entities may not be those who write policies. An entity named `*` must not get everybody's secrets. So
+a value that could widen the path (a slash, a `*`, a lone `+`) is rejected, and with it each request of that entity: omitting
+only that rule could omit a `deny`.
+
+Source: Vault's page "ACL policy path templating"; rejections measured on a real server. That server also rejects a `+` within
+a value, as in `a+b`. Conclave allows it, because it is no wildcard there.
 """
 
 import re
@@ -104,6 +107,7 @@ def fill_all(paths: Iterable[str], entity: TemplateEntity | None) -> tuple[str |
     for path in paths:
         filled = fill(path, entity, characters_left)
         found.append(filled)
+        # A path counts by how much its values have lengthened it.
         characters_left -= max(0, len(filled or "") - len(path))
     return tuple(found)
 
@@ -137,7 +141,9 @@ def fill(path: str, entity: TemplateEntity | None, characters_max: int = VALUES_
 
 
 def fill_text(text: str, entity: TemplateEntity | None, forbidden: str) -> str | None:
-    """Return a string of an engine's role for an entity; None if a template has no value.
+    """Fill in the templates of a text that is not a policy's path, such as a field of an engine's role.
+
+    Return None if a template has no value for the entity.
 
     Raises:
         InvalidRequest: a value contains one of the `forbidden` characters.
@@ -166,6 +172,8 @@ def template_entity_of(view: StateView, entity_id: str) -> TemplateEntity | None
 
 
 def _value(name: str, entity: TemplateEntity) -> str | None:
+    # `name` is the content of a template. Only its first three dots are separators for certain: the rest may have the name
+    # of a group or a key of metadata, which can contain dots.
     match name.split(".", 3):
         case ["identity", "entity", "aliases", rest]:
             return _of_alias(entity, rest)
@@ -208,6 +216,8 @@ def _of_group(groups: Mapping[str, GroupHead], rest: str) -> str | None:
 def _attribute(
     own_id: str, own_name: str, maps: Mapping[str, Mapping[str, str] | None], attribute: Sequence[str]
 ) -> str | None:
+    # `attribute` is the end of a template, such as ["name"] or ["metadata", "owner"]. `maps` has the object's kinds of
+    # metadata, by their names in a template.
     match attribute:
         case ["id"]:
             return own_id

@@ -1,7 +1,8 @@
 """Jobs: pending work of engines, stored in the replicated state so that every leader can do it.
 
     LEASE     revoke the secret of an expired or revoked lease
-    PENDING   roll back a pending lease, whose request never got a response
+    PENDING   roll back a pending lease: one that was stored before its account was created, and whose request never
+              got a response
     TASK      a task scheduled by an engine (`MountContext.schedule`)
 
 Jobs wait in queues, ordered by the time at which they are due. A mount has one queue for each of its targets (the
@@ -9,8 +10,13 @@ external systems that it works with), so that an unreachable system delays nothi
 retried later, and is never given up. Finding due jobs takes time proportional to their number, not to that of all jobs.
 `core/background/job_runner.py` runs them.
 
-Area `errands`: `<mount uuid>/<ident>` the jobs, `failing/<ident>` those of leases that fail repeatedly. The table
-`errand-queues` has a row for each job. All namespaces share both; `failing.<id>/` lists the failing jobs of one.
+All namespaces share the storage. Its names call a job an "errand". The area `AREA_JOBS`, a directory of records, has:
+
+    <mount uuid>/<ident>              each job; see `Job.ident`
+    failing/<ident>                   the path of each job of a lease that fails repeatedly
+    failing.<namespace id>/<ident>    the same again, for the leases of one namespace other than the root
+
+The queues are in the table `TABLE_JOBS` (`storage/barrier/queues.py`). Each job has a row there, with its path.
 """
 
 from enum import StrEnum
@@ -33,7 +39,7 @@ FAILING_ATTEMPTS: Final = 6
 RETRY_SECONDS_MAX: Final = 600
 """The longest pause between two attempts at a rejected operation."""
 DROPPED_MAX: Final = 1024
-"""Jobs examined when some of a mount's are dropped."""
+"""How many of a mount's jobs one call of `Jobs.drop` examines."""
 FAILING: Final = "failing"
 _ERROR_CHARACTERS_MAX: Final = 500
 
@@ -92,7 +98,7 @@ class Jobs:
 
     def find(self, kind: JobKind, name: str, mount_uuid: str) -> Job | None:
         """Return a job; None if it does not exist."""
-        return self.at(Job(kind, name, mount_uuid, 0).path)
+        return self.at(Job(kind, name, mount_uuid, due_ns=0).path)  # The path does not depend on the time.
 
     def at(self, path: str) -> Job | None:
         """Return the job at a path of the area; None if it does not exist."""
@@ -120,7 +126,7 @@ class Jobs:
         """
         attempts = job.attempts + 1
         if retry_seconds is None:
-            retry_seconds = int(backoff_seconds(attempts, 1, RETRY_SECONDS_MAX, jitter=0))
+            retry_seconds = int(backoff_seconds(attempts, first_seconds=1, longest_seconds=RETRY_SECONDS_MAX, jitter=0))
         due_ns = self._view.now_ns + retry_seconds * NANOSECONDS
         error = error[:_ERROR_CHARACTERS_MAX]
         again = msgspec.structs.replace(job, attempts=attempts, error=error, due_ns=due_ns)
@@ -135,7 +141,7 @@ class Jobs:
         return [(time_ns, path.decode()) for time_ns, path in self._queues.first(queue, limit)]
 
     def next_times(self, after: bytes, limit: int) -> list[tuple[bytes, int]]:
-        """Return the queues after this one, and the due time of each one's first job."""
+        """Return the ids of the queues after the id `after` (b"": from the first), each with its first job's due time."""
         return self._queues.next_times(after, limit=limit)
 
     def has_any(self, mount_uuid: str) -> bool:
@@ -172,4 +178,7 @@ class Jobs:
 
 
 def _failing_paths(job: Job) -> set[str]:
-    return {f"{qualified(FAILING, each)}/{job.ident}" for each in ("", namespace_id_in(job.name))}
+    # A failing job is listed for the root namespace, whose id is "", and for the namespace of its lease. The lease's name
+    # ends with that namespace's id.
+    namespace_ids = ("", namespace_id_in(job.name))
+    return {f"{qualified(FAILING, each)}/{job.ident}" for each in namespace_ids}

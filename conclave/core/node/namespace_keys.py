@@ -1,11 +1,16 @@
 """The keys of unsealed namespaces: only in memory, on every unsealed node.
 
-The area `unsealed-namespaces` has a record for each unsealed namespace, with a hash of its key. A node holds a key only while
-that record exists. The key itself never enters the log:
+A namespace can have a seal of its own. Operators unseal it by sending key shares to the leader. Every node then needs the
+namespace's key, but that key must never enter the log. So the members pass it to each other in messages.
 
-* The leader sends it to the other members before it responds to the last share, so it survives a change of leader.
-* It sends a new key before the entry that puts it into effect. Until then, the record selects the earlier keys.
-* A node that lacks keys, such as after a restart, fetches them from the other members. Meanwhile it forwards those requests.
+The area `unsealed-namespaces` has a record for each unsealed namespace, with a hash of its key. A node holds a key only while
+that record exists.
+
+* The leader sends the key to the other members before it responds to the last share, so the key survives a change of leader.
+* In a rotation, the leader sends the new key before the entry that puts it into effect. Until then, the record selects the
+  earlier keys.
+* A node that lacks keys, such as after a restart, fetches them from the other members. Meanwhile it forwards the requests for
+  those namespaces.
 * If no node has the key any more, the namespace is sealed.
 
 Between members, keys are encrypted by the barrier as well as by TLS, so a sealed member learns nothing.
@@ -37,17 +42,21 @@ from conclave.storage.errors import StorageError
 from conclave.tasks import each_to_its_end
 
 MESSAGE_PREFIX: Final = b"namespace keys 1:"
-"""Starts a message between members. One with keys offers them; one without requests all keys."""
+"""Starts a message between members. An encrypted map of keys by namespace id follows; an empty map requests all keys."""
 RESPONSE_SECONDS_MAX: Final = 3.0
 RETRY_SECONDS_MIN: Final = 0.1
 RETRY_SECONDS_MAX: Final = 10.0
 ADOPTED_AT_ONCE: Final = 128
 
+# The barrier binds each ciphertext to a storage key. A message has none, so this takes its place.
 _LOCATION: Final = hashlib.sha256(MESSAGE_PREFIX).digest()
 
 
 class NamespaceKeys:
     """One node's part in holding and sharing the keys.
+
+    Args:
+        on_adopted: called for each namespace whose received keys this node *adopts*: it checks them, and then holds them.
 
     Attributes:
         progress: the shares that this node has received as the leader, by namespace id.
@@ -57,10 +66,11 @@ class NamespaceKeys:
         self.progress: dict[str, Progress] = {}
         self._node = node
         self._on_adopted = on_adopted
-        self._held = node.pipeline.namespace_keys
-        self._ids: dict[bytes, str] = {}  # of the held keys, by the storage keys of their records
-        self._unchecked: set[bytes] = set()  # those records that may name another key by now
-        self._scope = self._fetching = ENDED
+        self._held = node.pipeline.namespace_keys  # by namespace id; requests read this very dictionary
+        # The namespace ids in `_held`, by the storage keys of their records. A change of the state names only a storage key.
+        self._ids: dict[bytes, str] = {}
+        self._unchecked: set[bytes] = set()  # the storage keys of records that may no longer match the held keys
+        self._scope = self._fetching = ENDED  # until `follow` is called
 
     def forget(self) -> None:
         """Drop all keys and shares, when this node is sealed."""
@@ -69,7 +79,7 @@ class NamespaceKeys:
         self.progress.clear()
 
     def _record_changed(self, _index: int, storage_key: bytes) -> None:
-        """Handle the feed's report that a namespace was sealed or unsealed, or has a new key."""
+        """Handle a committed change of a record: its namespace was sealed or unsealed, or has a new key."""
         if self._node.store.reading().get(storage_key) is None:
             self._drop(storage_key)
             self._node.publish(Event.RULES_CHANGED)
@@ -99,7 +109,7 @@ class NamespaceKeys:
         await self._exchange({namespace_id: key})
 
     async def offer(self, namespace_id: str, keys: bytes) -> None:
-        """Replace the held keys of a namespace with the same and a new one, here and on the other members."""
+        """Hold `keys`, a namespace's present keys followed by a new one, and send them to the other members."""
         assert namespace_id in self._held, "only an unsealed namespace gets a new key"
         self._held[namespace_id] = keys
         self._node.publish(Event.RULES_CHANGED)
@@ -115,8 +125,9 @@ class NamespaceKeys:
         attempts = 0
         try:
             await self._drop_outdated()
+            # Each held key has a record. So a key is missing as long as there are more records than held keys.
             while self._records().directory.count(limit=len(self._held) + 1) > len(self._held):
-                await self._exchange({})
+                await self._exchange({})  # An empty offer requests all keys.
                 attempts += 1
                 await asyncio.sleep(backoff_seconds(attempts, RETRY_SECONDS_MIN, RETRY_SECONDS_MAX, jitter=0))
         except StorageError as error:
@@ -142,16 +153,19 @@ class NamespaceKeys:
             await self._adopt(self._decrypted(response))
 
     async def serve(self, message: bytes) -> bytes:
-        """Handle the message of another member.
+        """Handle the message of another member: return all held keys if it requests them, or else adopt its offer.
 
         Raises:
             ClusterError: this node is sealed, or not up to date.
         """
         encrypted = message.removeprefix(MESSAGE_PREFIX)
-        with contextlib.suppress(NotLeader):  # The message may have a key term that this node has not applied yet.
-            if not self._decrypted(encrypted):
+        # Decryption fails if the message has a key term that this node has not applied yet. It is then repeated after the
+        # read barrier.
+        with contextlib.suppress(NotLeader):
+            is_request = not self._decrypted(encrypted)
+            if is_request:
                 return self._encrypted(self._held)
-        self._keys()
+        self._keys()  # raises if this node is sealed
         await self._node.replica.read_barrier()
         # The late offer of an earlier leader must not replace the key that this one has proposed.
         await self._adopt(self._decrypted(encrypted), may_replace=not self._node.leads)
@@ -159,18 +173,24 @@ class NamespaceKeys:
 
     async def _adopt(self, keys: Mapping[str, bytes], *, may_replace: bool = False) -> None:
         async for namespace_id in cooperatively(keys, ADOPTED_AT_ONCE):
+            received = keys[namespace_id]
             held = self._held.get(namespace_id, b"")
-            if held.startswith(keys[namespace_id]):
+            if held.startswith(received):  # This node has all of them already.
                 continue
             records = self._records()
-            wanted = records.get(namespace_id)
-            if keys_for(keys[namespace_id], wanted) and (may_replace or not keys_for(held, wanted)):
-                self._held[namespace_id] = keys[namespace_id]
-                self._ids[self._keys().barrier.child_key(records.directory.id, namespace_id.encode())] = namespace_id
+            wanted_hash = records.get(namespace_id)  # None if the namespace is sealed
+            if not keys_for(received, wanted_hash):
+                continue
+            # If the held keys match the record too, the two values differ only in keys that are not in effect yet.
+            if may_replace or not keys_for(held, wanted_hash):
+                self._held[namespace_id] = received
+                storage_key = self._keys().barrier.child_key(records.directory.id, namespace_id.encode())
+                self._ids[storage_key] = namespace_id
                 self._on_adopted()
         self._node.publish(Event.RULES_CHANGED)
 
     def _keys(self) -> Keys:
+        # These are the node's own keys, with its barrier, and not those of a namespace.
         if self._node.keys is None:
             raise NotLeader("this node is sealed")
         return self._node.keys

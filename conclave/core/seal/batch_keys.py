@@ -1,16 +1,19 @@
-"""Until when each key term validates batch tokens. They have no records, so everybody with a key can forge them.
+"""Decides until when each key term validates batch tokens.
 
-* The active key validates all. Its *bound* is a time by which all its tokens have expired. The transaction that issues a
-  token raises the bound if necessary, and adds a margin, so that most tokens need no write.
+A *batch token* is not stored: it is its own record, encrypted with the key of one *key term* of the keyring. So anybody who
+has that key can forge one, and a replaced key must not validate tokens for longer than its real tokens last.
+
+* The active key validates all its tokens. Its *bound* is a time by which all its tokens have expired. The transaction that
+  issues a token raises the bound if necessary, and adds a margin, so that most tokens need no write.
 * An earlier key validates tokens until its bound, and none if it has no bound.
-* A revocation ends all earlier keys at once.
+* A revocation ends all earlier keys at once, and also the keys that an import has taken over from Vault or OpenBao.
 
 A *clock step* is a jump forward of the wall clock that the cluster's time has not followed, as after a pause of the machines.
 It shortens the lifetimes that began before it (`core/state/clock.py`). `STEPS_PER_TTL` and `STEP_NS_MIN` have nothing to do
 with clock steps: they set the margin of a bound.
 
-Bounds belong to keys, not to terms, whose numbers repeat between histories. Older releases store none:
-`system/keys/batch.py` estimates theirs. See docs/internals/adr/0047-key-epochs.md.
+Bounds belong to keys, not to terms, because two diverged histories of a cluster can use one term number for different keys.
+Older releases store no bounds, so `system/keys/batch.py` estimates them. See docs/internals/adr/0047-key-epochs.md.
 """
 
 from functools import partial
@@ -27,14 +30,14 @@ from conclave.formats.durations import NANOSECONDS
 from conclave.storage.barrier.keyring import DataKey, Keyring
 
 BOUNDS: Final = "batch-bounds"
-"""In `AREA_CLUSTER`."""
+"""The name of the record with the `Bounds`, in `AREA_CLUSTER`."""
 BATCH_TERM_MIN: Final = "oldest-batch-term"
 """The name of the record with the lowest key term of a valid batch token (big endian), among the root namespace's tokens."""
-IMPORTED_KEYS: Final = "imported-keys"
+IMPORTED_KEYS: Final = "imported-keys"  # the name of the record with the keys of imports, in the same place
 ENDED_KEY: Final = replication_key("ended batch keys")
 UNBOUNDED_NS: Final = (1 << 64) - 1
 STEPS_PER_TTL: Final = 10
-"""A bound exceeds the last expiry by this part of the token's lifetime; so many writes are needed in one lifetime."""
+"""The margin of a bound is the token's lifetime divided by this. So a bound is written this often in one lifetime."""
 STEP_NS_MIN: Final = 10 * NANOSECONDS
 
 
@@ -42,8 +45,9 @@ class Bounds(Struct, array_like=True, frozen=True):
     """The record `BOUNDS`. New fields go last, with defaults.
 
     Attributes:
-        open_term: bounds apply only below this term. It is the active one, unless an older release has been at work.
-        until_ns: by `_id_of` a key.
+        open_term: bounds apply only below this term; the keys from it on validate all their tokens. It is the active term,
+            unless an older release has rotated the key. It is 0 as long as the record does not exist.
+        until_ns: the bound of each key, by `_id_of` that key.
     """
 
     open_term: int = 0
@@ -51,10 +55,14 @@ class Bounds(Struct, array_like=True, frozen=True):
 
 
 class Ended(Struct, array_like=True, frozen=True):
-    """The local record `ENDED_KEY`: revocations that a failback has discarded. New fields go last, with defaults."""
+    """The record `ENDED_KEY`: revocations that must outlast a failback. New fields go last, with defaults.
+
+    A *failback* makes a former primary a secondary, and discards its unreplicated writes. These may include a revocation.
+    So the revoked keys are kept in this *local* record, which replication does not replace.
+    """
 
     key_ids: tuple[bytes, ...] = ()
-    imports_ns: int = 0  # the keys of earlier imports have ended, too
+    imports_ns: int = 0  # keys that were imported before this time have ended, too
 
 
 _UNKNOWN: Final = Bounds()
@@ -112,7 +120,10 @@ def earlier_until_ns(view: StateView, active: int) -> int:
 
 
 def note_issued(view: StateView, created_ns: int, expires_ns: int) -> None:
-    """Cover a new token by the bound of the barrier's key, which is an earlier one while a rotation is being committed."""
+    """Raise a key's bound, if necessary, so that it covers a new token. An `expires_ns` of 0 means never.
+
+    The key is the one with which the barrier encrypts. While a rotation is being committed, that is still the earlier key.
+    """
     bounds = read_bounds(view)
     keyring = view.barrier.keyring
     key_id = _id_of(keyring.terms[keyring.active])
@@ -128,7 +139,11 @@ def start_bounds(view: StateView) -> None:
 
 
 def close_earlier_terms(view: StateView, keyring: Keyring) -> None:
-    """Apply the bounds after a keyring has got a new term, unless some are still unknown."""
+    """Let the bounds of the earlier terms apply, after a keyring has got a new term.
+
+    Nothing changes if a term lies between `open_term` and the new one. An older release has added that term, so its bound
+    is unknown until `assume_issued`.
+    """
     bounds = read_bounds(view)
     if bounds.open_term and not any(bounds.open_term < term < keyring.active for term in keyring.terms):
         _store(view, keyring.active, bounds.until_ns)
@@ -158,16 +173,19 @@ def keep_in_restore(live: StateView, restored: StateView) -> None:
     keyring = restored.barrier.keyring
     close_earlier_terms(restored, keyring)
     before = term_min(restored)
-    if live.barrier.keyring.full_term > before:  # This needs no live record.
+    # Revocations. A full rotation is one, too. The keyring shows it, so it is kept even if the live records are damaged.
+    if live.barrier.keyring.full_term > before:
         revoke_batch_tokens(restored, live.barrier.keyring.full_term)
     if is_revoked := term_min(live) > before:
-        revoke_batch_tokens(restored, term_min(live))  # The key term that a restore adds is higher.
+        revoke_batch_tokens(restored, term_min(live))  # New tokens stay valid: a restore adds a higher key term.
+    # Bounds. After a later revocation, the backup's own bounds do not count at all.
     bounds = read_bounds(live)
     known = set(map(_id_of, live.barrier.keyring.terms.values()))
     if bounds.open_term:
         saved = {} if is_revoked else read_bounds(restored).until_ns
         foreign = {key_id: until_ns for key_id, until_ns in saved.items() if key_id not in known}
         _store(restored, keyring.active if has_all_bounds(live) else bounds.open_term, foreign | bounds.until_ns)
+    # The keys of imports. A restore must not bring back those that were deleted.
     tokens = restored.area(AREA_TOKENS)
     if (imported := live.area(AREA_TOKENS).get(IMPORTED_KEYS)) is None:
         tokens.delete(IMPORTED_KEYS)
@@ -186,10 +204,12 @@ def ended_so_far(view: StateView) -> Ended | None:
 
 
 def ended_here(view: StateView) -> Ended:
+    """Return this cluster's record `ENDED_KEY`, or an empty one."""
     return read_fixed(view, ENDED_KEY, Ended) or _NONE_ENDED
 
 
 def term_min(view: StateView) -> int:
+    """Return the lowest key term that is not revoked; 0 if there has been no revocation."""
     return int.from_bytes(view.root.area(AREA_TOKENS).recall(BATCH_TERM_MIN, bytes) or b"")
 
 
@@ -202,7 +222,8 @@ def read_bounds(view: StateView) -> Bounds:
 
 
 def _store(view: StateView, open_term: int, until_ns: dict[bytes, int]) -> None:
-    # A bound that has passed stays, so that a wrong clock does no lasting harm. The keyring grows faster.
+    # A bound that seems to have passed is not removed, so that a wrong clock does no lasting harm. The record thus grows
+    # with each key, but more slowly than the keyring. `UNBOUNDED_NS` is never stored: it means that no bound applies yet.
     finite = {key_id: min(each_ns, UNBOUNDED_NS - 1) for key_id, each_ns in until_ns.items()}
     view.root.area(AREA_CLUSTER).put(BOUNDS, Bounds(open_term, finite))
 

@@ -1,10 +1,20 @@
-"""Decides whether a node may serve from its own state, and with its own clock.
+"""Decides whether a node may serve from its own state (`StateGate`), and with its own clock (`ClockGate`).
+
+A *gate* is a few flags that the code for requests consults, with a queue of *held* requests, which wait for a change.
+
+After unsealing, a node checks its state for damage. A state is *in dispute* if it differs from that of another member.
 
     its state                        a standby      the leader
     is checked after unsealing       forwards       holds requests
     is corrupt, or in dispute        forwards       rejects them
 
 Routes with `Works.ON_UNCHECKED_STATE` always pass, as far as the records of their token can be read.
+
+`StateGate` also carries three decisions of `core/node/role_gate.py`, which come from the cluster's backup archives:
+
+* `holds_writes`: a primary is searching its archive for a *claim*, which would show that a secondary was promoted.
+* `is_looking`: the node has just started, perhaps on an old disk, and has not read its archives yet.
+* `is_stopped`: an archive has writes that the cluster lacks.
 """
 
 import asyncio
@@ -25,6 +35,7 @@ CHECKING: Final = "this node is checking its state after unsealing; try again"
 LOOKING_FOR_CLAIM: Final = "this node is checking whether another cluster has been promoted; try again"
 HELD_MAX: Final = 4096
 """Requests that wait for the end of the check; further ones are rejected."""
+_IMPOSSIBLE_ORIGIN_NS: Final = -(1 << 63)
 
 
 class StateGate:
@@ -36,7 +47,7 @@ class StateGate:
     Attributes:
         is_open: whether the node may serve from its state.
         fault: why the state must not be used, and what to do; empty if nothing is known against it.
-        holds_writes: whether writes wait although it is open (`core/node/role_gate.py`).
+        holds_writes: whether writes wait although the gate is open.
         is_looking: whether requests wait for the first read of the archives after a start (`core/standing.py`).
         is_stopped: whether the cluster rejects requests, because its archive has writes that it lacks.
         is_serving: whether it is open, and neither looking nor stopped. Otherwise, all requests go to the active node.
@@ -60,7 +71,7 @@ class StateGate:
         return self.is_open or Works.ON_UNCHECKED_STATE in places.of(request.path, request.operation)
 
     def hold(self, resume: Callable[[], None]) -> None:
-        """Resume a request that was not admitted, after the check.
+        """Queue a request that must wait. `resume` is called at the gate's next change, even if that does not open it.
 
         Raises:
             Unavailable: the state has a fault, or too many requests wait.
@@ -91,6 +102,7 @@ class StateGate:
             self._resume_held()
 
     def restrict(self, *, is_looking: bool, is_stopped: bool) -> None:
+        """Set these two attributes, and resume the held requests."""
         self.is_looking = is_looking
         self.is_stopped = is_stopped
         self.is_serving = self.is_open and not (is_looking or is_stopped)
@@ -112,15 +124,20 @@ class StateGate:
     def _health_changed(self) -> None:
         if self._reported_fault():
             self.update()
-        elif self.fault:  # Not at once: the node has not adopted the keys of a new state yet.
+        elif self.fault:
+            # The fault has ended. The gate opens a moment later: the node has not adopted the keys of a new state yet.
             asyncio.get_running_loop().call_soon(self.update)
 
 
 class ClockGate:
-    """Holds requests after this node's wall clock was set, until the state says whether lifetimes have ended with that.
+    """Holds requests after a *step*, a jump of this node's wall clock, until it is known which tokens have expired.
 
-    `system/lifecycle/clocks/timekeeper.py` closes and opens it; without clocks, it is always open. Each request looks at
-    the clock, so that none is served between the step and the timekeeper's next check.
+    A step forward may end the lifetimes of tokens and leases, but only once the members have confirmed it and the state
+    records it. `system/lifecycle/clocks/timekeeper.py` closes the gate for that time, and then opens it. Before `connect`,
+    the gate is always open.
+
+    The *origin* is the wall clock minus the steady clock. It stays the same while both run, so a change reveals a step. Each
+    request compares it, so that none is served between the step and the timekeeper's next check.
     """
 
     def __init__(self) -> None:
@@ -137,17 +154,17 @@ class ClockGate:
 
     @property
     def origin_ns(self) -> int:
-        """The wall clock minus the steady clock with which workers may serve; an impossible one while it is closed."""
-        return -(1 << 63) if self.is_closed else self._origin_ns
+        """The origin with which workers compare their clocks. While the gate is closed, it matches no clock."""
+        return _IMPOSSIBLE_ORIGIN_NS if self.is_closed else self._origin_ns
 
     def holds(self) -> bool:
-        """Tell whether a request must wait."""
+        """Tell whether a request must wait. After a step, this first calls `on_step`, which may close the gate."""
         if abs(self._wall_ns() - self._steady_ns() - self._origin_ns) >= STEP_NS_MIN:
             self._on_step()
         return self.is_closed
 
     def take_step(self) -> bool:
-        """Tell whether the wall clock was set since the last call."""
+        """Store the present origin, and tell whether the wall clock was set since the last call."""
         before_ns, self._origin_ns = self._origin_ns, self._wall_ns() - self._steady_ns()
         return abs(self._origin_ns - before_ns) >= STEP_NS_MIN
 

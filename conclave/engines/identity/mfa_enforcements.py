@@ -1,4 +1,9 @@
-"""mfa/login-enforcement: the logins that need a second factor. Source: Vault's API page "Login enforcement"."""
+"""mfa/login-enforcement: the logins that need a second factor. Source: Vault's API page "Login enforcement".
+
+An *enforcement* names MFA methods, and has four conditions: auth mounts, types of auth mounts, entities and groups. A login
+that matches any condition needs a code of one of the methods. This file has the routes; `core/identity/mfa.py` has the
+record.
+"""
 
 from collections.abc import Callable
 from typing import Annotated, Any
@@ -85,11 +90,13 @@ def _check(ctx: RequestContext, before: Enforcement, after: Enforcement) -> None
     """Reject an incomplete enforcement, and new entries that name nothing: a typo would leave logins unprotected."""
     if not after.mfa_method_ids:
         raise InvalidRequest("missing method ids")
-    if not (after.is_personal or after.auth_method_accessors or after.auth_method_types):
+    names_entity_or_group = after.is_personal
+    if not (names_entity_or_group or after.auth_method_accessors or after.auth_method_types):
         raise InvalidRequest(
             "One of auth_method_accessors, auth_method_types, identity_group_ids, identity_entity_ids must be specified"
         )
     store = identities(ctx)
+    # For each field, a function that returns None if an entry names nothing.
     finders: dict[str, Callable[[str], object]] = {
         "mfa_method_ids": store.mfa.methods().get,
         "auth_method_accessors": auth_mounts(ctx).get,
@@ -98,7 +105,8 @@ def _check(ctx: RequestContext, before: Enforcement, after: Enforcement) -> None
         "identity_group_ids": store.groups.head,
     }
     for field, find in finders.items():
-        for entry in sorted(set(getattr(after, field)) - set(getattr(before, field))):
+        new_entries = set(getattr(after, field)) - set(getattr(before, field))
+        for entry in sorted(new_entries):
             if find(entry) is None:
                 raise InvalidRequest(f'invalid {field}: "{entry}" does not exist')
 

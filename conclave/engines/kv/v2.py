@@ -1,6 +1,10 @@
 """Secrets by path, version 2 of the key/value engine: every write is a version that can be read, deleted and destroyed.
 
-`records.py` stores the versions, and removes old ones. A write may contain the version that it replaces (`options.cas`); 0
+A path starts with an *area*, such as `data/` or `metadata/`, and the secret's name follows. A *deleted* version keeps its
+data, and can be undeleted; a *destroyed* one has lost it. `records.py` stores the versions, and removes old ones. There,
+`Secret` is the metadata of a secret and of all its versions.
+
+With *check-and-set*, a write names the version that it replaces (`options.cas`), and fails if that is not the newest one; 0
 means that there must be none.
 
 `settings.py` changes the metadata, `generating.py` rotates values, and `moves.py` moves a secret. Version 1 is in
@@ -77,7 +81,7 @@ lazy from conclave.engines.kv.moves import VersionedMove
 DETAILED_MAX: Final = 256
 """Secrets with details in one listing; each needs the decryption of a record."""
 DETAILED_VERSIONS_MAX: Final = 4096
-"""Versions with details in one listing; it ends with the first secret that exceeds the rest."""
+"""Versions with details in one listing. The listing ends before the secret that would exceed this, but has at least one."""
 SUBKEYS_BYTES_MAX: Final = 64 << 10
 """The largest secret whose keys are extracted without a thread, because it may have thousands."""
 
@@ -89,6 +93,7 @@ _ROOT_PATH: Final = "Non-listing operations on the root of a K/V v2 mount are no
 _AREAS: Final = frozenset(
     {"data", "metadata", "delete", "undelete", "destroy", "rotate", "subkeys", "detailed-metadata"}
 )
+# For `access grant`: the capabilities that each level of a grant adds to the level before, by the path of a policy rule.
 _LEVELS: Final = {
     "read": {
         "data/{path}": "read",
@@ -103,7 +108,7 @@ _LEVELS: Final = {
     # Settings such as `max_versions` destroy versions, too.
     "manage": {"data/{path}": "recover", "metadata/{path}": "create update patch delete", "destroy/{path}": "update"},
 }
-_UNSET: Final = Secret(0, 0)
+_UNSET: Final = Secret(created_ns=0, updated_ns=0)  # stands for a missing secret: no versions, and default settings
 _decode_any_number = msgspec.json.Decoder(float_hook=float).decode  # the default rejects 1e999
 _encode_sorted = msgspec.json.Encoder(order="sorted").encode
 
@@ -150,11 +155,14 @@ class Kv(MovingStore):
 
     type = "kv"
     importer = "conclave.engines.kv.importing:KvImporter"
+    # The attributes below are described in `sdk/engine/base.py` and `sdk/engine/recovery.py`.
     unlisted = (
         *("data/", "delete/", "destroy/", "detailed-metadata", "metadata", "rotate/", "subkeys/", "undelete/"),
         "{path...}",
     )
-    # Only `detailed-metadata` obeys the other route's guards: whoever denies the details still allows the names.
+    # A *guard* of a policy, such as a `deny`, also holds at the other patterns of a path's group. A path belongs to the first
+    # group that matches it. So a guard on `metadata` holds at `detailed-metadata`, but not the other way round: a policy that
+    # denies the details still allows the names. `rotate` has a group because only such paths get their `included_write`.
     same_routes = (
         *(("metadata/{path...}",), ("metadata",), ("rotate/{path...}",)),
         *(("detailed-metadata/{path...}", "metadata/{path...}"), ("detailed-metadata", "metadata")),
@@ -207,13 +215,19 @@ class Kv(MovingStore):
 
     @override
     def recover(self, ctx: MountContext, name: str, data: bytes, past: Context | None) -> Response:
-        """Write a new version, without check-and-set. A removed secret also gets its settings back."""
+        """Write recovered data as a new version, without check-and-set.
+
+        A secret that was removed also gets its settings back, if `past` gives the earlier state.
+        """
         check_path(name)
         secret = load_to_change(ctx, name)
         if secret is None:
             earlier = (load(past, name) if past else None) or _UNSET
-            settings = {each: getattr(earlier, each) for each in (*STORED_NAMES.values(), "custom_metadata", "upkeep")}
-            if earlier.upkeep and earlier.upkeep.generate:  # The recovered values last for a whole period.
+            setting_names = (*STORED_NAMES.values(), "custom_metadata", "upkeep")
+            settings = {each: getattr(earlier, each) for each in setting_names}
+            # `upkeep.generate` names the keys that are rotated automatically. Their period starts again, so that the
+            # recovered values last for a whole one.
+            if earlier.upkeep and earlier.upkeep.generate:
                 settings["upkeep"] = msgspec.structs.replace(earlier.upkeep, rotated_ns=ctx.wall_ns)
             secret = Secret(ctx.wall_ns, ctx.wall_ns, **settings)
         secret = add_version(ctx, name, secret, load_config(ctx), data, "recover")
@@ -237,6 +251,7 @@ class Kv(MovingStore):
         version = secret.versions.get(number)
         if version is None:
             raise NotFound
+        # The data is stored as JSON text, so the response is joined from bytes, without decoding it.
         about = _encode_sorted(_describe_version(ctx, secret, number))
         if not version.is_readable(ctx.now_ns):
             return Response(Raw(b'{"data":null,"metadata":' + about + b"}"), status=404)
@@ -352,7 +367,7 @@ class Kv(MovingStore):
     @operation("metadata/{path...}", list=Names)
     def list_names(self, ctx: Context, body: Names, path: str = "") -> Response | Later:
         """List the names of secrets and folders."""
-        select = partial(_is_undeleted, ctx, path) if body.exclude_deleted else bool
+        select = partial(_is_undeleted, ctx, path) if body.exclude_deleted else bool  # `bool` selects every name.
         return list_merged(ctx.storage, directories(ctx, path), body, select=select)
 
     @operation("metadata", scan=Page)
@@ -449,7 +464,7 @@ class Kv(MovingStore):
     def write_config(self, ctx: Context, body: Settings) -> Response:
         """Change the configuration of this mount."""
         given = given_settings(ctx, body)
-        if "delete_version_after_seconds" in given:
+        if "delete_version_after_seconds" in given:  # Any negative value turns automatic deletion off; -1 is stored.
             given["delete_version_after_seconds"] = max(-1, given["delete_version_after_seconds"])
         ctx.storage.put("config", msgspec.structs.replace(load_config(ctx), **given))
         ctx.emit("kv-v2/config-write", "config")
@@ -477,7 +492,10 @@ class Kv(MovingStore):
 
 
 def _wrong_path(ctx: Context, path: str, command: str) -> Response:
-    """Handle a request without a matching pattern; if the area exists, the operation is wrong."""
+    """Reject a request that no other route takes; `command` is the subcommand of `vault kv` that the warning suggests.
+
+    If the path itself exists, as `destroy/a` does, only the operation is wrong. Any other path gets a 404 with a warning.
+    """
     del ctx
     area, _, name = path.partition("/")
     if path == "config" and command == "delete":
@@ -489,11 +507,13 @@ def _wrong_path(ctx: Context, path: str, command: str) -> Response:
 
 
 # -- operations in steps --
+# Each coroutine returns its last `Step`, a function that the core calls with a new context to get the response. `_remove` and
+# `_destroy` take `ctx` last, so that `partial` turns them into steps.
 
 
 async def _remove_in_steps(ctx: Context, path: str) -> Step:
     """Remove a secret with too many versions for one step, the oldest first."""
-    expected = revisions.expected_by(ctx)
+    expected = revisions.expected_by(ctx)  # the request's `?revision=`, if any; each change of a secret gives a new one
 
     def remove_oldest(step: Context) -> bool:
         """Return whether any versions were removed. This changes the revision, which the next step must then expect."""
@@ -551,6 +571,7 @@ def _checked_data(sent: bytes) -> bytes:
         raise InvalidRequest("no data provided")
     data = stored_json(sent)
     if not data.startswith(b"{") and data != b"null":
+        # Vault's message names the Go type of the value, which follows from the first character of its JSON.
         kind = {"[": "[]interface {}", '"': "string", "t": "bool", "f": "bool"}.get(chr(data[0]), "json.Number")
         raise InvalidRequest(
             f"error converting input for field \"data\": '' expected type 'map[string]interface {{}}', "
@@ -600,6 +621,7 @@ def _deletion_time(ctx: Context, version: Version) -> str:
 
 
 def _is_undeleted(ctx: Context, path: str, name: str) -> bool:
+    # A folder, and a secret without versions, count as not deleted. So does a version whose deletion lies in the future.
     secret = load(ctx, _as_directory(path) + name)
     newest = None if secret is None else secret.versions.get(secret.current_version)
     return newest is None or not 0 < newest.deletion_ns <= ctx.now_ns

@@ -1,4 +1,11 @@
-"""How the directory is reached, and the password of the engine's own entry."""
+"""The routes `config` and `rotate-root` of the ldap engine: how it reaches the directory, and its own password there.
+
+The engine logs in, or *binds*, as the entry `binddn` with the password `bindpass`. A *DN* (distinguished name) is the full
+name of an entry, such as `cn=admin,dc=example,dc=com`. The *schema* is the kind of directory.
+
+`ROOT_ROTATION` changes `bindpass` on request or on a schedule. Afterwards only this mount knows the password. So each write
+of the configuration goes through `ROOT_ROTATION`, which keeps it from losing a rotated password (`sdk/root_credentials/`).
+"""
 
 import re
 from contextlib import AbstractAsyncContextManager
@@ -47,7 +54,7 @@ PASSWORD_CHARACTERS_MAX: Final = 1_024
 USER_ATTRIBUTES: Final = {"openldap": "cn", "racf": "racfid", "ad": "userPrincipalName"}
 """By schema, the attribute that holds a user's name."""
 _ATTRIBUTE: Final = re.compile(r"[A-Za-z][A-Za-z0-9-]{0,63}|\d+(\.\d+){1,31}")
-_SECRET: Final = (*SECRET_FIELDS, "only_shown")
+_NOT_SHOWN: Final = (*SECRET_FIELDS, "only_shown")  # A read shows the fields within `only_shown` instead.
 ONLY_SHOWN: Final[dict[str, Any]] = {
     "anonymous_group_search": False,
     "case_sensitive_names": False,
@@ -97,6 +104,7 @@ class Config(DirectoryConfig, frozen=True, array_like=True):
     tls_max_version: str = "tls12"
     request_timeout: int = 90
     connection_timeout: int = 30
+    # The next three belong to rotations of `bindpass`; `DirectoryConfig` describes them.
     next_password: str = ""
     last_password: str = ""
     rotated_ns: int = 0
@@ -121,14 +129,18 @@ class Config(DirectoryConfig, frozen=True, array_like=True):
         name = _plain(username)
         if not (own and self.bindpass):
             return False
-        if "=" not in own:
+        if "=" not in own:  # `binddn` is no DN, but a login name such as "admin@corp.example".
             return name in {own, self.bind_name, _plain(f"{own}@{self.upndomain}")}
         if dn:
             return _plain(dn) == own
+        # The account's DN is unknown. It would start with the user's name, and lie somewhere below `userdn`.
         return own.startswith(_plain(f"{self.userattr}={name},")) and own.endswith(_plain(self.userdn))
 
     def password_removal(self, dn: str, unknown: str) -> EntryChange:
-        """Return the change that forbids logins as an entry. If it must have a password, it gets one that nobody knows."""
+        """Return the change that forbids logins as an entry.
+
+        Except in OpenLDAP, an entry must have a password. It then gets `unknown`, a password that nobody knows.
+        """
         if self.schema == "openldap":
             return EntryChange("modify", dn, [ValueChange("replace", "userPassword")])
         return self.password_change(dn, unknown)
@@ -224,7 +236,7 @@ class ConfigOperations(Engine):
             )
         config = changed_config(ctx.storage.get("config", Config) or Config(), body)
         check_config(ctx, config)
-        new_password(ctx, config)
+        new_password(ctx, config)  # only to reject a password policy that cannot generate a password
         is_clear = not config.starttls and any(url.lower().startswith("ldap:") for url in check_urls(config.url))
         if is_clear and (config.certificate or config.client_tls_cert):
             ctx.warn("The certificates are not used with an ldap:// address: use ldaps://, or set starttls=true.")
@@ -239,7 +251,8 @@ class ConfigOperations(Engine):
     def read_config(self, ctx: Context) -> Response:
         """Return how the directory is reached, without passwords."""
         config = or_not_found(ctx.storage.get("config", Config))
-        shown = {name: value for name, value in asdict(config).items() if name not in _SECRET}
+        shown = {name: value for name, value in asdict(config).items() if name not in _NOT_SHOWN}
+        # For the schedule and for the unused fields, the defaults come first, and the stored values override them.
         shown |= described_rotation(is_disabled=False) | ROOT_ROTATION.described(ctx) | ONLY_SHOWN | config.only_shown
         hidden = {name for name in ("length", "password_policy") if not shown[name]}
         hidden |= {name for name, value in shown.items() if value is None}
@@ -291,7 +304,8 @@ def changed_config(before: Config, body: WriteConfig) -> Config:
     if config.schema not in USER_ATTRIBUTES:
         known = ", ".join(USER_ATTRIBUTES)
         raise failure(f"the configured schema {config.schema} is not valid. Supported schemas: {known}")
-    return replace(config, userattr=config.userattr or USER_ATTRIBUTES[config.schema]).replacing(before)
+    config = replace(config, userattr=config.userattr or USER_ATTRIBUTES[config.schema])
+    return config.replacing(before)  # Other credentials drop the passwords of earlier rotations.
 
 
 def check_config(ctx: Context, config: Config) -> None:
@@ -327,6 +341,7 @@ class _RootRotation(BindRotation):
         user = self.settings(ctx).user
         if not config.upndomain:
             return config.password_change(user, password)
+        # With `upndomain`, the engine logs in as "name@domain". A change needs the entry's DN.
         dn = await session.read(lambda directory: directory.find_one(config.userdn, "userPrincipalName", user))
         return config.password_change(dn, password)
 

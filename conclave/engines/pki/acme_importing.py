@@ -1,6 +1,13 @@
-"""The ACME records of a pki mount of Vault or OpenBao: the settings, unused bindings, accounts, and their orders.
+"""Imports the ACME records of a pki mount of Vault or OpenBao: the settings, unused bindings, accounts, and their orders.
+
+In ACME (RFC 8555), a client registers an *account*, and places an *order* for each certificate. An order has an
+*authorization* for each name, which the client proves by passing a *challenge*. A *binding* is a key for external account
+binding, with which one account can register.
 
 Only orders with a certificate are kept, because they let an account revoke it. Clients repeat the others.
+
+`ctx.source` has the other server's records. A `with ctx.item(…)` block imports one object. If the block fails, its writes are
+undone, the report names the object, and the code after the block still runs.
 """
 
 from collections.abc import Iterator
@@ -36,7 +43,11 @@ def import_acme(ctx: ImportContext) -> None:
     for binding_id, record in ctx.source.records("acme/eab/"):
         with ctx.item(f"eab/{binding_id}", "acme_bindings", record):
             record.ignore("key-id", "key-type")
-            binding = Binding(record.text("acme-directory"), record.data("private-bytes"), record.time_ns("created-on"))
+            binding = Binding(
+                directory=record.text("acme-directory"),
+                key=record.data("private-bytes"),
+                created_ns=record.time_ns("created-on"),
+            )
             ctx.storage.put(BINDINGS + binding_id, binding)
     for name in ctx.source.names("acme/accounts/"):
         if stored := ctx.source.record(f"acme/accounts/{name}"):  # The other names are directories of orders.
@@ -52,7 +63,7 @@ def _import_settings(ctx: ImportContext, record: Record) -> None:
         "dns_resolver",
         "challenge_permitted_ip_ranges",
         "challenge_excluded_ip_ranges",
-        allowed_issuers="allowed_issuers=",  # Both servers write this name.
+        allowed_issuers="allowed_issuers=",  # Both servers store this name with the "=".
         eab_policy="eab_policy_name",
     )
     if seconds := record.seconds("max_ttl"):
@@ -67,16 +78,16 @@ def _import_settings(ctx: ImportContext, record: Record) -> None:
 def _import_account(ctx: ImportContext, account_id: str, record: Record) -> None:
     with ctx.item(_MANAGEMENT + account_id, "acme_accounts", record), _problems_reported("register the client again"):
         imported = _account(account_id, record)
-        limits.count(ctx.storage, imported.group, limits.ONE_ACCOUNT)
+        limits.count(ctx.storage, imported.group, limits.ONE_ACCOUNT)  # raises if the mount has too many
         accounts.add(ctx.storage, imported)
-    if account := ctx.storage.get(ACCOUNTS + account_id, Account):
+    if account := ctx.storage.get(ACCOUNTS + account_id, Account):  # It is missing if the block has failed.
         _import_orders(ctx, account)
 
 
 def _import_orders(ctx: ImportContext, account: Account) -> None:
     path = _MANAGEMENT + account.id
     source = ctx.source.below(f"acme/accounts/{account.id}/")
-    recent: list[tuple[int, str]] = []
+    recent: list[tuple[int, str]] = []  # the expiry and the id of the orders that expire last, in that order
     for order_id, stored in source.records("orders/"):
         with ctx.item(f"{path}/orders/{order_id}"), _problems_reported("revoke its certificate by its key if needed"):
             if stored.text("cert-serial-number"):
@@ -98,12 +109,12 @@ def _account(account_id: str, record: Record) -> Account:
     created_ns = record.time_ns("account-created-date")
     binding = record.get("eab")
     return Account(
-        account_id,
-        record.text("acme-directory"),
-        key,
-        created_ns,
-        record.time_ns("account-revoked-date") or created_ns,
-        record.texts("contact"),
+        id=account_id,
+        directory=record.text("acme-directory"),
+        key=key,
+        created_ns=created_ns,
+        since_ns=record.time_ns("account-revoked-date") or created_ns,
+        contact=record.texts("contact"),
         binding_id=_binding_id(account_id, binding),
         status=Status(record.text("status")),
     )
@@ -116,37 +127,39 @@ def _binding_id(account_id: str, binding: Any) -> str:
     return Record(binding).text("key-id") or account_id  # OpenBao does not store the binding's id.
 
 
-def _order(account: Source, order_id: str, account_id: str, record: Record) -> Order:
+def _order(account_source: Source, order_id: str, account_id: str, record: Record) -> Order:
     proofs = [
-        _authorization(Record(identifier), account.record(f"authorizations/{proof_id}") or Record({}))
+        _authorization(Record(identifier), account_source.record(f"authorizations/{proof_id}") or Record({}))
         for identifier, proof_id in zip(record.get("identifiers"), record.texts("authorization-ids"), strict=True)
     ]
     return Order(
-        order_id,
-        account_id,
-        record.time_ns("expires"),
-        proofs,
-        serial_text(int(record.text("cert-serial-number").replace("-", ""), 16)),
-        record.text("issuer-id"),
-        record.time_ns("cert-expiry") // NANOSECONDS,
+        id=order_id,
+        account_id=account_id,
+        expires_ns=record.time_ns("expires"),
+        authorizations=proofs,
+        serial=serial_text(int(record.text("cert-serial-number").replace("-", ""), 16)),
+        issuer_id=record.text("issuer-id"),
+        certificate_expires_seconds=record.time_ns("cert-expiry") // NANOSECONDS,
     )
 
 
 def _authorization(identifier: Record, record: Record) -> Authorization:
     name = identifiers.of_text(identifier.text("original_value") or identifier.text("value"))
     challenges = map(Record, record.get("challenges") or ())
+    # Without a passed challenge, the empty record gives empty texts and the time 0.
     passed = next((each for each in challenges if each.text("status") == Status.VALID), Record({}))
     return Authorization(
-        name,
-        passed.child("challenge_fields").text("token"),
-        Status.VALID if record.text("status") == Status.VALID else Status.DEACTIVATED,
-        passed.text("type"),
+        identifier=name,
+        token=passed.child("challenge_fields").text("token"),
+        status=Status.VALID if record.text("status") == Status.VALID else Status.DEACTIVATED,
+        challenge=passed.text("type"),
         validated_ns=passed.time_ns("validated"),
     )
 
 
 @contextmanager
 def _problems_reported(remedy: str) -> Iterator[None]:
+    # Turns an error of the ACME code into one that `ctx.item` reports.
     try:
         yield
     except Problem as problem:

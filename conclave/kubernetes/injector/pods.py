@@ -1,5 +1,9 @@
 """The patch that gives a pod its agent: volumes, mounts, containers and the status annotation.
 
+The *agent* logs in for the pod, and writes its secrets to volumes in memory, which the pod's own containers also mount. It
+runs as an init container before the application, as a sidecar beside it, or both (`containers.py`). The pod's annotations,
+here called `notes`, configure it. A *mount* in this file is a container's `volumeMount`.
+
 The pod stays plain JSON, so fields of newer Kubernetes versions pass through unchanged. Injecting twice gives the same pod.
 """
 
@@ -23,6 +27,7 @@ CONTAINERS_MAX: Final = 200
 """Each container gets each mount, so this bounds the size of a patch."""
 _VOLUME_ANNOTATION: Final = "agent-service-account-token-volume-name"
 _MEMORY: Final = {"emptyDir": {"medium": "Memory"}}
+# The config maps and secrets that an annotation can name, for the agent to read.
 _GIVEN_VOLUMES: Final = (  # annotation, volume, directory, kind of source, key of its name
     ("agent-configmap", "vault-config", CONFIG_DIRECTORY, "configMap", "name"),
     ("agent-extra-secret", "extra-secrets", "/vault/custom", "secret", "secretName"),
@@ -79,6 +84,7 @@ def patch_for(spec: Json, notes: Annotations, authority_pem: str) -> list[Json]:
     # All init containers get the secrets. An annotation can choose among the ordinary containers.
     chosen = _named_containers(spec, notes, "agent-inject-containers") or spec["containers"]
     pod_inits = [_with_mounts(each, secret_mounts) for each in spec["initContainers"]]
+    # `containers.py` mounts the first two volumes as the home directories of the agent's containers.
     in_memory = ["home-init", "home-sidecar", *(mount["name"] for mount in secret_mounts)]
     volumes += [{"name": name, **_MEMORY} for name in in_memory]
     changes: Json = {"volumes": _with_volumes(spec.get("volumes", []), volumes)}
@@ -155,8 +161,9 @@ def _private_volumes(notes: Annotations) -> tuple[list[Json], list[Json]]:
 
 
 def _token(spec: Json, notes: Annotations) -> tuple[list[Json], str]:
-    """Return the mounts with the pod's identity, and the path of its service account token."""
+    """Return the mounts that the agent needs to log in as the pod, and the path of the service account token, or ""."""
     mounts = _mounts_of(spec["containers"])
+    # A cloud's own webhook gives its credentials only to the pod's containers. `identity.mounts` is a part of their path.
     cloud_mounts = {
         kind: [each for each in mounts if identity.mounts in each["mountPath"]]
         for kind, identity in WORKLOAD_IDENTITIES.items()
@@ -167,6 +174,7 @@ def _token(spec: Json, notes: Annotations) -> tuple[list[Json], str]:
         if not candidates:
             candidates = [{"name": volume_name, "mountPath": PROJECTED_DIRECTORY, "readOnly": True}]
     else:
+        # This is the token that Kubernetes mounts by default. The path of AWS's token also has "serviceaccount" in it.
         file_name = "token"
         candidates = [
             each for each in mounts if "serviceaccount" in each["mountPath"] and each not in cloud_mounts["aws"]
@@ -188,11 +196,13 @@ def _token_volume(spec: Json, name: str) -> Json:
 
 
 def _token_name(volume: Json) -> str:
+    # A projected volume chooses the file name of its token.
     sources = (volume.get("projected") or {}).get("sources") or ()
     return next((each["serviceAccountToken"].get("path") for each in sources if "serviceAccountToken" in each), "token")
 
 
 def _copied_mounts(spec: Json, notes: Annotations) -> list[Json]:
+    # The agent gets the mounts of the named containers, except for tokens and a mount at its own home directory.
     mounts = _mounts_of(_named_containers(spec, notes, "agent-copy-volume-mounts"))
     return [each for each in mounts if "serviceaccount" not in each["mountPath"] and each["mountPath"] != HOME]
 
@@ -218,11 +228,15 @@ def _one_for_each_path(mounts: Iterable[Json]) -> list[Json]:
 
 def _with_mounts(container: Json, mounts: list[Json]) -> Json:
     existing = _mounts_of([container])
-    volumes = {each["mountPath"].rstrip("/"): each["name"] for each in existing}
+    volume_by_path = {each["mountPath"].rstrip("/"): each["name"] for each in existing}
+    added = []
     for mount in mounts:
-        if volumes.get(mount["mountPath"], mount["name"]) != mount["name"]:
-            raise InvalidPod(f"the container {container['name']} has another volume at {mount['mountPath']}")
-    return container | {"volumeMounts": existing + [each for each in mounts if each["mountPath"] not in volumes]}
+        path = mount["mountPath"]
+        if path not in volume_by_path:
+            added.append(mount)
+        elif volume_by_path[path] != mount["name"]:
+            raise InvalidPod(f"the container {container['name']} has another volume at {path}")
+    return container | {"volumeMounts": existing + added}
 
 
 def _with_volumes(pod_volumes: list[Json], added: list[Json]) -> list[Json]:
@@ -230,7 +244,8 @@ def _with_volumes(pod_volumes: list[Json], added: list[Json]) -> list[Json]:
     by_name = {each["name"]: each for each in pod_volumes}
     for volume in added:
         existing = by_name.setdefault(volume["name"], volume)
-        (kind,) = volume.keys() - {"name"}
+        (kind,) = volume.keys() - {"name"}  # its one other key, such as "emptyDir"
+        # The pod's volume may have further settings, such as a size limit.
         has_same_source = isinstance(existing.get(kind), dict) and volume[kind].items() <= existing[kind].items()
         if not has_same_source:
             raise InvalidPod(f"the volume name {volume['name']} is reserved for the agent")

@@ -1,5 +1,12 @@
 """Looks up users and roles in IAM: their unique ids for a role's ARNs, and their paths for its wildcards.
 
+A role of this auth method lists the ARNs that may log in. It needs IAM for two things:
+
+* A deleted user or role can be created again with the same name, but gets another *unique id*. A write of a role can
+  therefore resolve its ARNs to those ids (`unique_ids`).
+* An ARN can have a *path*, such as `/team/` in `arn:aws:iam::123456789012:role/team/web`. The ARN of a session, with which a
+  caller logs in, lacks it. So a wildcard such as `…:role/team/*` needs the full ARN from IAM (`is_bound`).
+
 IAM finds a name in the account of the credentials, so a result counts only if its ARN has the account that was asked for.
 The cache has the account in its keys too (CVE-2025-11621).
 """
@@ -23,12 +30,13 @@ from conclave.sdk.formats import NANOSECONDS
 CACHED_SECONDS: Final = 300
 """How long the path of a user or role is remembered; IAM throttles at a few calls per second."""
 STALE_SECONDS_MAX: Final = 7 * 86_400
-"""How long it is used while IAM is unavailable; Vault always keeps it for this long."""
+"""How long a remembered path is used while IAM is unavailable; Vault always keeps it for this long."""
 REFRESH_SECONDS_MAX: Final = 3.0
 """How long a login waits for IAM if the path is known."""
 CACHED_MAX: Final = 4096
 LOOKUPS_MAX: Final = 8
 """Simultaneous look-ups for one write of a role."""
+# IAM's word for each kind of principal, as in the action GetUser, its parameter UserName, and the XML element User.
 _ELEMENTS: Final = {"user": "User", "role": "Role", "instance-profile": "InstanceProfile"}
 _UNIQUE_ID: Final = re.compile(r"\w{1,128}", re.ASCII)
 
@@ -49,6 +57,7 @@ class _Iam(AwsClient):
 
     def __init__(self, settings: AwsSettings) -> None:
         super().__init__(settings)
+        # By a caller's ARN without its path, its unique id, and the role that is assumed for the look-up.
         self.recent: dict[tuple[str, str, AccountRole | None], _Known] = {}
 
 
@@ -89,7 +98,7 @@ async def is_bound(ctx: MountContext, role: Role, caller: Caller) -> bool:
     try:
         entry = await _recent_entry(ctx, caller)
     except RequestError as error:
-        # The message of an outage may have the address, and the client has no token.
+        # The message of an outage may have IAM's address, which a client without a token must not learn.
         reason = (
             "IAM gave no valid response; the server's log has the reason" if isinstance(error, Unavailable) else error
         )
@@ -160,4 +169,5 @@ def _client(ctx: MountContext, principal: Principal) -> _Iam:
 
 
 def _account_role(ctx: MountContext, principal: Principal) -> AccountRole | None:
+    # `config/sts` can name an IAM role that this method assumes to look into the principal's account.
     return ctx.storage.recall(ACCOUNT_ROLES.path(principal.account), AccountRole)

@@ -1,7 +1,9 @@
-"""The configuration, roles and tokens of an aws auth mount of Vault or OpenBao.
+"""Imports the configuration, roles and tokens of an aws auth mount of Vault or OpenBao.
 
-A role that relies on a check of EC2 instances is left out. So are all roles if the configuration is, because logins would no
-longer need the server's id.
+Conclave has only the auth type iam, so a role that relies on a check of EC2 instances is left out.
+
+If the configuration cannot be imported, all roles are left out, too. The configuration may require that each login signs a
+header with this server's id (`iam_server_id_header_value`). Without it, the roles would accept logins that lack this header.
 """
 
 from typing import Final, override
@@ -33,7 +35,9 @@ from conclave.sdk.importing import (
 )
 from conclave.sdk.importing.external import import_root_schedule, noting_rejection
 
+# The fields that roles had before `token_policies`, `token_ttl` and so on. They are stored under their names in the API.
 _OLDER_FIELDS: Final = {name: name for name in ("policies", "ttl", "max_ttl", "period")}
+# The records of the auth type ec2. They are known, but not imported.
 _OF_EC2: Final = ("config/certificate/", "config/tidy/", "whitelist/", "blacklist/", "accesslist/", "denylist/")
 
 
@@ -42,7 +46,7 @@ class AwsImporter(Importer):
 
     @override
     def import_records(self, ctx: ImportContext) -> None:
-        is_complete = True
+        is_config_complete = True
         for path, convert in ((CLIENT, _config), (IDENTITY, _identity)):
             if record := ctx.source.record(path):
                 with ctx.item(path, "", record):
@@ -50,7 +54,7 @@ class AwsImporter(Importer):
                     if path == CLIENT:
                         import_root_schedule(ctx, ROOT_KEY, record)
                 if not ctx.storage.exists(path):  # `ctx.item` has reported an error, and undone the write.
-                    is_complete = False
+                    is_config_complete = False
         for account, record in ctx.source.records(f"{ACCOUNTS}/"):
             with ctx.item(f"{ACCOUNTS}/{account}", "aws_auth_accounts", record):
                 ctx.storage.put(
@@ -58,18 +62,24 @@ class AwsImporter(Importer):
                 )
         for name, record in ctx.source.records("role/"):
             with ctx.item(f"role/{name}", "aws_auth_roles", record):
-                if not is_complete:
+                if not is_config_complete:
                     raise Unsupported("the mount's configuration is left out", "write the configuration, then the role")
                 ctx.storage.put(role_path(name), _role(ctx, record))
 
     @override
     def import_login(self, ctx: ImportContext, login: SourceLogin) -> ImportedLogin:
-        """Keep the signer for renewals. A token of the type ec2 has none, and is not renewed."""
+        """Keep the role and the IAM user or role of a token's login as its `Evidence`, which a renewal checks again.
+
+        A token of the type ec2, or one with an inferred EC2 instance, gets no evidence, and is not renewed.
+        """
         del ctx
         known = {**login.metadata, **login.internal_data}
-        parts = [str(known.get(name) or "") for name in ("role_name", "canonical_arn", "client_user_id")]
-        is_plain = all(parts) and not known.get("inferred_entity_id")
-        return ImportedLogin(login.metadata, Evidence(*parts).text() if is_plain else "")
+        role = str(known.get("role_name") or "")
+        arn = str(known.get("canonical_arn") or "")
+        unique_id = str(known.get("client_user_id") or "")
+        if not (role and arn and unique_id) or known.get("inferred_entity_id"):
+            return ImportedLogin(login.metadata, "")
+        return ImportedLogin(login.metadata, Evidence(role, arn, unique_id).text())
 
 
 def _config(ctx: ImportContext, record: Record) -> Config:
@@ -95,10 +105,11 @@ def _config(ctx: ImportContext, record: Record) -> Config:
         ctx.note(CLIENT, "in a namespace, the node's AWS credentials cannot be used", "set access_key and secret_key")
     if config.use_sts_region_from_client and config.sts_endpoint:
         ctx.note(CLIENT, FIXED_STS, "remove sts_endpoint if clients sign for several regions")
+    # A failed check is only reported. The configuration is still imported, unchecked if `checked_config` has failed.
     with noting_rejection(ctx, CLIENT):
         config = checked_config(ctx, config)
         check_key_pair(ctx, config.connection(ctx), is_strict=True)
-    return config  # After a rejection, it may be the unchecked one.
+    return config
 
 
 def _identity(_ctx: ImportContext, record: Record) -> Identity:
@@ -122,7 +133,7 @@ def _role(ctx: ImportContext, record: Record) -> Role:
     ec2_checks = [name for name in EC2_FIELDS if record.get(name) or record.get(f"{name}_list")]
     if ec2_checks:
         raise Unsupported(f"Conclave does not look at EC2 instances, as {', '.join(ec2_checks)} would need", remedy)
-    record.ignore("hmac_key", "version")  # The key signs role tags.
+    record.ignore("hmac_key", "version")  # The key signs role tags, which belong to the auth type ec2.
     return Role(
         id=record.text("role_id") or new_uuid(ctx.random),
         arns=_listed(record, "bound_iam_principal_arn"),

@@ -1,9 +1,12 @@
 """The GetCallerIdentity request that a client has signed, and the checks before it is sent to STS. Pure.
 
-The client has no token yet, so everything in it is hostile. Rules:
+To log in, a client signs this request with its AWS credentials, and sends it to Conclave instead of AWS. Conclave passes it
+on to STS, AWS's Security Token Service, which checks the signature and responds with the signer's identity.
 
-* It has only that action, once, and either in the body (POST) or in the query (GET). STS's responses to other actions can
-  contain the client's text (CVE-2020-16250).
+The client has no token yet, so everything in the request is hostile. Rules:
+
+* The request has only that action, once, and either in the body (POST) or in the query (GET). STS's responses to other
+  actions can contain the client's text (CVE-2020-16250).
 * It has exactly one signature, so the list of signed headers that is read here is the one that STS checks.
 * Query and headers are sent as they were parsed, so that STS cannot read them differently. Unsigned headers are dropped.
 * Of the URL, only the `Host` header remains, because it is signed. It never selects the destination.
@@ -24,6 +27,7 @@ from conclave.sdk import InvalidRequest, ignored
 from conclave.sdk.formats import base64_text, clean_value
 
 SERVER_ID: Final = "X-Vault-AWS-IAM-Server-ID"
+"""A header that names the server for which a request was signed, so that it cannot be used to log in at another."""
 LOGIN_BYTES_MAX: Final = 64 * 1024
 """A session token has a few kilobytes."""
 HEADERS_MAX: Final = 64
@@ -96,7 +100,7 @@ class SignedRequest(Struct, frozen=True):
     Attributes:
         target: "/", with the query of a GET.
         region: the one that it is signed for; not checked.
-        secrets: its parts that STS may quote in an error.
+        secrets: its session token, plain and URL-encoded, because STS may quote that in an error.
     """
 
     method: str
@@ -228,12 +232,13 @@ def _json_or_text(sent: str) -> object:
 
 
 def _signature(headers: Mapping[str, str], query: Mapping[str, str]) -> tuple[str, list[str]]:
-    """Return the credential's scope, and the names of the signed headers."""
+    """Return the credential, in the form that `_region_of` reads, and the names of the signed headers."""
     parts = ("X-Amz-Algorithm", "X-Amz-Credential", "X-Amz-SignedHeaders", "X-Amz-Signature")
     is_in_query = any(name in query for name in parts)
     is_in_authorization = "authorization" in headers
     is_in_other_headers = any(name.lower() in headers for name in parts)
-    if [is_in_query, is_in_authorization, is_in_other_headers].count(True) > 1:
+    place_count = [is_in_query, is_in_authorization, is_in_other_headers].count(True)
+    if place_count > 1:
         raise InvalidRequest("the request must have one signature, in the Authorization header or in the query")
     if all(name in query for name in parts):
         return query["X-Amz-Credential"], query["X-Amz-SignedHeaders"].split(";")

@@ -1,5 +1,11 @@
 """The checks of a role's bounds, which ask Google about the service account and the instance.
 
+The *bounds* are a role's `bound_…` fields, which restrict who may log in. A `Proof` is what the client's signed token has
+shown (`tokens.py`): a service account and, if Compute Engine (GCE) has issued the token, an instance.
+
+A role of the type gce needs an instance, and its `bound_projects` apply to that instance. In a role of the type iam, they
+apply to the service account. Such a role accepts an instance's token only with `allow_gce_inference`.
+
 Source: IAM v1 `serviceAccounts.get`; Compute Engine v1 `instances.get` and `listInstances` of zonal and regional groups;
 Resource Manager v1 `projects.getAncestry`.
 """
@@ -73,22 +79,21 @@ async def admitted_account(google: Google, role: Role, proof: Proof) -> ServiceA
         raise InvalidRequest(f'service account "{account.email}" is disabled')
     if role.type != GCE and role.bound_projects and account.project_id not in role.bound_projects:
         raise InvalidRequest(f'service account "{account.email}" not in bound projects')
-    if role.bound_service_accounts and {ANY_ACCOUNT, account.email, account.unique_id}.isdisjoint(
-        role.bound_service_accounts
-    ):
+    matching_entries = {ANY_ACCOUNT, account.email, account.unique_id}
+    if role.bound_service_accounts and matching_entries.isdisjoint(role.bound_service_accounts):
         raise InvalidRequest(f"service account {account.email} (id: {account.unique_id}) is not authorized for role")
     return account
 
 
 async def ancestors(google: Google, project: str) -> list[str]:
-    """Return the names of a project's group aliases, such as `folder-123`."""
+    """Return a project and its ancestors in Google's hierarchy as the names of group aliases, such as `folder-123`."""
     reply = await google.call("POST", "crm", f"v1/projects/{project}", {}, verb="getAncestry")
     return [f"{each.resource_id.type}-{each.resource_id.id}" for each in result(reply, _Ancestry).ancestor]
 
 
 async def _check_instance(google: Google, role: Role, instance: Instance) -> None:
     zone = instance.zone
-    region = instance.zone.rpartition("-")[0]
+    region = instance.zone.rpartition("-")[0]  # The zone "us-east1-b" is in the region "us-east1".
     if role.bound_projects and instance.project_id not in role.bound_projects:
         raise InvalidRequest(
             f'instance "{instance.instance_id}" (project "{instance.project_id}") not in bound projects'
@@ -109,6 +114,8 @@ async def _check_instance(google: Google, role: Role, instance: Instance) -> Non
     for key, value in role.labels.items():
         if machine.labels.get(key) != value:
             raise InvalidRequest(f'instance missing bound label "{key}:{value}"')
+    # A role gives only the names of instance groups. Each is looked for in the instance's zone and, unless the role binds
+    # zones, in its region. Membership in one of them is enough.
     places = [f"zones/{zone}"] if role.bound_zones else [f"zones/{zone}", f"regions/{region}"]
     groups = [f"{project}/{place}/instanceGroups/{name}" for name in role.bound_instance_groups for place in places]
     for group in groups:
@@ -119,7 +126,7 @@ async def _check_instance(google: Google, role: Role, instance: Instance) -> Non
 
 
 def _names(places: Iterable[str]) -> set[str]:
-    """Return the names of zones or regions, which may be written as self-links."""
+    """Return the names of zones or regions, which may be written as self-links: Google's full URLs of resources."""
     return {place.rpartition("/")[2] for place in places}
 
 

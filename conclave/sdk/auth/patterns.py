@@ -1,7 +1,8 @@
 """Compares many patterns with many strings, such as the bound claims of a role with the groups of a user.
 
-Clients write both, and the worst case is their product. So the work comes in small steps. A caller with little work runs them
-at once, with `any`; others use `any_cooperatively`, which lets other requests run in between.
+In a pattern, `*` stands for any text. Clients write both lists, and at worst each pattern is compared with each string, which
+could block the event loop. So `glob_steps` does the work in small steps. A caller with little work runs them at once, with
+`any`; others use `any_cooperatively`, which lets other requests run in between.
 """
 
 import asyncio
@@ -12,17 +13,19 @@ from typing import Final
 from conclave.formats.globs import matches_glob
 
 STEP_SECONDS: Final = 0.002
+"""How long `any_cooperatively` works before it lets other requests run."""
 
 
 def glob_steps(patterns: Sequence[str], texts: Iterable[str]) -> Iterator[bool]:
-    """Yield after each step whether it has found a string that matches a pattern."""
+    """Yield True for a string that matches a pattern. A False only ends a step, so that the caller can pause."""
     distinct = set(texts)
-    yield not distinct.isdisjoint(patterns)
+    yield not distinct.isdisjoint(patterns)  # This decides all patterns without a `*`.
     joined = "\0".join(["", *distinct, ""])
     for pattern in patterns:
         if "*" not in pattern:
             continue
-        # Plain searches rule out most patterns and strings, at a fraction of the cost of a match.
+        # Plain searches rule out most patterns, at a fraction of the cost of a match. In `joined`, each string lies between
+        # two NULs. So "dev-*-admin" can match only if `joined` contains both NUL + "dev-" and "-admin" + NUL.
         for piece in f"\0{pattern}\0".split("*"):
             yield False
             if piece not in joined:
@@ -32,6 +35,7 @@ def glob_steps(patterns: Sequence[str], texts: Iterable[str]) -> Iterator[bool]:
 
 
 def _narrowed_steps(pattern: str, texts: Iterable[str]) -> Iterator[bool]:
+    # Only the strings that contain each literal piece of the pattern get a full match.
     for piece in filter(None, pattern.split("*")):
         texts = [text for text in texts if piece in text]
         yield False

@@ -1,6 +1,10 @@
 """The fields with which Vault Enterprise changes the password of a mount's own account on a schedule. Pure.
 
-Clients such as Terraform send them empty, and expect them in a read. `sdk/root_credentials/` applies them.
+Clients such as Terraform send these fields even when they are empty, and expect them in a read. So a configuration has them
+in one of two forms:
+
+* `ScheduleFields`, if the mount can rotate its password with `rotate-root`. `sdk/root_credentials/` applies the schedule.
+* `RootRotation`, if it cannot. The fields must then be empty, which `reject_schedule` checks.
 """
 
 from typing import Annotated, Any, Final
@@ -44,7 +48,7 @@ class ScheduleFields(Struct):
 
 
 def schedule_fields(sent: Struct) -> ScheduleFields:
-    """Return these fields of a write, whose type may have another base."""
+    """Return the schedule of a write whose type declares the same fields, but need not inherit `ScheduleFields`."""
     return ScheduleFields(*(getattr(sent, name) for name in ScheduleFields.__struct_fields__))
 
 

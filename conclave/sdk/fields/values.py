@@ -1,4 +1,8 @@
-"""Clients' JSON values in their stored form, with an early rejection of values that are too large."""
+"""Clients' JSON values in their stored form, with an early rejection of values that are too large.
+
+The *stored form* is compact JSON text with sorted keys and unchanged numbers (`bodies.py`). The limit of 1 MiB applies to
+that form, so the text that a client sends may be longer.
+"""
 
 from typing import Final
 
@@ -35,6 +39,6 @@ def stored_object(sent: bytes) -> bytes:
 
 
 def reject_long_value(sent: bytes) -> None:
-    """Raise `TooLarge` if no form of a JSON text can be stored, before any work on it."""
+    """Raise `TooLarge` for a JSON text that is too long to be worth parsing."""
     if len(sent) > SENT_BYTES_MAX:
-        bounded(sent)
+        bounded(sent)  # This always raises here, with the usual message about the 1 MiB.

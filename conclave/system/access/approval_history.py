@@ -1,4 +1,8 @@
-"""Drops old entries from the history of approvals, in every namespace."""
+"""Drops old entries from the history of approvals, in every namespace.
+
+The history has the requests that needed other people's approval, and have ended. `core/request/approvals/history.py` stores
+it, and decides which entries are *overdue*: older than the time for which they are kept.
+"""
 
 import asyncio
 from contextlib import suppress
@@ -26,10 +30,11 @@ async def trim_approval_history(node: LocalNode, scope: Scope) -> None:
 
 
 async def trim(node: LocalNode, scope: Scope) -> None:
-    """Visit each namespace once."""
+    """Drop the overdue entries of each namespace. Stop at the first commit that fails; the next round tries again."""
     root = node.reading()
     namespaces = chain([root.namespace], root.namespaces.descendants(root.namespace))
     async for namespace in cooperatively(namespaces, NAMESPACES_AT_ONCE):
-        while (home := node.reading().of(namespace.id)) is not None and history.overdue(home):
+        # One commit drops only a limited number of entries. The view is None if the namespace was deleted meanwhile.
+        while (view := node.reading().of(namespace.id)) is not None and history.overdue(view):
             if not await node.commit(scope, partial(history.drop_overdue, namespace.id)):
                 return

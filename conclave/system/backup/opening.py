@@ -2,6 +2,9 @@
 
     receive ▸ replay and verify ▸ stream the records, or keep them as a `StateCopy`
 
+A *bundle* is a snapshot with the *segments* of later writes. To *replay* a file is to read the records of the state that it
+ends with. The *clear* records are those for unsealing, which the keyring does not encrypt; the keyring is one of them.
+
 Nothing of a file is used before it was read to its last byte, and authenticated if this node has its keys. The keyring of a
 file is opened with the root key of its time, which the state still has. Temporary files have no names. Reading uses at most
 half of one core.
@@ -94,7 +97,11 @@ class StateCopy:
         return view
 
     def adopt(self, keyring: Keyring) -> None:
-        """Write with the keyring of a restore from now on. The key terms that it has ended still open the copy."""
+        """Write with the keyring of a restore from now on.
+
+        That keyring may have *ended* earlier key terms, so that a barrier rejects their records. They still open in this
+        copy, until `without_ended_terms` encrypts them again.
+        """
         self.barrier.replace_keyring(keyring.with_oldest_term(self.barrier.keyring.oldest_term))
         self._oldest_term = keyring.oldest_term
         if keyring.full_term:
@@ -104,7 +111,9 @@ class StateCopy:
         """Encrypt those records again that the adopted keyring would reject; raise `Corrupt` if one does not open."""
         term = self._oldest_term
         barrier = self.barrier
-        return [(key, reencrypted(barrier, key, it) if is_before(term, key, it) else it) for key, it in pairs]
+        return [
+            (key, reencrypted(barrier, key, value) if is_before(term, key, value) else value) for key, value in pairs
+        ]
 
     def _router(self, view: StateView) -> Router:
         if view.namespace.uuid not in self._routers:
@@ -148,7 +157,7 @@ async def receive(vault: Vault, upload: AsyncIterator[bytes], directory: Path) -
             except OSError as error:
                 raise TooLarge(f"the snapshot cannot be stored: {error.strerror}") from error
         require_space(directory, 2 * received_bytes)
-        undo.pop_all()
+        undo.pop_all()  # The upload has succeeded, so the file stays open.
     return spool
 
 
@@ -186,13 +195,15 @@ async def verify(vault: Vault, replay: Replay, keys: Keys | None, *, takes_other
 
     Args:
         keys: of this cluster; None if there is none yet.
+        takes_other_keys: accept a file that these keys cannot open, as a forced restore and a new node do.
 
     Raises:
         Corrupt, SnapshotMismatch: it is corrupt, or contains invalid records.
         WrongKey: its keys are not those of this cluster, or its seal does not match them.
         Full: there is no space to replay it.
     """
-    # A rotation may replace the present root key during the check, or may already have been proposed.
+    # A rotation may replace the present root key during the check, or may already have been proposed. So `keys.root_keys`
+    # are noted now, together with the earlier root keys in the state.
     earlier = (*earlier_root_keys(vault.view(keys, vault.store.reading()), keys), *keys.root_keys) if keys else ()
     clear: dict[bytes, bytes] = {}
     async for pairs in paced(vault.store, replay.records()):
@@ -203,12 +214,16 @@ async def verify(vault: Vault, replay: Replay, keys: Keys | None, *, takes_other
                 clear[key] = value
     if not clear.get(KEYRING_KEY):
         raise WrongKey("the snapshot has no keyring")
+    # There are three kinds of files. This cluster's own has a keyring that one of its root keys opens. An earlier primary's
+    # has another root key, but replication has given this cluster the keyring. Any other file cannot be authenticated.
     keyring = _own_keyring(clear[KEYRING_KEY], keys, earlier) if keys else None
     if keyring is not None:
         await vault.store.in_thread(partial(replay.authenticate, keyring))
     elif takes_other_keys:
         check_clear_records(clear)  # Otherwise, no shares could unseal the state.
-        if keys and keys.barrier.keyring.full_term:  # An earlier primary's file must not bring ended keys back.
+        # After a full rotation, an earlier primary's file must not pass as another cluster's. Its keys would replace this
+        # cluster's, and so bring back those that the rotation has ended.
+        if keys and keys.barrier.keyring.full_term:
             with contextlib.suppress(WrongKey, SnapshotMismatch):
                 keyring = await _shared_keyring(vault.store, replay, keys.barrier.keyring.for_backups())
     elif keys and vault.role.is_primary:
@@ -218,16 +233,21 @@ async def verify(vault: Vault, replay: Replay, keys: Keys | None, *, takes_other
     if replay.result().version > vault.membership.cluster_version():
         raise SnapshotMismatch(NEWER)
     if keys and keyring and replay.last_segment and not takes_other_keys:
+        # A bundle's last segment must be authenticated by a key of its date, not by one that had been replaced by then.
         check_date(replay.last_segment.tag(), replay.result().date_ns, keyring, keys.barrier.keyring.epochs)
     return keyring
 
 
 def records_with_tag(replay: Replay) -> Iterator[Pairs]:
-    """Yield the records of a verified file whose keys this node lacks. A bundle's tag is added, for the unsealing."""
+    """Yield the records of a verified file whose keys this node lacks, with the seal's configuration last.
+
+    The *tag* of a bundle's last segment authenticates its segments, but cannot be checked without the keys. So it is added
+    to the seal's configuration, and the node checks it when it is unsealed.
+    """
     clear: dict[bytes, bytes] = {}
     for pairs in replay.records():
-        clear.update(pair for pair in pairs if pair[0] in CLEAR_KEYS)
-        yield [pair for pair in pairs if pair[0] != SEAL_CONFIG_KEY]
+        clear.update((key, value) for key, value in pairs if key in CLEAR_KEYS)
+        yield [(key, value) for key, value in pairs if key != SEAL_CONFIG_KEY]
     config = clear[SEAL_CONFIG_KEY]
     if replay.last_segment is not None:
         tag = restored_tag(replay.last_segment, replay.result().date_ns, clear[KEYRING_KEY])
@@ -274,7 +294,7 @@ async def copy_of(vault: Vault, replay: Replay, keyring: Keyring, directory: Pat
         undo.callback(vault.store.in_thread_later, scratch.close)
         async for pairs in paced(vault.store, replay.records()):
             await vault.store.in_thread(partial(scratch.extend, pairs))
-            require_space(directory, 0)
+            require_space(directory, needed_bytes=0)  # The disk must keep its reserve.
         undo.pop_all()
     return StateCopy(vault, scratch, keyring, replay.result())
 

@@ -1,4 +1,11 @@
-"""The writer of one archive, on the active node. Three tasks run beside each other, and no request waits for them.
+"""The writer of one archive, on the active node.
+
+An *archive* is a continuous backup in a bucket or directory. It has *bases*, which are snapshots of the whole state, and
+numbered *segments* with the log entries that follow. Each segment names the newest base. With a `sync_interval` of 0, the
+archive is "without segments": it gets no entries, and each base is a reset. One cluster *owns* an archive, and another takes
+it over with a segment called a *claim*. Secondaries replay their primary's archive.
+
+Three tasks run beside each other, and no request waits for them:
 
     segments    find the end of the archive ▸ reset it if the buffer does not continue there ▸ append the buffered entries
     bases       due ▸ save ▸ verify ▸ let the next segment name it
@@ -14,12 +21,14 @@ The other terms of this file:
 
 * The *buffer* holds the applied log entries that wait for a segment (`buffer.py`).
 * The *head* is the last stored segment. The *tip* is the last one that was made, and may still await its upload (`chain.py`).
+* A new *epoch* begins with each rotation that locks out the holders of earlier keys (docs/internals/adr/0047-key-epochs.md).
 * A *tag* authenticates a segment with the key of one key term. Each header has the checksum of the previous segment, so a
   tag also vouches for all earlier segments. After a new epoch has begun, the archive needs a tag with a key of that epoch.
 * A *heartbeat* is a segment that is written without new changes, only to advance the archive's last date.
 * The *mark* is a segment that the cluster remembers in the archive's settings. An archive that ends earlier has lost objects.
 * A segment is *ahead* if this cluster wrote it, but the log lacks its last entry, as after a start on old disks.
-* The *look* is the first read of the archive after a start, for which requests wait (`core/standing.py`).
+* The *look* is the first read of the archive after a start, for which requests wait (`core/standing.py`). `LOOK_SECONDS`
+  is unrelated: it is the pause between two steps of a task.
 """
 
 import asyncio
@@ -97,14 +106,17 @@ class Writer:
     Attributes:
         needed_index: the buffer must keep the entries after this one.
         is_known: set once the status describes the archive, or a fault.
-        committed_keyring: the one after the buffer's last entry. The node's own may have a proposed key term.
-        root_keys: for the keyrings in the buffer.
-        known_checksum: see `ArchiveStatus`; at first that of the previous writer.
-        keyrings: for the secondaries. They go into its first segment, the next after a change, and each with a new base.
+        committed_keyring: the keyring after the buffer's last entry. The node's own may have a proposed key term.
+        root_keys: those that may open a keyring which a buffered entry stores.
+        known_checksum: of the last segment that is known to be genuine; at first, the one that the previous writer knew.
+        keyrings: the keyring, encrypted for each paired secondary. They go into this writer's first segment, the next after
+            a change, and each with a new base.
         is_replicated: whether this is the archive of replication.
-        final_segment: the one with which it has ended.
+        final_segment: with `is_final`, the last segment, once it is stored.
         look: how far it has come with the comparison of the archive and the log; `on_looked` follows a change, or a new mark.
         lack: set with the pause, if this cluster has gone back in time.
+
+    `archiver.py` creates the writers, and sets their keys, `is_replicated` and `on_looked` from outside.
     """
 
     def __init__(
@@ -151,6 +163,7 @@ class Writer:
         self._next_base: Base | None = None  # verified, and not named yet
         self._marked_base: Base | None = None  # of the last segment that it has written and marked
         self._swap: _Swap | None = None
+        # The monotonic times of the last search for a claim, and of the last segment of `_catch_up`.
         self._checked_seconds = self._appended_seconds = float("-inf")
         self._wants_heartbeat = True
         self._start_index = vault.store.overlay.applied_index
@@ -177,8 +190,14 @@ class Writer:
         return bool(settings.sync_interval_seconds) and is_ahead(self._vault, self._buffer, settings, header)
 
     def must_await_operator(self, last: Header | None) -> bool:
-        """Tell whether a primary that has had secondaries has returned to an archive without its segments, or any claim."""
-        if not (self.is_replicated and self._vault.role_gate.doubt) or (last and last.owner == self._settings.owner):
+        """Tell whether only an operator can decide that this primary may continue; `last` is the archive's last segment.
+
+        A primary is *in doubt* from a start or a long stall until it has read its archive. If the archive has then lost this
+        primary's segments, it may also have lost the claim of a secondary that was promoted meanwhile.
+        """
+        if not (self.is_replicated and self._vault.role_gate.doubt):
+            return False
+        if last and last.owner == self._settings.owner:
             return False
         return self._vault.role_gate.standing.has_secondaries
 
@@ -198,7 +217,7 @@ class Writer:
         return self._chain
 
     def state_dropped(self) -> None:
-        """End the old state's segments, while its keyring and its entries are still there."""
+        """Before a restore or an import replaces the state, make the last segments from its entries and its keyring."""
         self._cancel(*self._tasks)
         tip = self._append_rest() if self._is_open else None
         self._swap = _Swap(self._vault.store.overlay.swapped_at, tip.until_ns + 1) if tip else None
@@ -248,7 +267,7 @@ class Writer:
             elif fault:
                 status.consecutive_errors += 1
             if status.pause or self.final_segment:
-                self._end()
+                self._end()  # This cancels the present task, too, so the loop ends at its next wait.
             if fault:
                 self._note_look(Look.FAILED)
                 self.is_known.set()
@@ -274,10 +293,12 @@ class Writer:
         waiters, self._waiters = self._waiters, []
         slow = asyncio.get_running_loop().call_later(SLOW_SECONDS, self._note_slowness)
         try:
-            if self._swap:  # At once, because a base with later writes would leave a gap.
+            # After a restore or an import, the reset comes first, because a base with later writes would leave a gap.
+            if self._swap:
                 await self._reset()
             await self._find_end()
-            if self.is_replicated and not self.keyrings:  # Paired secondaries need their keyring in the claim.
+            # Paired secondaries need their keyring in the claim, and only a reset brings it. So with them, the reset claims.
+            if self.is_replicated and not self.keyrings:
                 await self._claim()
             await self._write_due(is_awaited=bool(waiters))
         except TakenOver as error:
@@ -318,16 +339,19 @@ class Writer:
         self._on_paused()
 
     def _proves_loss(self, segment: Segment) -> bool:
-        """Judge a segment that is ahead. If the cluster has matched the archive since its start, a copy of a disk wrote it.
+        """Tell whether a segment that is ahead shows that this very cluster has lost writes.
 
-        But a copy begins a new term. So with the term of this writer, the machine has gone back with its memory.
+        Without a `known_checksum`, the cluster has not matched the archive since its start, so it has started on old disks.
+        If it has matched, the segment normally comes from a second cluster that runs on a copy of a disk. But such a copy
+        begins a new Raft term. So if the segment has the same term as this writer's head, this machine has gone back in time
+        together with its memory.
         """
         head = self.status.head
         is_own = not self.known_checksum or (head is not None and head.last.term == segment.header.last.term)
         return is_own and self._is_authentic(segment)
 
     def _note_look(self, look: Look) -> None:
-        if self.look not in (look, Look.DONE):
+        if self.look not in (look, Look.DONE):  # `DONE` is final.
             self.look = look
             self.on_looked()
 
@@ -408,7 +432,8 @@ class Writer:
 
     def _renew_mark(self, head: Segment) -> None:
         """Mark this writer's first segment, and the first of each base. Without a mark, take the one that it has found."""
-        base = head.header.base if self._chain.written_sizes else None
+        has_written_head = bool(self._chain.written_sizes)
+        base = head.header.base if has_written_head else None
         has_written_new_base = base not in (None, self._marked_base)
         mark = self.status.mark
         has_mark = mark is not None and mark.number != 0
@@ -418,11 +443,16 @@ class Writer:
             self.on_looked()
 
     async def _claim(self) -> None:
-        """Stop the previous owner, with a tag that its secondaries can check. Without its key term, the reset claims."""
+        """Stop the previous owner at once, by a claim without a base. The loop repeats while that owner's segments win.
+
+        The claim is tagged with the same key as the tip, so that the previous owner's secondaries can check it. If this
+        cluster cannot do that, nothing is written here, and the next reset is the claim.
+        """
         keyring = self._barrier.keyring
         owner = self._settings.owner
         while (tip := self._chain.tip) and tip.header.owner != owner:
-            key_term = max(tip.header.next_key_term, tip.header.base.key_term)  # A newer key would vouch for the tip.
+            # The claim's tag would have this key term. With a newer key than the tip's, it would vouch for the tip.
+            key_term = max(tip.header.next_key_term, tip.header.base.key_term)
             if key_term != tip.header.key_term or not tip.is_authentic(keyring):
                 return
             await self._confirmed_date_ns()
@@ -440,7 +470,7 @@ class Writer:
                 return
             is_forced = True  # Once it has begun, it goes on until the archive has `wanted_index`.
             until_ns = await self._confirmed_date_ns()
-            tip = self._continued_tip()
+            tip = self._continued_tip()  # again, because the confirmation may have waited
             if tip is None or _has_clock_gone_back(tip, until_ns) or self._has_missed_epoch(tip):
                 await self._reset()
                 continue
@@ -448,9 +478,11 @@ class Writer:
             self._wants_heartbeat = self._buffer.changed_index > tip.last.index
             self._appended_seconds = self._vault.store.monotonic_seconds()
             entries, last = self._buffer.read(tip.last.index)
+            # The segment that brings a new epoch's keyring, and those before it, are still tagged with an earlier key. A
+            # restore would reject such a tag for later dates. So they end at their last entry's date, and another follows.
             has_ended_key = self._is_before_epoch(tip.next_key_term)
             if has_ended_key:
-                until_ns = 0  # A restore would reject this tag for later dates.
+                until_ns = 0
             with self._appending(entries, last, until_ns, self._next_base) as encode:
                 is_large = sum(len(it.data) for it in entries) > PIECE_BYTES  # Hashing it would hold up requests.
                 self._chain.unsent.append(await asyncio.to_thread(encode) if is_large else encode())
@@ -468,8 +500,9 @@ class Writer:
         has_news = self._wants_heartbeat or self._buffer.changed_index > tip.last.index
         idle_seconds = PRIMARY_HEARTBEAT_SECONDS if self.is_replicated else HEARTBEAT_SECONDS
         pause_seconds = max(self._settings.sync_interval_seconds, 0 if has_news else idle_seconds)
-        # The task itself makes a short pause.
-        return pause_seconds <= max(LOOK_SECONDS, self._vault.store.monotonic_seconds() - self._appended_seconds)
+        elapsed_seconds = self._vault.store.monotonic_seconds() - self._appended_seconds
+        # The task itself makes a pause of up to `LOOK_SECONDS` between its steps, so such a pause needs no check here.
+        return pause_seconds <= LOOK_SECONDS or pause_seconds <= elapsed_seconds
 
     def _own_tip(self) -> Header | None:
         """Return the last segment, if it is this cluster's and its base is intact."""
@@ -478,7 +511,9 @@ class Writer:
 
     def _continued_tip(self) -> Header | None:
         """Return the last segment, if buffered entries may follow it."""
-        tip = None if self._chain.tip is self._chain.unverified else self._own_tip()
+        if self._chain.tip is self._chain.unverified:  # There is no tip, or it may be forged.
+            return None
+        tip = self._own_tip()
         return tip if tip and self.writes_segments and self._buffer.continues(tip.last) else None
 
     async def _confirmed_date_ns(self) -> int:
@@ -511,7 +546,11 @@ class Writer:
     def _appending(
         self, entries: Sequence[Entry], last: Position, until_ns: int, base: Base | None, *, is_reset: bool = False
     ) -> Iterator[Callable[[], Segment]]:
-        """Yield a pure function for the next segment, which the caller adds to the chain. A cancellation changes nothing."""
+        """Yield a pure function that makes the next segment, so that the caller can run it in a thread.
+
+        The caller must append the result to `_chain.unsent` within the block. Only then does this note which keyrings and
+        base the segment has, so a cancellation changes nothing.
+        """
         tip = self._chain.tip
         keyrings = self.keyrings
         tip_has_these_keyrings = tip is not None and self._appended == _Appended(tip.checksum, keyrings)
@@ -572,16 +611,19 @@ class Writer:
             head = self._chain.head
             applied = saved.applied
             base = await self._bases.upload(saved, head.header if head else None)
+        # The base's date is not before that of its last entry. The cluster's time minus `ahead_ns` is the wall clock.
         date_ns = max(date_ns, applied.time_ns - ahead_ns)
         if swap and swap.index == applied.index:  # No state lies between the last segment and this base.
             date_ns = min(date_ns, swap.date_ns)
         if not self.writes_segments:
             await self._bases.verify_new(base)
         last = position_of(applied.index, applied.term, applied.time_ns)
-        while True:  # A claim competes with the segments of the previous owner.
+        while True:  # If this reset is a claim, the previous owner's next segment may take its number first.
             await self._chain.refresh(is_forced=True)
             await self._confirmed_date_ns()
-            if not (self._chain.head and self.status.periods):  # No other object may tell when the lost times began.
+            # If the archive is empty or has no restorable times, perhaps no other object tells which times it has lost. So
+            # the base records where that gap began.
+            if not (self._chain.head and self.status.periods):
                 base = structs.replace(base, gap_since_ns=self.status.first_promised_ns or self._lost_since_ns(date_ns))
             with self._appending([], last, date_ns, base, is_reset=True) as encode:
                 self._chain.unsent.append(encode())
@@ -592,7 +634,9 @@ class Writer:
     def _lost_since_ns(self, date_ns: int) -> int:
         """Estimate the oldest time of an archive that this writer has found without segments; 0 if none is lost."""
         retained_ns = self._settings.interval_seconds * self._settings.retain * NANOSECONDS
-        return max(1, date_ns - retained_ns) if self.status.mark and not self._chain.head else 0
+        if self.status.mark and not self._chain.head:  # Only an archive without a mark may be empty.
+            return max(1, date_ns - retained_ns)
+        return 0
 
     def _is_base_due(self) -> bool:
         head = self.status.head
@@ -600,7 +644,11 @@ class Writer:
         return self.lacks_new_base or self._timer.is_due(age_seconds)
 
     async def _renew_base(self) -> None:
-        """Add a base if one is due. Damage leads to a reset, and is reported until a later comparison succeeds."""
+        """Take one step of the task "bases": add a base if one is due, or else check the base of a reset.
+
+        That base is first verified, and in a later step compared with the state. Damage leads to a reset, and is reported
+        until a later comparison succeeds.
+        """
         head = self.status.head
         faults = self.status.faults
         if head is None or self._chain.is_broken or not self.keeps_up or self._upkeep.is_damaged(head.base):
@@ -623,10 +671,14 @@ class Writer:
             raise
 
     def _may_lack_share(self) -> bool:
-        """Tell whether a loss can mean that this node writes to its own disk. Only a trial by all members rules that out."""
+        """Tell whether lost objects can mean that this node has not mounted the shared directory, and writes to its own disk.
+
+        A new base does not rule that out. Only a trial of the directory by all members does.
+        """
         return self._settings.storage_type == "local" and len(self._vault.membership.peers()) > 1
 
     async def _compare_reset(self, base: Base) -> None:
+        # The archive's replay must give the present state. That is compared only once this state equals another member's.
         if await self._vault.comparison.match_member() is not Match.EQUAL:
             return
         with contextlib.closing(await self._snapshots.save()) as saved:
@@ -640,7 +692,7 @@ class Writer:
         with contextlib.closing(await self._snapshots.save()) as saved:
             base = await self._bases.upload(saved, head)
         await self._bases.verify_new(base, await self._flush_until(lambda it: it.last.index >= base.index))
-        self._next_base = base
+        self._next_base = base  # The next segment names it, and `_appending` then clears this.
         await self._flush_until(lambda _: self._next_base is None and not self._chain.unsent)
         self._timer.restart()
 

@@ -1,4 +1,8 @@
-"""The webhooks of one node. Deliveries are imported and run only while it runs jobs, is not paused, and a webhook exists."""
+"""Starts and stops the delivery of events to webhooks on one node.
+
+`deliveries.py` does the sending. It is imported and runs only while the node is at the level `JOBS`, and a webhook exists.
+Each webhook has a *registration*, a record in one area for all namespaces (`records.py`), so this module watches that area.
+"""
 
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.local_node import LocalNode
@@ -11,7 +15,7 @@ lazy from conclave.system.events.webhooks.deliveries import Deliveries
 
 
 class Webhooks:
-    """Follows the state of a node.
+    """Runs the `Deliveries` of a node while its state has a webhook.
 
     Attributes:
         rules: the allowed addresses, from this node's configuration.
@@ -28,14 +32,19 @@ class Webhooks:
 
     def start(self, scope: Scope) -> None:
         """Deliver events whenever a webhook exists."""
-        if not (self._jobs.is_paused or self._role_gate.doubt):
-            area = area_id(self._node.reading().barrier, AREA_REGISTRATIONS)
-            scope.defer(self._stop_deliveries)
-            scope.defer(self._node.store.overlay.subscribe(area, lambda _index, _key: self._follow(scope, area)))
-            self._follow(scope, area)
+        # Nothing is sent with the configuration's `pause_jobs`, or while this primary is in doubt whether a secondary was
+        # promoted. When the doubt ends, the role gate restarts the level `JOBS`, which calls this again.
+        if self._jobs.is_paused or self._role_gate.doubt:
+            return
+        area = area_id(self._node.reading().barrier, AREA_REGISTRATIONS)
+        scope.defer(self._stop_deliveries)
+        unsubscribe = self._node.store.overlay.subscribe(area, lambda _index, _key: self._follow(scope, area))
+        scope.defer(unsubscribe)
+        self._follow(scope, area)
 
     def _follow(self, scope: Scope, area: bytes) -> None:
-        """Start or stop the deliveries. The feed calls this, so it decrypts nothing, which could fail."""
+        """Start or stop the deliveries, or tell them that a registration has changed."""
+        # This runs while an entry is applied, and must not raise. Decryption could fail, so it only looks for a storage key.
         if not self._node.store.reading().keys(area, limit=1):
             self._stop_deliveries()
             return

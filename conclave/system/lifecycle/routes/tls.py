@@ -1,4 +1,9 @@
-"""sys/tls: the CA of listeners with `tls_managed`. Vault has no such paths; see docs/guides/operate/certificates.md."""
+"""sys/tls: the CA of listeners with `tls_managed`. Vault has no such paths; see docs/guides/operate/certificates.md.
+
+A certificate authority (CA) in the state signs the API certificate of each such listener. A rotation has two steps, so
+that clients can learn the new CA in between: `tls/rotate` creates the *next* CA, and `tls/rotate/finish` makes it the
+*active* one. A *bundle* is the certificates of both CAs in PEM, the active one first.
+"""
 
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -20,7 +25,7 @@ from conclave.system.lifecycle.tls.records import ListenerCa, known_listener_ca,
 lazy from conclave.system.lifecycle.tls.issuing import fingerprint, new_ca
 
 NAMES_MAX: Final = 100
-"""Each handshake carries them all."""
+"""Limit of the configured names. They are all in each node's certificate, and so in every TLS handshake."""
 NO_CA: Final = "this cluster has no CA for its listeners; `conclave operator tls enable` creates one"
 
 
@@ -48,7 +53,9 @@ class TlsOperations:
         """Return the CAs of the nodes' API certificates, for clients to trust, and the current CA's fingerprint."""
         del ctx
         record = known_listener_ca(self.node)
-        if not (bundle := record.bundle if record else self.provided.listener_cas()):
+        # A sealed node cannot read the record, but its managed listener has the CAs in files.
+        bundle = record.bundle if record else self.provided.listener_cas()
+        if not bundle:
             raise NotFound("this node knows no CA for the listeners")
         return Response({"certificates": bundle, "fingerprint": fingerprint(bundle)})
 
@@ -64,7 +71,9 @@ class TlsOperations:
     def write_tls_config(self, ctx: RequestContext, body: TlsConfig) -> Response:
         """Change the names that every node's API certificate has. The first write creates the CA."""
         record = self._read(ctx) or ListenerCa(_new_ca(ctx))
-        return self._store(ctx, record if body.names is None else structs.replace(record, names=_names(body.names)))
+        if body.names is not None:
+            record = structs.replace(record, names=_names(body.names))
+        return self._store(ctx, record)
 
     @operation("tls/rotate", update=True, sudo=True, applies_locally=True, works=Works.ON_SECONDARY)
     @hints(title="Create the next CA")
@@ -89,6 +98,7 @@ class TlsOperations:
         return read_listener_ca(ctx.view, self.node.serving_keys())
 
     def _store(self, ctx: RequestContext, record: ListenerCa) -> Response:
+        # A cluster stops if its archive has writes that it lacks. Those may have revoked any ordinary token.
         require_trusted_token(ctx.view, ctx.token_record)
         store_listener_ca(ctx.view, self.node.serving_keys(), record)
         return _shown(record)

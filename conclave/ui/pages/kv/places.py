@@ -1,7 +1,13 @@
-"""The secrets and folders that people type, in each usual spelling.
+"""Finds the kv secret or folder that a person means by a typed path. That is a *place*.
 
-A path may be that of the command line, of a policy or of the API, or a whole address. Where a folder is really called `data`
-or `metadata`, the literal reading wins.
+People paste a path in the spelling that they have at hand:
+
+    secret/shop/db                                      of the command line
+    secret/data/shop/*                                  of a policy; it means the folder
+    https://vault.example.com/v1/secret/data/shop/db    a whole address
+
+In a versioned mount, the API and policies put an *area* such as `data/` or `metadata/` before the name. It is removed, but
+where a folder really has that name, the literal reading wins. The name of a folder ends with a slash.
 """
 
 import re
@@ -22,8 +28,8 @@ _AREAS: Final = ("data", "metadata", "subkeys")
 class Place(NamedTuple):
     """A secret or folder in any mount of the namespace. It need not exist."""
 
-    store: Store
-    name: str
+    store: Store  # the mount, as the page's token can use it
+    name: str  # below the mount; "" for its root folder
 
     @property
     def full_name(self) -> str:
@@ -34,10 +40,16 @@ class Place(NamedTuple):
         return Folder(self.store.mount.path.removesuffix("/"), self.name.removesuffix("/"), self.store.is_versioned)
 
     def like(self, other: Place) -> Place:
-        """Return this as the counterpart of another place: a folder for a folder; for a secret, a folder gets its name."""
+        """Return this as the counterpart of another place, as for a copy: both are folders, or both are secrets.
+
+        For the folder "dev/", "prod" becomes "prod/". For the secret "dev/db", "prod/" becomes "prod/db".
+        """
         if is_folder(self.name) == is_folder(other.name):
             return self
-        return Place(self.store, self.name + ("/" if is_folder(other.name) else other.name.rpartition("/")[2]))
+        if is_folder(other.name):
+            return Place(self.store, self.name + "/")
+        _, _, secret_name = other.name.rpartition("/")
+        return Place(self.store, self.name + secret_name)
 
     async def exists(self) -> bool:
         """Whether the token can tell that there is a secret or a folder with this name."""
@@ -50,7 +62,9 @@ class Place(NamedTuple):
 
 
 async def place_at(ctx: PageContext, typed: str, *, is_literal: bool = False) -> Place:
-    """Return the place of a path that begins with its mount; a literal one is a `full_name`.
+    """Return the place of a path that begins with its mount.
+
+    With `is_literal`, the path is a `Place.full_name`, so it is neither cleaned nor checked, and no area is removed.
 
     Raises:
         InvalidRequest: it is no such path.
@@ -123,12 +137,17 @@ def _printable(path: str) -> str:
 
 
 async def _in_mount(ctx: PageContext, path: str) -> Place | None:
+    # Up to three readings are tried: the path as it is, the path within an address, and the last of these without the
+    # namespace in front. The first one that starts with a kv mount wins; without any, the result is None.
     readings = [path.lstrip("/")]
     if address := _ADDRESS.fullmatch(path):
-        if parse_qs(address[2] or "").get("namespace", [ctx.namespace])[0].strip("/") != ctx.namespace:
+        address_path, query = address.groups(default="")
+        namespaces = parse_qs(query).get("namespace", [ctx.namespace])
+        if namespaces[0].strip("/") != ctx.namespace:
             raise InvalidRequest("this address is in another namespace")
-        readings.append(_printable(unquote(address[1])))
-    for each in (*readings, readings[-1].removeprefix(f"{ctx.namespace}/")):
+        readings.append(_printable(unquote(address_path)))
+    readings.append(readings[-1].removeprefix(f"{ctx.namespace}/"))
+    for each in readings:
         if (mount := await ctx.mounts.at(each)) and mount.kind in KINDS:
             return Place(Store(ctx, mount), each[len(mount.path) :])
     return None
@@ -139,6 +158,7 @@ async def _without_area(place: Place) -> Place:
     area, slash, name = place.name.partition("/")
     if not (place.store.is_versioned and slash and area in _AREAS):
         return place
+    # For "data/shop/db", these are "data/", "data/shop/" and the name itself.
     literal_names = dict.fromkeys((f"{area}/", folder_of(place.name), place.name))
     exists = {each: await Place(place.store, each).exists() for each in literal_names}
     if exists[place.name]:

@@ -1,4 +1,12 @@
-"""Who may make a request, and why: for everybody from `sys/access/who`, for one subject from `sys/policies/explain`."""
+"""The page that shows who may make a request, and why.
+
+Its form has a path, an operation, and `who`: the kind of *subject* to ask about, a key of `SUBJECTS`. That selects the route
+of the API that answers:
+
+    everybody      sys/access/who          all who may make the request; `?csv=` downloads them
+    each-policy    sys/policies/access     the result for each policy
+    any other      sys/policies/explain    the rules that decide for one subject, which the form's `name` identifies
+"""
 
 import re
 from collections.abc import Mapping
@@ -30,7 +38,7 @@ SUBJECTS: Final = {
     "policies": "Some policies",
 }
 _ENTITY_ID: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-\S+")
-"""Unlike a name, an id is explained without the right to read the entity."""
+"""Tells an entity's id from its name. Unlike a name, an id is explained without the right to read the entity."""
 
 
 @page(EXPLAIN)
@@ -55,6 +63,10 @@ async def explain_access(ctx: PageContext) -> Response:
         answer = answers.Answer(error=filters.message(rejection))
     if who == EVERYBODY and (wanted := ctx.query.get("csv")):
         return await answers.download(answer, wanted)
+    readable = None
+    if answer.data and who not in ROUTES:  # The explanation for one subject links to its policies.
+        readable = await _readable_policies(ctx, answer.data)
+    # With `flags` and `body`, the page shows the same question as a command and as a request to the API.
     return ctx.render(
         "policies/explain.html",
         status=answer.status,
@@ -67,7 +79,7 @@ async def explain_access(ctx: PageContext) -> Response:
         body=encode_json(request | subject).decode(),
         answer=answer,
         found=answer.data,
-        readable=await _readable_policies(ctx, answer.data) if answer.data and who not in ROUTES else None,
+        readable=readable,
         can_list=permissions.allows(POLICIES, "list"),
         can_show_people=permissions.allows(PERSON, "read"),
     )
@@ -84,7 +96,7 @@ def _offered_subjects(permissions: Permissions) -> list[str]:
 
 
 def _chosen_subject(wanted: str, offered: list[str]) -> str:
-    """Return the wanted subject, or else the first offered one."""
+    """Return the wanted subject; the first offered one by default. `EACH_POLICY` stands in for a forbidden `EVERYBODY`."""
     if not wanted:
         return offered[0] if offered else "me"
     if wanted == EVERYBODY and EVERYBODY not in offered and EACH_POLICY in offered:

@@ -1,7 +1,8 @@
-"""The ASGI application behind the bridge: serves streams, pages, and preflight requests of browsers.
+"""The ASGI application: serves streamed bodies, metrics, pages of the web interface, and preflight requests of browsers.
 
-The direct path (`connection.py`) serves all other requests. Both use the same functions to interpret requests and build
-responses (`protocol/translate.py`, `protocol/envelope.py`, `protocol/cors.py`); this module only adapts them to ASGI.
+`connection.py` reads the head of every request. It passes these few to this application, through `asgi_bridge.py`, and serves
+all others itself. Both use the same functions to interpret requests and build responses (`protocol/translate.py`,
+`protocol/envelope.py`, `protocol/cors.py`); this module only adapts them to ASGI.
 
 Streamed bodies (snapshot files) are passed on piece by piece in both directions, and never held as a whole. They have no time
 limit, but a client that stops reading is disconnected (`downloads.py`).
@@ -42,7 +43,7 @@ from conclave.telemetry import prometheus
 _REMOTE_UNKNOWN: Final = ("", 0)
 _UI_PATHS: Final = re.compile(rb"/ui/|/(?:ui|favicon\.ico)?\Z")
 _PROMETHEUS_TYPES: Final = re.compile(r"application/openmetrics-text|text/plain\s*;\s*version=|prometheus/telemetry")
-"""Only scrapers accept these types; they need no `format` in the query."""
+"""Only Prometheus scrapers send these types in `Accept`, so they get its format without `format=prometheus` in the query."""
 
 
 class Endpoint:
@@ -63,7 +64,7 @@ class Endpoint:
         except ClientDisconnect:
             return
         if isinstance(response, HttpResponse):
-            headers = envelope.headers_of(response, self._configured(response.status, scope["raw_path"]))
+            headers = envelope.headers_of(response, self._operator_headers(response.status, scope["raw_path"]))
             await send({"type": "http.response.start", "status": response.status, "headers": list(headers)})
             await send({"type": "http.response.body", "body": b"" if http_request.method == "HEAD" else response.body})
         else:
@@ -79,7 +80,7 @@ class Endpoint:
 
         async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
-                configured = self._configured(message["status"], UI_PREFIX)
+                configured = self._operator_headers(message["status"], UI_PREFIX)
                 message["headers"] = [*_without(message["headers"], configured), *configured]
             await send(message)
 
@@ -89,18 +90,18 @@ class Endpoint:
         await response(http_request.scope, http_request.receive, send_with_headers)
 
     async def _respond(self, http_request: HttpRequest) -> HttpResponse | Response:
-        """Return the response; a response with a download is returned as it is."""
+        """Return a finished `HttpResponse`, or the core's `Response` if its body is a `download`, still to be read."""
         headers: dict[bytes, bytes] = {}
         for name, value in http_request.scope["headers"]:
             headers.setdefault(name, value)
         method = http_request.method.encode()
         raw_path = http_request.scope["raw_path"]
-        added: envelope.HeaderList = ()
+        cors_headers: envelope.HeaderList = ()
         if self._context.rules.cors is not None and raw_path.startswith(PREFIX):
             verdict = cors.check(self._context.rules.cors, method, headers)
-            if isinstance(verdict, HttpResponse):
+            if isinstance(verdict, HttpResponse):  # It is a preflight request, or its origin is not allowed.
                 return verdict
-            added = verdict
+            cors_headers = verdict
         client = http_request.client
         remote = (client.host, client.port) if client is not None else _REMOTE_UNKNOWN
         query = http_request.scope["query_string"]
@@ -111,13 +112,19 @@ class Endpoint:
             response: HttpResponse | Response = envelope.rejection(error)
         else:
             request.arrived_sealed = self._context.rules.is_sealed
+            # `asgi_bridge.py` sets `state.caller`. It has the headers as the client sent them; the bridge replaces some.
             request.headers = audited_headers_of(http_request.state.caller.headers, self._context.rules.audited_headers)
             if TRACE_HEADER in self._context.rules.passed_headers:
                 request.passed_headers = {TRACE_HEADER: http_request.headers.getlist(TRACE_HEADER)}
-            response = await (self._metrics if request.path == METRICS_PATH else self._stream)(http_request, request)
+            if request.path == METRICS_PATH:
+                response = await self._metrics(http_request, request)
+            else:
+                response = await self._stream(http_request, request)
         if isinstance(response, HttpResponse):
-            return structs.replace(response, headers=(*response.headers, *added))
-        return structs.replace(response, headers={name.decode(): value.decode("latin-1") for name, value in added})
+            return structs.replace(response, headers=(*response.headers, *cors_headers))
+        return structs.replace(
+            response, headers={name.decode(): value.decode("latin-1") for name, value in cors_headers}
+        )
 
     async def _stream(self, http_request: HttpRequest, request: Request) -> HttpResponse | Response:
         """Serve a request whose body or response is streamed."""
@@ -131,19 +138,22 @@ class Endpoint:
     async def _metrics(self, http_request: HttpRequest, request: Request) -> HttpResponse:
         """Return this node's metrics. The core only decides whether the client may read them."""
         context = self._context
-        is_allowed = context.has_open_metrics and request.operation is Operation.READ
-        outcome = Response() if is_allowed else await outcome_of(context.handler, request)
-        if isinstance(outcome, RequestError):
-            return envelope.rejection(outcome)
-        wanted = request.query.get("format", "")
-        accepted = http_request.headers.get("accept", "")
-        if wanted != "prometheus" and (wanted or not _PROMETHEUS_TYPES.search(accepted)):
+        needs_no_token = context.has_open_metrics and request.operation is Operation.READ
+        if not needs_no_token:
+            outcome = await outcome_of(context.handler, request)
+            if isinstance(outcome, RequestError):
+                return envelope.rejection(outcome)
+        if wanted_format := request.query.get("format", ""):
+            wants_prometheus = wanted_format == "prometheus"
+        else:
+            wants_prometheus = _PROMETHEUS_TYPES.search(http_request.headers.get("accept", "")) is not None
+        if not wants_prometheus:
             return HttpResponse(200, await context.metrics_page(is_prometheus=False))
         if not context.has_prometheus:
             return HttpResponse(400, b"prometheus is not enabled", b"text/plain")
         return HttpResponse(200, await context.metrics_page(is_prometheus=True), prometheus.PROMETHEUS_TYPE.encode())
 
-    def _configured(self, status: int, raw_path: bytes) -> envelope.HeaderList:
+    def _operator_headers(self, status: int, raw_path: bytes) -> envelope.HeaderList:
         """Return the operator's headers; those of the listener override those of `sys/config/ui/headers`."""
         of_listener = self._context.response_headers(status)
         if not raw_path.startswith(UI_PREFIX):

@@ -1,7 +1,8 @@
 """A connection that has become the stream of a subscription: server-sent events, or a WebSocket (`websocket.py`).
 
-The core's download yields the next piece only when the client has taken the last one. A client that takes nothing for a while
-is disconnected. The connection serves no further request.
+The core responds to a subscription with a `Download`: a body that yields its bytes piece by piece, as events happen. The next
+piece is requested only when the client has taken the last one. A client that takes nothing for a while is disconnected. The
+connection serves no further request.
 """
 
 import asyncio
@@ -28,11 +29,12 @@ CLOSING_SECONDS_MAX: Final = 2
 """How long a WebSocket's client has to confirm the end."""
 SEND_BUFFER_BYTES: Final = 64 * 1024
 """The kernel would otherwise hold megabytes for each slow subscriber."""
+# The registry imports the WebSocket library in a thread, when the first WebSocket is opened.
 _FRAMINGS: Final = Registry[Any]({"websocket": "conclave.api.websocket:WebSocket"})
 
 
 class Framing(Protocol):
-    """The bytes of one kind of stream.
+    """The wire format of one kind of stream: server-sent events, or a WebSocket. It only returns the bytes to send.
 
     Attributes:
         head: of the response; a rejection if the stream cannot start.
@@ -57,18 +59,21 @@ class Framing(Protocol):
 
 
 class _EventStream(Framing):
-    """Server-sent events; the download has their frames."""
+    """Server-sent events. The download's pieces already have that format, so this only adds HTTP's chunked encoding."""
 
     def __init__(self, content_type: str, headers: Headers) -> None:
-        self._is_chunked = not headers.is_old
+        self._is_chunked = not headers.is_old  # HTTP/1.0 has no chunks.
         added = [(b"x-accel-buffering", b"no"), (b"connection", b"close")]  # the first keeps nginx from holding events
-        added += [(b"transfer-encoding", b"chunked")] if self._is_chunked else []
+        if self._is_chunked:
+            added.append((b"transfer-encoding", b"chunked"))
         self.head = structs.replace(envelope.download(content_type), headers=tuple(added))
         self.is_over = False
 
     @override
     def framed(self, piece: bytes) -> bytes:
-        return b"%x\r\n%b\r\n" % (len(piece), piece) if self._is_chunked and piece else piece
+        if self._is_chunked and piece:  # An empty chunk would end the body.
+            return b"%x\r\n%b\r\n" % (len(piece), piece)
+        return piece
 
     @override
     def received(self, data: bytes) -> bytes:
@@ -100,8 +105,8 @@ class Streaming:
     ) -> None:
         assert response.download is not None, "only a download is streamed"
         self._transport = transport
-        self._download: Download | None = response.download
-        self._framing: Framing | None = None
+        self._download: Download | None = response.download  # None once the stream has ended
+        self._framing: Framing | None = None  # None until the head of the response is sent
         self._can_write = asyncio.Event()
         self._can_write.set()
         self._stalled_seconds = self._closing_seconds = 0
@@ -116,7 +121,7 @@ class Streaming:
     ) -> None:
         try:
             if is_websocket:
-                await _FRAMINGS.load("websocket")  # A thread imports its library, at the first one.
+                await _FRAMINGS.load("websocket")
             framing = _FRAMINGS["websocket"](headers) if is_websocket else _EventStream(response.content_type, headers)
             added = (*envelope.encoded(response.headers), *envelope.warning_headers(response.warnings))
             head = structs.replace(framing.head, headers=(*framing.head.headers, *added))
@@ -158,7 +163,8 @@ class Streaming:
 
     def data_received(self, data: bytes) -> None:
         if not self._can_write.is_set():
-            self._transport.pause_reading()  # The replies to its pings must not fill the buffer.
+            # The client is not reading. If it goes on sending WebSocket pings, their replies must not fill the buffer.
+            self._transport.pause_reading()
         if self._framing is not None:
             self._write(self._framing.received(data))
 
@@ -173,8 +179,10 @@ class Streaming:
 
     def sweep(self) -> None:
         """Enforce the time limits; called once a second."""
-        self._stalled_seconds += not self._can_write.is_set()
-        self._closing_seconds += self._download is None or self._transport.is_closing()
+        if not self._can_write.is_set():
+            self._stalled_seconds += 1
+        if self._download is None or self._transport.is_closing():
+            self._closing_seconds += 1
         if self._stalled_seconds > STALLED_SECONDS_MAX:
             log.warning("disconnected a subscriber that reads nothing")
         if self._stalled_seconds > STALLED_SECONDS_MAX or self._closing_seconds > CLOSING_SECONDS_MAX:
@@ -195,5 +203,6 @@ class Streaming:
         download, self._download = self._download, None
         if download is not None:
             self._task.cancel()
-            del self._task  # Its traceback will refer to this object.
+            # The cancelled task's traceback will refer to this object, which would be a reference cycle.
+            del self._task
             download.close()

@@ -8,8 +8,8 @@ from conclave.cluster.replica import OpenEntry
 class EntryQueue:
     """Entries in order.
 
-    Small writes can share an entry. So the last entry may be open: further writes join it, and it has no bytes yet. It is
-    closed when entries are taken, or another one is added.
+    Small writes can share an entry. So the last entry may be open: it has no bytes yet, and its proposer adds further writes
+    to the `OpenEntry` directly. The queue closes it, which yields its bytes, when entries are taken or another one is added.
 
     Attributes:
         size_bytes: of the closed entries.
@@ -28,26 +28,31 @@ class EntryQueue:
 
     @property
     def write_count(self) -> int:
-        """The writes of all entries that this queue has ever had."""
+        """The number of writes in all entries that were ever added, including the open one and those already taken."""
         return self._write_count + (0 if self._open is None else self._open.count)
 
     def add(self, data: bytes | OpenEntry) -> None:
         self._close()
         if isinstance(data, bytes):
-            self._append(data, 1)
+            self._append(data, write_count=1)
         else:
             self._open = data
 
     def take_all(self) -> list[bytes]:
         self._close()
-        taken, self._closed, self.size_bytes = list(self._closed), deque(), 0
+        taken = list(self._closed)
+        self._closed = deque()
+        self.size_bytes = 0
         return taken
 
     def take(self, free_bytes: int, overhead_bytes: int) -> list[bytes]:
-        """Remove and return the first entries that fit into a size, if each needs `overhead_bytes` more."""
+        """Remove and return the first entries that fit into `free_bytes`; each takes its length plus `overhead_bytes`."""
         self._close()
         taken = []
-        while self._closed and (free_bytes := free_bytes - len(self._closed[0]) - overhead_bytes) >= 0:
+        while self._closed:
+            free_bytes -= len(self._closed[0]) + overhead_bytes
+            if free_bytes < 0:
+                break
             taken.append(self._closed.popleft())
         self.size_bytes -= sum(map(len, taken))
         return taken

@@ -1,8 +1,10 @@
 """The commit of this program, if known.
 
-`git archive` writes it into `ARCHIVED` (`.gitattributes`), and so does a build, into the packaged copy
-(`scripts/build_hook.py`). In a checkout, git supplies it. The build runs this file alone, so it imports only the standard
-library.
+A source archive or a package has no `.git`, so the commit is written into this file, in the place of the placeholder in
+`ARCHIVED`. `git archive` does that because of `.gitattributes`, and a build does it in `scripts/build_hook.py`. In a
+checkout, the placeholder stays, and `find` asks git.
+
+The build runs this file alone, so the file imports only the standard library.
 """
 
 import functools
@@ -48,7 +50,8 @@ def parse(text: str) -> Revision | None:
 
 def _from_git() -> str:
     """Return git's response for the checkout with this file; "" if there is none."""
-    root = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))  # noqa: PTH120  (pathlib takes as long as the command)
+    # This uses `os.path`, because importing pathlib would take as long as the rest of the command.
+    root = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))  # noqa: PTH120
     if not os.path.exists(os.path.join(root, ".git")):  # noqa: PTH110, PTH118  (a repository further up is not ours)
         return ""
 

@@ -1,4 +1,12 @@
-"""The durations of leadership on an external store."""
+"""The durations of leadership on an external store.
+
+The *head* is the store's record of the leader and of the end of the log. The leader replaces it with each write, and with a
+*heartbeat* when it has nothing to write. A follower that sees no new head for too long claims leadership. On etcd, an idle
+leader sends *renewals* instead: heartbeats that only compare the head, and so add nothing to etcd's history.
+
+A *checkpoint* is a snapshot in the store, which replaces the older log. A *registration* is the store's record of a running
+node. See docs/internals/external-stores.md.
+"""
 
 from msgspec import Struct, structs
 
@@ -9,9 +17,10 @@ class StoreTiming(Struct, frozen=True):
     """All in seconds.
 
     Attributes:
-        lease_seconds: no node takes over before the head has been the same for this long.
-        silence_seconds: the same, unless the connection to the leader has just broken.
-        busy_heartbeat_seconds: between a leader's writes while it serves reads, or while a peer may suspect it.
+        lease_seconds: no node takes over before the head has been the same for this long. A follower whose connection to
+            the leader has just broken waits no longer than that.
+        silence_seconds: how long any other follower waits, from the leader's last sign of life.
+        busy_heartbeat_seconds: between a leader's writes while it serves reads, or while a peer may suspect that it has died.
         idle_heartbeat_seconds: between its writes at other times; renewals are twice as frequent.
         fast_poll_seconds: between a follower's reads of the head while it expects a change.
         poll_seconds: between these reads at other times.
@@ -40,7 +49,10 @@ class StoreTiming(Struct, frozen=True):
 
     @property
     def read_lease_seconds(self) -> float:
-        """How long a leader is alone after it has sent a successful write; clocks may differ by a tenth."""
+        """How long a leader may serve reads without asking the store, counted from the sending of a successful write.
+
+        No other node takes over within `lease_seconds`. This is shorter, because the rates of clocks may differ by a tenth.
+        """
         return 0.0 if self.confirms_reads else READ_LEASE_FRACTION * self.lease_seconds
 
     def scaled(self, multiplier: float) -> StoreTiming:

@@ -8,6 +8,10 @@ twice reports that it is not there.
 A change that would leave no reachable majority of voters is rejected, because it could never be undone. A leader that is to
 be removed or demoted hands over first, and the next leader makes the change.
 
+A *join ticket* has what a new node needs to take part: its Raft id, its certificate and the list of members. A node joins
+as a *learner*, which replicates but does not vote. `Member.may_vote` is the operator's wish: autopilot promotes only
+learners that have it. For a voter, the change `ADD_LEARNER` is a demotion; `UPDATE` changes only a member's record.
+
 `cluster/membership/join.py` decides who may join, `cluster/membership/autopilot.py` who is promoted or dead;
 `cluster/membership/records.py` has the records.
 """
@@ -51,7 +55,8 @@ class Members:
 
     Args:
         identity: of this node, at the moment of the call.
-        driver: appends changes to the log.
+        driver: appends changes to the log. Its `record` has the current members.
+        roster: has autopilot's rules, and what this node has heard from each member.
         links: reaches the next leader.
         timing: durations.
         validity: of the certificates of new members.
@@ -86,7 +91,8 @@ class Members:
         Raises:
             NoQuorum: not confirmed in time; it may still happen, and can be requested again.
         """
-        # both of the same moment
+        # The cluster's authority can be replaced while this call waits for the lock. The identity is read before that wait,
+        # so that it is of the same moment as the key with which it is compared.
         identity = self._identity()
         authority = Authority.decode(authority_key_pem)
         async with self._lock:
@@ -112,7 +118,14 @@ class Members:
                 validity=self._validity,
             )
             if action is JoinAction.ADD:
-                member = Member(raft_id, new.node_id, new.cluster_address, "", new.incarnation, new.is_voter)
+                member = Member(
+                    raft_id=raft_id,
+                    node_id=new.node_id,
+                    cluster_address=new.cluster_address,
+                    api_address="",  # `correct_addresses` records it once the node has announced it.
+                    incarnation=new.incarnation,
+                    may_vote=new.is_voter,
+                )
                 await self._change(ConfChangeKind.ADD_LEARNER, member)
                 log.info("added a node", extra={"node_id": new.node_id, "raft_id": raft_id})
             record = encode_record(self._driver.record)
@@ -132,10 +145,13 @@ class Members:
         async with self._lock:
             self._check_leads()
             member = self._driver.record.named(node_id)
-            if member is None:  # A request to remove the leader comes here again after its success.
+            if member is None:
+                # A request to remove the leader can be repeated after it has succeeded. It must then report success again.
                 return node_id in self._roster.former_names
             self._check_is_dispensable(node_id, "be removed")
-            if sorted(self._driver.record.conf_state.voters) == sorted((self._identity().raft_id, member.raft_id)):
+            voters = self._driver.record.conf_state.voters
+            is_only_other_voter = sorted(voters) == sorted((self._identity().raft_id, member.raft_id))
+            if is_only_other_voter:
                 # Demote the only other voter first. A commit index is stored only with the next entry, so a crash can make
                 # this node forget that the removal was committed. It would then need the vote of a member that has left.
                 # With two changes, the entry of the removal stores the commit index of the demotion.
@@ -163,7 +179,7 @@ class Members:
             ):
                 await self._change(ConfChangeKind.ADD_VOTER, wanted)
                 log.info("promoted a node to a voter", extra={"node_id": node_id, "raft_id": member.raft_id})
-            elif not member.may_vote:
+            elif not member.may_vote:  # Autopilot promotes it once it has caught up.
                 await self._change(ConfChangeKind.UPDATE, wanted)
             return True
 
@@ -189,7 +205,7 @@ class Members:
                 self._check_is_dispensable(node_id, "lose its vote")
                 await self._change(ConfChangeKind.ADD_LEARNER, wanted)
                 log.info("took the vote of a node", extra={"node_id": node_id, "raft_id": member.raft_id})
-            elif member.may_vote:
+            elif member.may_vote:  # It is still a learner, and autopilot must not promote it.
                 await self._change(ConfChangeKind.UPDATE, wanted)
             return True
 
@@ -242,7 +258,7 @@ class Members:
                 await self._change(ConfChangeKind.REMOVE, member)
 
     async def correct_addresses(self) -> None:
-        """Record the addresses of a member that says it has others than the log knows."""
+        """Record a member's new addresses, if it announces other ones than the membership record has."""
         async with self._lock:
             self._check_leads()
             member = self._roster.changed_member()
@@ -259,7 +275,8 @@ class Members:
             self._check_leads()
             own = self._driver.record.member(self._identity().raft_id)
             version = self._roster.unrecorded_version(self._clock())
-            if own is not None and version:
+            if own is not None and version:  # `version` is 0 if there is nothing to raise.
+                # Each change must name a member, so this one rewrites this node's record as it is.
                 await self._change(ConfChangeKind.UPDATE, own, version=version)
 
     # -- transfer of leadership --
@@ -276,15 +293,17 @@ class Members:
             if await self._hands_over_to(successor):
                 break
         driver.resign()
+        # Wait until another node is known to lead; 0 means that no leader is known.
         await driver.watch.until(
             lambda: driver.leader not in {0, self._identity().raft_id},
             timeout_seconds=2 * self._timing.election_seconds,
         )
 
     async def _hands_over_to(self, successor: int) -> bool:
+        # Try to transfer leadership, and return whether this node has stopped leading.
         driver = self._driver
         driver.transfer(successor)
-        # The core gives up a transfer by itself after one election timeout.
+        # Raft gives up a transfer by itself after one election timeout.
         await driver.watch.until(
             lambda: not (driver.is_leader and driver.is_handing_over),
             timeout_seconds=2 * self._timing.election_seconds,
@@ -292,6 +311,8 @@ class Members:
         return not driver.is_leader
 
     def _is_for_next_leader(self, node_id: str) -> bool:
+        # True if the change is about this node, and another voter can take over. If this node would have to hand over
+        # but does not lead, it raises `NotLeader`.
         member = self._driver.record.named(node_id)
         if member is None or member.raft_id != self._identity().raft_id or self._driver.is_only_voter:
             return False
@@ -333,6 +354,7 @@ class Members:
             raise NotLeader("this node does not lead")
 
     def _has_taken_part(self, node_id: str) -> bool:
+        # A member that has acknowledged an entry must have received its join ticket.
         member = self._driver.record.named(node_id)
         return member is not None and self._driver.matches().get(member.raft_id, 0) > 0
 

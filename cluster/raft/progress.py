@@ -1,8 +1,8 @@
 """A leader's view of one peer, and the flow control of messages to it.
 
 A peer is in one of three states. *Probe*: the leader does not know where the logs match; it sends one message with entries,
-then waits for a response or a heartbeat response. *Replicate*: entries are sent ahead of the responses, within a window.
-*Snapshot*: a snapshot is being sent, and no entries.
+then waits for a response or a heartbeat response. *Replicate*: entries are sent ahead of the responses, until the
+unacknowledged messages fill a *window* (`Inflights`). *Snapshot*: a snapshot is being sent, and no entries.
 
 Rules: `match < next` always holds. `match` never decreases. An outdated response changes nothing.
 
@@ -68,7 +68,7 @@ class Progress:
         next: the next index to send; the entries between were already sent.
         state: probe, replicate or snapshot.
         pending_snapshot: its index, in state snapshot.
-        recently_active: the peer has responded since the last CheckQuorum round.
+        recently_active: the peer has responded since the leader last checked that it reaches a quorum (CheckQuorum).
         flow_paused: in probe: a message is unacknowledged; in replicate: the window is full.
         sent_commit: the highest commit index sent to the peer.
         inflights: the window.
@@ -126,14 +126,19 @@ class Progress:
             if count:
                 self.next += count
                 self.inflights.add(self.next - 1, size)
-            # An empty message through a full window must not open it.
+            # A heartbeat response clears `flow_paused` even if the window is still full. The leader then sends a message
+            # without entries, and must pause again. So this line also runs if `count` is 0.
             self.flow_paused = self.inflights.is_full
         elif count:
             assert self.state is ProgressState.PROBE, "entries were sent while a snapshot is under way"
             self.flow_paused = True
 
     def may_lack_commit(self, commit: int) -> bool:
-        """Tell whether the peer may not know this commit index yet."""
+        """Tell whether sending this commit index could advance the peer's.
+
+        A peer commits only entries that it has. If it was told a commit index that covers all entries sent to it, up to
+        `next - 1`, a higher one changes nothing.
+        """
         return commit > self.sent_commit and self.sent_commit < self.next - 1
 
     def maybe_update(self, index: int) -> bool:
@@ -146,13 +151,18 @@ class Progress:
         return True
 
     def maybe_decrease(self, rejected: int, hint: int) -> bool:
-        """Handle a rejection of entries after `rejected`, with a possible match at `hint`; return False if outdated."""
+        """Move `next` back after the peer has rejected a message; return False if that rejection is outdated.
+
+        Args:
+            rejected: the index just before the entries of that message. The peer's log does not match there.
+            hint: the highest index at which the logs may still match.
+        """
         if self.state is ProgressState.REPLICATE:
             if rejected <= self.match:
                 return False
             self.next = self.match + 1
         else:
-            if self.next - 1 != rejected:
+            if self.next - 1 != rejected:  # Only the response to the latest probe counts.
                 return False
             self.next = max(min(rejected, hint + 1), self.match + 1)
             self.flow_paused = False

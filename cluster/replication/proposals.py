@@ -1,9 +1,12 @@
-"""Proposals: collected, appended as one batch, and limited while they wait for their commit.
+"""Proposals: the entries that a leader wants to append, collected so that they share one disk sync and one message.
+
+The driver (`driver.py`) adds each proposal to the current batch. It calls `is_growing` once per iteration of the event loop,
+and flushes the batch into the Raft log when it has stopped growing.
 
 Rules enforced here:
 
-* The index of a proposal is known when it is made. So the batch is appended before the core appends anything else: the driver
-  flushes first.
+* The proposer is told the index of its entry at once, before the entry is in the log. So Raft must append nothing else before
+  the batch: the driver flushes first.
 * Uncommitted entries are limited by bytes and by number; a proposal beyond that is rejected before it gets an index.
 
 The driver decides whether this node may propose at all.
@@ -27,7 +30,7 @@ BATCH_SECONDS_MAX: Final = 0.01
 
 
 class Proposals:
-    """The current batch of one core. Nothing else may be appended to the core's log until the batch is flushed."""
+    """The current batch of one `Raft`. Nothing else may be appended to its log until the batch is flushed."""
 
     __slots__ = ("_clock", "_count_before", "_count_seen", "_entries", "_opened_seconds", "_raft")
 
@@ -40,12 +43,15 @@ class Proposals:
         self._count_before = 0  # writes in the previous batch
 
     def is_growing(self) -> bool:
-        """Tell whether the batch has grown since the last call, and may wait for further proposals."""
+        """Tell whether the batch has grown since the last call, and may wait for further proposals.
+
+        Each call records the batch's size for the next one.
+        """
         count = self._entries.write_count
-        before = self._count_seen
+        has_grown = count > self._count_seen
         self._count_seen = count
         # Waiting pays only with concurrent writers: this batch or the previous one must have more than one write.
-        is_busy = count > before and max(count, self._count_before) > 1
+        is_busy = has_grown and max(count, self._count_before) > 1
         return is_busy and self._clock() - self._opened_seconds < BATCH_SECONDS_MAX
 
     def add(self, data: bytes | OpenEntry, applied_index: int) -> LogPosition:
@@ -78,5 +84,6 @@ class Proposals:
         try:
             self._raft.propose(datas)
         except ProposalDropped as dropped:
-            # As for any entry that was never appended, the entry that gets their index decides their result.
+            # The proposers need no notice. Each waits for the index that `add` has returned. When another entry is applied
+            # at that index, it learns that its write did not happen.
             log.warning("proposals were dropped", extra={"reason": str(dropped), "count": len(datas)})

@@ -1,10 +1,16 @@
 """Replaces this node's state by a snapshot, so that a crash between any two steps loses nothing.
 
-    fetch into a second environment ▸ finish the flush ▸ store the intent in the identity ▸ swap the state ▸ reset the log
+The state and the log are separate stores, so no transaction can replace both. The steps are:
 
-The intent (`Identity.installing`) names the snapshot; after a crash, the state on disk shows how far the installation had
-come. Until the log has been reset, nothing after the snapshot is written or applied, so the state is either still the old one
-or exactly the snapshot.
+1. The caller fetches the snapshot into a second LMDB environment beside the state, called the *installation*.
+2. The state machine finishes the flush that is in progress.
+3. The snapshot's index and term are stored as an *intent*, in `Identity.installing`. The identity is this node's own record,
+   which is kept with the log.
+4. The installation replaces the state.
+5. The log is reset to start after the snapshot. The same job clears the intent.
+
+Until the log has been reset, nothing after the snapshot is written or applied. So if a node starts and finds an intent, its
+state is either still the old one or exactly the snapshot. `recovery` then drops the intent, or performs the last step.
 """
 
 import asyncio
@@ -23,9 +29,13 @@ from conclave.storage.state.store import StateStore
 from conclave.storage.wal.store import HardStateRecord
 
 NOTHING: Final = (0, 0)
+"""The value of `Identity.installing` when there is no intent."""
 READER_POLL_SECONDS: Final = 0.05
 SWAP_DESCRIPTORS: Final = 16
-"""Free file descriptors that the swap waits for, because it cannot be repeated. It needs a few; threads may take others."""
+"""The swap starts only when this many file descriptors are free, because a failed swap cannot be repeated.
+
+The swap itself needs only a few, but other threads may take some meanwhile.
+"""
 
 
 async def written(writer: Writer, job: Job) -> None:
@@ -67,11 +77,13 @@ async def install(
 async def swap_state(state: StateStore, machine: StateMachine, close_readers: Callable[[], Awaitable[None]]) -> None:
     """Make the completed installation the state, after `machine.prepare_replacement`."""
     await close_readers()
-    while state.has_readers or not _has_free_descriptors():  # Neither has an event.
-        await asyncio.sleep(READER_POLL_SECONDS)  # the old state is being saved to a file
+    # A reader stays open while the old state is being saved to a file. No event tells when it is closed, or when
+    # descriptors become free, so this polls.
+    while state.has_readers or not _has_free_descriptors():
+        await asyncio.sleep(READER_POLL_SECONDS)
         await close_readers()  # A member may have asked for a snapshot meanwhile.
     # On the loop, although it blocks on the disk: no read may find the state missing or half replaced.
-    state.install(is_copy=True)
+    state.install(is_copy=True)  # This marks the state as received from another member; see `StateStore.is_copy`.
     machine.state_replaced()
 
 
@@ -91,7 +103,7 @@ def recovery(identity: Identity, applied: tuple[int, int], hard_state: HardState
     index, snapshot_term = applied
     term, vote, commit = hard_state
     if term < snapshot_term:
-        # this node knew of that term, but had not stored it yet
+        # This node knew of the snapshot's term, but had not stored it yet. The stored vote is of an earlier term.
         term = snapshot_term
         vote = 0
     return _reset(applied, (term, vote, max(commit, index)), finished)

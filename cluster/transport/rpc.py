@@ -1,9 +1,11 @@
 """RPCs from node to node: sent to the leader of one term, and served at most once.
 
-Exactly-once forwarding depends on these rules. A request names the term that its sender knows; a node that does not lead
-*that* term responds with NOT_LEADER without processing the body. After a request was sent, only a response tells its outcome:
-if the connection breaks, the time runs out, or a new leader is elected, the outcome is unknown (`Unreachable`). This
-module never repeats a request.
+A standby uses them to forward a write to the leader, which must not execute that write twice. So the caller must be able to
+tell "certainly not processed" (`NotLeader`) from "unknown" (`Unreachable`).
+
+A request names the term that its sender knows; a node that does not lead *that* term responds with NOT_LEADER without
+processing the body. After a request was sent, only a response tells its outcome: if the connection breaks, the time runs out,
+or a new leader is elected, the outcome is unknown. This module never repeats a request.
 """
 
 import asyncio
@@ -17,11 +19,12 @@ from conclave.cluster.transport.frames import Forward, ForwardReply, Frame, Outc
 log = logging.getLogger(__name__)
 
 SERVED_MAX: Final = 4096
-"""Requests served at the same time; further ones are told to retry."""
+"""Requests served at the same time. Further ones get NOT_LEADER, which tells their sender that a retry is safe."""
 LONG_SECONDS_MIN: Final = 1800.0
 """A request with at least this time limit is *long*: a restore or an import.
 
-Such a request can end its leader's term just before the response is sent, so an election does not give it up at once.
+Such a request can end its leader's term just before the response is sent. So its sender keeps waiting for a while after an
+election, whereas it gives up other requests at once.
 """
 LATE_SECONDS_MAX: Final = 10.0
 """How long a long request still waits for its response after another node has become the leader."""
@@ -33,14 +36,16 @@ class Rpcs:
     """The requests that one node has sent, and those that it is serving.
 
     Args:
-        send: sends a frame to a peer on its bulk connection; False if it was dropped.
+        send: sends a frame to the peer with a Raft id, on the connection for large frames; False if the frame was dropped.
         first_id: the number of the first request; random, so that a late response to an earlier process matches no request.
     """
 
     def __init__(self, send: Callable[[int, Frame], bool], first_id: int) -> None:
         self._send = send
         self._next_id = first_id
+        # By request id: the Raft id of the called peer, and the future of its response.
         self._waiting: dict[int, tuple[int, asyncio.Future[bytes]]] = {}
+        # By request id: the time limits of the long requests, which `superseded` moves.
         self._long: dict[int, asyncio.Timeout] = {}
         self._serving: set[asyncio.Task[None]] = set()
 
@@ -72,8 +77,11 @@ class Rpcs:
 
     def response_received(self, peer: int, response: ForwardReply) -> None:
         """Handle a response; late ones are dropped."""
-        to, future = self._waiting.get(response.request_id, (0, None))
-        if future is None or future.done() or to != peer:
+        waiting = self._waiting.get(response.request_id)
+        if waiting is None:
+            return
+        to, future = waiting
+        if future.done() or to != peer:
             return
         if response.outcome is Outcome.OK:
             future.set_result(response.body)

@@ -1,4 +1,7 @@
-"""The settings of an agent or proxy that come from its flags and its environment. They override the files."""
+"""The settings of an agent or proxy that come from its flags and its environment.
+
+They override its configuration files ("the files").
+"""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -15,7 +18,7 @@ class Options(NamedTuple):
         overrides: values for top-level keys of the configuration.
         client: the client's settings; the files fill in the empty ones.
         address: the server's address; "" if the files decide.
-        is_tls_checked: None if the files decide.
+        is_tls_checked: whether to verify the server's certificate; None if the files decide.
     """
 
     name: str

@@ -29,15 +29,17 @@ _TEMPLATE: Final = re.compile(r"\{\{-?(.*?)-?\}\}", re.DOTALL)
 _WORD: Final = re.compile(r""""((?:[^"\\]|\\.)*)"|`([^`]*)`|([|()"`])|([^\s|()"`]+)""", re.DOTALL)
 """One word of a pipeline. Its groups: "quoted text", `raw text`, a sign or an unclosed quotation mark, and a bare word."""
 _POSITION: Final = re.compile(r"\Atemplate: template[:\d]* (executing .*? at <.*?>: (error calling \w+: )?)?")
-"""The start of Go's messages, which refers to the pipeline as `_quoted` returns it."""
+"""The position at the start of an error of `gotemplate`. It is cut off: it refers to `_quoted`'s text, not the operator's."""
 _ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
 _GO_ESCAPES: Final = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
 
+# The special-purpose networks of RFC 6890. Templates call an address in one of them private, and any other public.
 _PRIVATE: Final = """
     0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 169.254.0.0/16 172.16.0.0/12 192.0.0.0/24 192.0.2.0/24 192.88.99.0/24
     192.168.0.0/16 198.18.0.0/15 198.51.100.0/24 203.0.113.0/24 240.0.0.0/4 255.255.255.255/32
     ::1/128 ::/128 64:ff9b::/96 ::ffff:0:0/96 100::/64 2001::/16 2002::/16 fc00::/7 fe80::/10
 """
+# The networks whose addresses other machines cannot use, such as loopback and link-local. All others are "forwardable".
 _NOT_FORWARDED: Final = """
     0.0.0.0/8 127.0.0.0/8 169.254.0.0/16 192.0.0.0/24 192.0.2.0/24 198.51.100.0/24 203.0.113.0/24 240.0.0.0/4
     255.255.255.255/32 ::1/128 ::/128 ::ffff:0:0/96 2001:db8::/32 2001:10::/28 fe80::/10
@@ -98,11 +100,12 @@ def _bracketed(result: str, template: re.Match[str]) -> str:
 
 
 def _resolved(pipeline: str, source: Source) -> str:
-    shown = f"{{{{{pipeline.strip()}}}}}"
+    shown = "{{" + pipeline.strip() + "}}"
     try:
         every = source()
         sources = {name: partial(function, every) for name, function in _SOURCES.items()}
         functions: dict[str, Callable[..., Any]] = {**sources, **_FUNCTIONS, "result": _result}
+        # The added last step, `_result`, rejects a pipeline that ends with a list of addresses instead of a text.
         result = gotemplate.Template.parse("{{" + _quoted(pipeline) + " | result}}", functions).render(None)
     except OSError as error:
         raise TemplateError(f"{shown}: this machine's addresses cannot be read: {error}") from error
@@ -116,7 +119,10 @@ def _resolved(pipeline: str, source: Source) -> str:
 
 
 def _quoted(pipeline: str) -> str:
-    """Return a pipeline with each argument as a Go string: here, quotes are optional and a backslash escapes anything."""
+    """Rewrite a pipeline for `gotemplate`, with each argument as a Go string: `limit 1` becomes `limit "1"`.
+
+    Unlike in Go, a text needs no quotes here, and within quotes a backslash may escape any character.
+    """
     words: list[str] = []
     for quoted, raw, sign, bare in _WORD.findall(pipeline):
         starts_command = not words or words[-1] in ("(", "|")
@@ -178,7 +184,7 @@ def _interface_ips(every: Found, name: str) -> str:
 def _interface_ip(every: Found, name: str) -> str:
     """Return an interface's first address, preferably one that other machines may use."""
     found = _sort("type,size", _filter("name", name, every))
-    found.sort(key=lambda each: _is_in(each, _FORWARDING_BLACKLIST))
+    found.sort(key=lambda each: _is_in(each, _FORWARDING_BLACKLIST))  # False sorts first.
     return _attribute("address", found)
 
 
@@ -199,7 +205,7 @@ def _exclude(selector: str, value: str, found: Found) -> Found:
 def _sort(criteria: str, found: Found) -> Found:
     """Sort by several criteria, the most important first; a minus reverses one."""
     result = list(found)
-    for criterion in reversed(criteria.split(",")):
+    for criterion in reversed(criteria.split(",")):  # Sorting is stable, so the last pass has the most weight.
         name = criterion.strip().lstrip("+-")
         if name not in _ORDERS:
             raise TemplateError(f"{name!r} is not one of {', '.join(_ORDERS)}")
@@ -254,7 +260,8 @@ def _has_flag(each: InterfaceAddress, names: str) -> bool:
 
 
 def _is_of_type(each: InterfaceAddress, names: str) -> bool:
-    return bool({"ip", f"ipv{each.address.version}"} & set(names.lower().split("|")))
+    wanted = names.lower().split("|")
+    return "ip" in wanted or f"ipv{each.address.version}" in wanted
 
 
 def _is_of_rfc(each: InterfaceAddress, names: str) -> bool:
@@ -265,6 +272,7 @@ def _is_of_rfc(each: InterfaceAddress, names: str) -> bool:
     return any(_is_in(each, _RFCS[number]) for number in numbers)
 
 
+# The first argument of `include` and `exclude`. Each test gets an address and the second argument.
 _SELECTORS: Final[Mapping[str, Callable[[InterfaceAddress, str], bool]]] = {
     "address": lambda each, value: re.search(value, str(each.address.ip)) is not None,
     "flag": _has_flag,
@@ -276,6 +284,7 @@ _SELECTORS: Final[Mapping[str, Callable[[InterfaceAddress, str], bool]]] = {
     "size": lambda each, value: each.address.network.prefixlen == int(value.removeprefix("/")),
     "type": _is_of_type,
 }
+# The criteria of `sort`, as sort keys. The default route's address, private addresses and large networks come first.
 _ORDERS: Final[Mapping[str, Callable[[InterfaceAddress], Any]]] = {
     "address": lambda each: (each.address.version, int(each.address.ip)),
     "default": lambda each: not each.is_default,
@@ -284,6 +293,7 @@ _ORDERS: Final[Mapping[str, Callable[[InterfaceAddress], Any]]] = {
     "size": lambda each: -each.address.network.num_addresses,
     "type": lambda each: each.address.version,
 }
+# The first argument of `attr`, `join` and `unique`.
 _ATTRIBUTES: Final[Mapping[str, Callable[[InterfaceAddress], str]]] = {
     "address": lambda each: str(each.address.ip),
     "host": lambda each: str(each.address.ip),
@@ -295,6 +305,7 @@ _ATTRIBUTES: Final[Mapping[str, Callable[[InterfaceAddress], str]]] = {
     "string": lambda each: str(each.address),
     "type": lambda each: f"IPv{each.address.version}",
 }
+# The functions that start a pipeline. `_resolved` binds their first argument to this machine's addresses.
 _SOURCES: Final[Mapping[str, Callable[..., Any]]] = {
     "GetAllInterfaces": lambda every: every,
     "GetDefaultInterfaces": _default_interfaces,

@@ -1,7 +1,8 @@
 """Converts between the time that an archive keeps and its settings `interval` and `retain`. Pure.
 
-An archive writes a base snapshot (a *base*) once per `interval`, and keeps the newest `retain` of them. Right after a new
-base, these span only `retain - 1` intervals. So keeping 7 days with daily bases needs `retain = 8`.
+An *archive* is a cluster's continuous backup. It writes a base snapshot (a *base*) once per `interval`, and keeps the newest
+`retain` of them. Right after a new base, these span only `retain - 1` intervals. So keeping 7 days with daily bases needs
+`retain = 8`.
 """
 
 from typing import Final
@@ -11,14 +12,15 @@ from conclave.formats.timestamps import SECONDS_OF_A_DAY
 
 RETAIN_MAX: Final = 10_000
 KEEP_SECONDS: Final = 7 * SECONDS_OF_A_DAY
-"""Of a new archive; long enough to notice a mistake after a weekend."""
+"""The time that a new archive keeps by default; long enough to notice a mistake after a weekend."""
 INTERVALS_SECONDS: Final = (3600, 6 * 3600, SECONDS_OF_A_DAY)
+"""The intervals that `schedule_for` chooses from: the first that needs at most `USUAL_BASES_MAX` bases, or else the last."""
 USUAL_BASES_MAX: Final = 750
 """A month of hourly bases. Frequent bases make a restore fast, but each takes the space of the whole state."""
 
 
 def schedule_for(keep_seconds: int, interval_seconds: int = 0) -> tuple[int, int]:
-    """Return an `interval`, unless one is given, and the `retain` that keeps at least this time.
+    """Return an `interval` and a `retain` that keep at least this time. The interval is chosen if `interval_seconds` is 0.
 
     Raises:
         ValueError: the time is not positive, or needs too many bases.
@@ -50,7 +52,8 @@ def matching_schedule(interval_seconds: int, other_interval_seconds: int, other_
 
     The result has `interval_seconds`, unless that needs more than `RETAIN_MAX` bases. Then it is the other settings.
     """
-    needed = max(bases_for(kept_seconds(other_interval_seconds, other_retain), interval_seconds), other_retain)
+    other_kept_seconds = kept_seconds(other_interval_seconds, other_retain)
+    needed = max(bases_for(other_kept_seconds, interval_seconds), other_retain)
     return (interval_seconds, needed) if needed <= RETAIN_MAX else (other_interval_seconds, other_retain)
 
 
@@ -60,9 +63,11 @@ def kept_seconds(interval_seconds: int, retain: int) -> int:
 
 
 def retains_by_time(sync_interval_seconds: float, local_max_space: int) -> bool:
-    """Tell whether an archive keeps more than `retain` bases if these span less than `kept_seconds`.
+    """Tell whether an archive guarantees the time of `kept_seconds`, instead of only counting its bases.
 
-    That needs a `sync_interval`. An archive with `local_max_space` only counts its bases, because more might not fit.
+    If its newest `retain` bases span less than that time, such an archive keeps older ones, too. It must have a
+    `sync_interval`, which means that it also stores the writes between its bases. And it must have no `local_max_space`,
+    because the further bases might not fit.
     """
     return bool(sync_interval_seconds) and not local_max_space
 

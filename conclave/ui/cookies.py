@@ -1,11 +1,18 @@
-"""The cookies of one request and its response.
+"""The cookies of one request to the web interface, and of its response.
 
-All are `HttpOnly`, `SameSite=Lax` and limited to /ui, so neither scripts nor the API see them. Records are encrypted with
-AES-256-GCM under the newest cookie key: nonce (12 bytes), then ciphertext and tag of the expiry and the record. The
-cookie's name is the associated data. The id of the key's epoch and a dot come first, if there is an epoch.
+A cookie holds either plain text, or a *record*: an encrypted Struct, such as the session. All are `HttpOnly`, `SameSite=Lax`
+and limited to /ui, so neither scripts nor the API see them.
 
-A *record* here is a Struct in a cookie, such as the session. Each epoch has its own cookie key. Older keys still decrypt,
+The keys come from the barrier's keyring, so a sealed node has none. Some rotations of the keyring start a new *epoch*
+(`storage/barrier/keyring.py`), and each epoch has its own cookie key. The newest one encrypts. Older ones still decrypt,
 until a full rotation drops them.
+
+A record is encrypted together with its expiry, by AES-256-GCM, with the record's name as associated data. The cookie's
+value is
+
+    EPOCH.BASE64(nonce of 12 bytes, ciphertext, tag)
+
+If the keyring has no epoch yet, the epoch's id and the dot are left out.
 
 Browsers send a host's cookies to all its ports. The names of records end in a fingerprint of the cluster, so that two
 clusters behind two ports of `localhost` do not replace each other's sessions.
@@ -47,7 +54,7 @@ class Cookies:
     def __init__(self, received: Mapping[str, str], keys: Callable[[], CookieKeys | None], *, is_secure: bool) -> None:
         self._received = received
         self._present_keys = keys
-        self._first_keys = keys()
+        self._first_keys = keys()  # as they were when the request began; None on a sealed node
         self._suffix = "-" + (self._first_keys.fingerprint if self._first_keys else "")
         self.is_secure = is_secure
         self._changes: dict[str, str | None] = {}  # None deletes a cookie.
@@ -55,24 +62,33 @@ class Cookies:
 
     @property
     def keys(self) -> CookieKeys | None:
-        """The node's present keys; None if it was sealed when the request began."""
+        """The node's present keys; None if it was sealed when the request began.
+
+        If it was sealed only during the request, these are the keys from the request's beginning.
+        """
         if self._first_keys is None:
             return None
         return self._present_keys() or self._first_keys
 
     @property
     def has_unknown_epoch(self) -> bool:
-        """Whether a cookie names an epoch that this node lacks: its writer may have applied a newer keyring."""
+        """Whether a cookie names an epoch that this node lacks. The node that set it may have applied a newer keyring."""
         keys = self.keys
-        texts = (text for name, text in self._received.items() if name.endswith(self._suffix))
-        return keys is not None and any(text.rpartition(".")[0] not in keys.by_epoch for text in texts)
+        if keys is None:
+            return False
+        for name, text in self._received.items():
+            if name.endswith(self._suffix):  # It is a record of this cluster.
+                epoch, _, _ = text.rpartition(".")
+                if epoch not in keys.by_epoch:
+                    return True
+        return False
 
     def get_text(self, name: str) -> str:
         """Return a cookie that is not encrypted; empty if there is none."""
         return self._changes.get(_PREFIX + name, self._received.get(_PREFIX + name)) or ""
 
     def set_text(self, name: str, value: str, *, kept_seconds: int = 0) -> None:
-        """Store text until the browser closes, or else for a time."""
+        """Store text for `kept_seconds`; with 0, until the browser closes."""
         self._changes[_PREFIX + name] = value
         if kept_seconds:
             self._lifetimes_seconds[_PREFIX + name] = kept_seconds
@@ -126,7 +142,8 @@ class Cookies:
         """Remove a record. A sealed node does not know its fingerprint, and removes the records of all clusters."""
         if self._first_keys is None:
             names = re.compile(rf"{_PREFIX}{re.escape(name)}-[0-9a-f]{{8}}")
-            self._changes.update(dict.fromkeys(filter(names.fullmatch, self._received)))
+            for received_name in filter(names.fullmatch, self._received):
+                self._changes[received_name] = None
         elif self.get_text(name + self._suffix):
             self._changes[_PREFIX + name + self._suffix] = None
 

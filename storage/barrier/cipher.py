@@ -1,5 +1,8 @@
 """The barrier: encrypts every record and hashes every name before they reach the log or the disk.
 
+Its keys are in the keyring (`keyring.py`): one *name key* for hashes, and one data key for each *key term*. Each rotation
+adds a key term, and the newest one is *active*. After a full rotation, the earlier key terms *end*: they open only backups.
+
 * A record is encrypted with AES-256-GCM under the active key term. The nonce is random (96 bits). The record's storage key
   is the associated data, so a record that was moved does not decrypt. NIST SP 800-38D, section 8.3, allows 2**32 random
   nonces per key; after that many records, a key term encrypts no more.
@@ -7,7 +10,9 @@
   read a name or confirm a guess.
 
 A *storage key*, or *location*, is the key of a record in LMDB: the id of its directory, and the hash of its name. An *area*
-is a directory at the top of the tree, such as that of the mounts. `tree.py` explains directories, markers and buckets.
+is a directory at the top of the tree, such as that of the mounts. A *marker* is the empty record that stands for a
+directory in its parent. A *bucket* is a group of names whose storage keys start alike, so that they share pages of LMDB.
+`tree.py` explains these further.
 
 The barrier stores nothing and knows no paths; `tree` and `tables` do. Sealing the node drops the barrier with its caches.
 Layout: docs/internals/storage.md.
@@ -52,7 +57,8 @@ NO_RECORD_PATH: Final = "a record's path must not be empty nor end in a slash"
 _PREFIX: Final = slice(HEADER_BYTES - NONCE_BYTES)  # of a record: its version and key term
 _NONCE: Final = slice(_PREFIX.stop, HEADER_BYTES)
 _CIPHERTEXT: Final = slice(HEADER_BYTES, None)
-_BUCKET_END: Final = ID_BYTES + 2  # leaves 112 bits of the name's hash
+_BUCKET_END: Final = ID_BYTES + 2  # A bucket replaces the first 2 bytes of a name's hash, which leaves 112 bits.
+# The personalisations of BLAKE2b. With them, one name has unrelated hashes for different purposes.
 _PERSON_CHILD: Final = b"conclave.child"
 _PERSON_CLIENT: Final = b"conclave.client"
 _PERSON_DIRECTORY: Final = b"conclave.dir"
@@ -63,7 +69,8 @@ class Barrier:
     """Encrypts and decrypts records, and hashes names, with one keyring.
 
     Attributes:
-        caches: of decrypted data, one for each function that derives it. They are dropped at a seal, also a namespace's.
+        caches: of decrypted data, one for each function that derives it. They are dropped when the node or a namespace is
+            sealed.
         area_ids: the id of each directory directly below `ROOT`, by its name without a slash.
     """
 
@@ -77,6 +84,7 @@ class Barrier:
         self._use(keyring, encryption_count)
         # Most operations use a directory of an earlier one; a hit saves one hash per level.
         # The caches must not refer to this object: the cycle would keep the keys in memory until a garbage collection.
+        # So they call the functions at the end of this file, whose `place` is a directory's id and a path below it.
         self._directory_ids = Memo(partial(_descend, keyring.name_key), _size_of_path)
         self._marker_keys = Memo(partial(_location, keyring.name_key), _size_of_path)
         self.area_ids: Memo[str, bytes] = Memo(partial(_area_id, keyring.name_key), lambda *_: _PATH_BYTES)
@@ -125,8 +133,10 @@ class Barrier:
     def reserve_encryption(self) -> Callable[[bytes, bytes], bytes]:
         """Count one record now, and return a function that does the rest of `encrypt_record` and cannot fail.
 
+        This is for a caller that gets the plaintext only later, when it can no longer handle an error.
+
         Raises:
-            KeyExhausted: see there.
+            KeyExhausted: as for `encrypt_record`.
         """
         if self.encryption_count >= RECORDS_PER_KEY_MAX:
             raise self._exhausted()
@@ -163,7 +173,11 @@ class Barrier:
         return "a record was changed or moved"
 
     def client_id(self, token: str) -> str:
-        """Return a hash of a token that may be shown. It is keyed, because a chosen token could be guessed."""
+        """Return a token's hash, which may be shown.
+
+        The hash is keyed, because an operator can choose a token. A plain hash would let anybody test guesses of such a
+        token.
+        """
         return blake2b(token.encode(), digest_size=32, key=self._name_key, person=_PERSON_CLIENT).hexdigest()
 
     def child_key(self, directory_id: bytes, name: bytes) -> bytes:
@@ -242,6 +256,7 @@ def _encryptor(cipher: AESGCM, prefix: bytes) -> Callable[[bytes, bytes], bytes]
 
 def _descend(name_key: bytes, place: tuple[bytes, str]) -> bytes:
     directory_id, path = place
+    # The path is empty or ends in a slash, so `rest` is empty unless the path is deeper than `DESCENT_MAX`.
     *names, rest = path.encode().split(b"/", DESCENT_MAX)
     for name in names:
         directory_id = _hash(name_key, directory_id, name + b"/", _PERSON_DIRECTORY)
@@ -254,7 +269,7 @@ def _area_id(name_key: bytes, name: str) -> bytes:
 
 def _location(name_key: bytes, place: tuple[bytes, str]) -> bytes:
     directory_id, path = place
-    cut = path.rfind("/", 0, len(path) - 1) + 1
+    cut = path.rfind("/", 0, len(path) - 1) + 1  # the start of the last name: "a/b/" is cut into "a/" and "b/"
     parent_id = _descend(name_key, (directory_id, path[:cut]))
     return parent_id + _hash(name_key, parent_id, path[cut:].encode(), _PERSON_CHILD)
 

@@ -1,4 +1,9 @@
-"""Serves HTTP/1.1 to applications, over TCP or a Unix socket, with a thread for each connection. h11 reads the protocol."""
+"""The listeners of the agent and the proxy: they serve HTTP/1.1 to applications, over TCP or a Unix socket.
+
+Each connection has a thread, and the library h11 reads the protocol. A request is read whole, and passed to a callback. The
+callback's `Reply` has either a whole body, or a `stream`: the server's response, which is still open and is passed on as it
+arrives.
+"""
 
 import http.client
 import logging
@@ -36,17 +41,21 @@ HEAD_BYTES_MAX: Final = 64 << 10
 SILENCE_SECONDS_MAX: Final = 120.0
 """Longer than the 90 s for which Go's clients keep an idle connection."""
 BYTES_PER_SECOND_MIN: Final = 1024
-"""A request may fall behind this speed by `SILENCE_SECONDS_MAX`, so a trickle does not keep a connection."""
+"""A client that sends a request more slowly is disconnected once it is `SILENCE_SECONDS_MAX` behind this speed."""
 DRAIN_SECONDS_MAX: Final = 5.0
 _NOT_FORWARDED: Final = frozenset(
     {"accept-encoding", "connection", "content-length", "expect", "host", "keep-alive", "proxy-authorization", "te",
      "trailer", "transfer-encoding", "upgrade"}
 )  # fmt: skip
-"""Headers of a single connection. Compression is off because the cache reads the responses."""
+"""Headers that apply to a single connection. `accept-encoding` is dropped, too, because the cache must read the responses."""
 
 
 class Listener:
     """One bound address.
+
+    Args:
+        settings: the `listener` block of the configuration.
+        response: returns the reply to a request. It runs in the connection's thread.
 
     Raises:
         AgentError: the address or the certificate cannot be used.
@@ -58,7 +67,7 @@ class Listener:
         self._address = settings.place or "127.0.0.1:8200"
         self._tls: ssl.SSLContext | None = None
         self._slots = threading.Semaphore(CONNECTIONS_MAX)
-        self._busy: set[socket.socket] = set()
+        self._busy: set[socket.socket] = set()  # the connections with a running request, which `close` waits for
         self._warning = ClientWarning(log, "TLS handshake error")
         self.reload()
         try:
@@ -119,8 +128,8 @@ class Listener:
         return tcp_sockets(*split(self._address))
 
     def _accept(self, bound: socket.socket) -> None:
-        while bound.fileno() >= 0:
-            self._slots.acquire()
+        while bound.fileno() >= 0:  # It is -1 after `close`.
+            self._slots.acquire()  # `_serve` releases the slot when the connection ends.
             try:
                 threading.Thread(target=self._serve, args=bound.accept(), daemon=True).start()
             except OSError, RuntimeError:  # closed, or out of descriptors or threads for now
@@ -133,7 +142,8 @@ class Listener:
             if sock.family != socket.AF_UNIX:
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if self._tls:
-                if not sock.recv(1, socket.MSG_PEEK):  # a check of the port
+                # A client that closes without sending a byte has only checked the port. That is no handshake error.
+                if not sock.recv(1, socket.MSG_PEEK):
                     return
                 sock = self._tls.wrap_socket(sock, server_side=True, do_handshake_on_connect=False)
                 self._handshake(sock, peer[0] if isinstance(peer, tuple) else "")
@@ -153,7 +163,7 @@ class Listener:
         except OSError as error:
             self._warning.log(cause_of(error), address)
             sock.shutdown(socket.SHUT_WR)
-            _Connection(sock, 0).discard_input()
+            _Connection(sock, body_bytes_max=0).discard_input()
             raise
 
     def _serve_requests(self, sock: socket.socket) -> None:
@@ -165,7 +175,7 @@ class Listener:
                 reply = self._respond(self._settings, request)
                 if reply.stream:  # A stream may never end, so `close` does not wait for it.
                     self._busy.discard(sock)
-                if reply.stream and reply.status == 101:
+                if reply.stream and reply.status == 101:  # The server has switched to WebSocket.
                     connection.relay(reply, reply.stream)
                     return
                 connection.send(reply, has_body=request.method != "HEAD")
@@ -211,6 +221,7 @@ class _Connection:
             body += piece.data
             self._check_size(len(body))
         forwarded = {name: value for name, value in headers.items() if name not in _NOT_FORWARDED}
+        # Only a subscription to events may become a WebSocket. It gets back the two headers that ask for the switch.
         if headers.get("upgrade", "").lower() == "websocket" and f"/{EVENTS_PATH}".encode() in head.target:
             forwarded |= {"connection": "Upgrade", "upgrade": "websocket"}
         return Request(head.method.decode(), head.target.decode(), forwarded, bytes(body))
@@ -224,7 +235,7 @@ class _Connection:
         ]
         if reply.stream is None and has_body and reply.status not in (204, 304):
             headers.append((b"Content-Length", b"%d" % len(reply.body)))
-        if self._http.their_state is not h11.DONE:
+        if self._http.their_state is not h11.DONE:  # For example, the request was rejected before its end was read.
             headers.append((b"Connection", b"close"))
         head = h11.Response(
             status_code=reply.status, headers=headers, reason=http.client.responses.get(reply.status, "")
@@ -242,11 +253,14 @@ class _Connection:
         with closing(tunnel):
             headers = [(name.encode(), value.strip().encode("latin-1")) for name, value in reply.headers]
             self._put(h11.InformationalResponse(status_code=101, headers=headers, reason="Switching Protocols"))
+            # On both sides, the first frames may have been read together with the head. They wait in a buffer, where
+            # `_relay` would not see them, so they are passed on first.
             tunnel.sock.setblocking(False)
-            with suppress(ssl.SSLWantReadError):  # frames that were read together with the head
+            with suppress(ssl.SSLWantReadError):  # The server has sent no frame yet.
                 self._sock.sendall(tunnel.response.fp.read1())
             tunnel.sock.settimeout(SILENCE_SECONDS_MAX)
-            tunnel.sock.sendall(self._http.trailing_data[0])
+            from_client, _is_closed = self._http.trailing_data
+            tunnel.sock.sendall(from_client)
             _relay(self._sock, tunnel.sock)
 
     def discard_input(self) -> None:

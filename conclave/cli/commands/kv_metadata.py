@@ -41,7 +41,7 @@ def get(call: Call) -> int:
         secret = call.client.read(path)
     if secret is None:
         raise nothing_at(path + advice_at(call, place))
-    if show_document(call, secret.document()):
+    if show_document(call, secret.document()):  # It has printed JSON or YAML; the rest prints the tables.
         return EXIT_OK
     if not isinstance(secret.data, dict):
         raise ServerError(f"The response for {path} holds no metadata")
@@ -91,7 +91,8 @@ def settings_body(flags: Values) -> dict[str, Any]:
         body[name.replace("-", "_")] = flags.text(name)
     if flags.is_given("rotation-period"):
         body["rotation_period"] = format_duration_ns(flags.integer("rotation-period"))
-    removed = dict.fromkeys(flags.strings("remove-custom-metadata"))
+    # Only `patch` has this flag. In a patch, null removes an entry.
+    removed = dict.fromkeys(flags.strings("remove-custom-metadata"), None)
     if flags.pairs("custom-metadata") or removed:
         body["custom_metadata"] = {**flags.pairs("custom-metadata"), **removed}
     return body
@@ -106,8 +107,10 @@ def delete(call: Call) -> int:
     """
     if is_tree_deletion(call):
         return delete_tree(call, is_permanent=True)
+    # The API reports success even for a secret that does not exist, so `matching` checks with further requests, and warns.
+    # These would spend the uses of a token with a use limit; `with_uses` asks the server whether the token has one.
     place = versioned(call, is_change=True, with_uses=True)
     path = place.api_path("metadata")
-    with doing(f"Error deleting {path}"), matching(call, place, "metadata"):
+    with doing(f"Error deleting {path}"), matching(call, place, family="metadata"):
         secret = call.client.delete(path)
     return show_written(call, secret, f"Success! Data deleted (if it existed) at: {path}")

@@ -1,4 +1,8 @@
-"""Imports keys into transit: wraps them here, so that they are never readable in a request."""
+"""`transit import` and `transit import-version`: send an existing key to a transit engine.
+
+The key must never be readable in a request. So the command *wraps* it: it encrypts the key with a new AES key, and that AES
+key with the mount's public RSA key, the *wrapping key*. `engines/transit/imports.py` is the server's side.
+"""
 
 import base64
 import os
@@ -48,9 +52,9 @@ def _import(call: Call, endpoint: str) -> int:
     if str(fields.get("hash_function", "SHA256")).upper() != "SHA256":
         raise UsageError("this command wraps keys with hash_function=SHA256")
     call.out("Retrieving wrapping key.")
-    receiver = _wrapping_key(call, mount)
+    wrapping_key = _wrapping_key(call, mount)
     call.out("Wrapping source key with ephemeral key.\nEncrypting ephemeral key with wrapping key.")
-    wrapped = wrap_key(key, receiver, hashes.SHA256(), os.urandom)
+    wrapped = wrap_key(key, wrapping_key, hashes.SHA256(), os.urandom)
     call.out("Submitting wrapped key.")
     with doing("failed to call import"):
         response = call.client.write(f"{path}/{endpoint}", fields | {"ciphertext": base64.b64encode(wrapped).decode()})
@@ -61,7 +65,8 @@ def _import(call: Call, endpoint: str) -> int:
 
 def _material(text: str) -> bytes:
     if "-----BEGIN" in text:
-        text = "".join(pem.private_key(text.encode(), "the key").splitlines()[1:-1])
+        _begin_line, *base64_lines, _end_line = pem.private_key(text.encode(), "the key").splitlines()
+        text = "".join(base64_lines)
     try:
         key = base64.b64decode(one_word(text), validate=True)
     except ValueError:
@@ -73,6 +78,7 @@ def _material(text: str) -> bytes:
 
 def _wrapping_key(call: Call, mount: str) -> rsa.RSAPublicKey:
     with doing("failed to fetch wrapping key"):
+        # With -wrap-ttl, the server would return a response-wrapping token instead of the public key.
         response = call.client.replaced(wrap_ttl="").read(f"{mount}/wrapping_key")
     text = (response.data or {}).get("public_key") if response else None
     key = serialization.load_pem_public_key(text.encode()) if text else None

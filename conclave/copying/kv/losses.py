@@ -1,4 +1,8 @@
-"""Names what a secret loses when an import, copy or move overwrites it: keys and metadata, but never a value. Pure."""
+"""Names what a secret loses when an import, copy or move overwrites it: keys and metadata, but never a value. Pure.
+
+The *target* is the secret that is overwritten. Its *upkeep* is the part of its metadata that only Conclave has: `owner`,
+`expire_time`, `rotation_period` and `generate`.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
@@ -10,6 +14,7 @@ from conclave.formats.durations import parse_seconds
 from conclave.formats.typed_json import Raw
 
 _DELETING: Final = ("max_versions", "delete_version_after")
+"""The settings that make a server delete versions. So a target can lose something by getting one of them."""
 
 
 def losses(found: Secret, data: Raw, metadata: Metadata | None, *, keeps_upkeep: bool = True) -> list[str]:
@@ -19,9 +24,9 @@ def losses(found: Secret, data: Raw, metadata: Metadata | None, *, keeps_upkeep:
         found: the target.
         data: its new current data; empty if the new version is deleted or destroyed.
         metadata: its new metadata; None if it keeps its own.
-        keeps_upkeep: whether the owner, the deadlines and the generated keys stay unless `metadata` has others.
+        keeps_upkeep: whether the target keeps each field of its upkeep that `metadata` does not set.
     """
-    keys = Difference("", values_of(found.current_data), values_of(data)).keys()
+    keys = Difference(path="", left=values_of(found.current_data), right=values_of(data)).keys()
     removed_keys = [f'"{key}"' for key, change in keys if change == "removed"]
     changed_keys = [f'"{key}"' for key, change in keys if change == "changed"]
     sentences = [*_named("loses these keys", removed_keys), *_named("gets other values for these keys", changed_keys)]
@@ -55,6 +60,7 @@ def _entries(metadata: Metadata) -> dict[str, Any]:
         "delete_version_after": parse_seconds(metadata.delete_version_after),
         "metadata_cas_required": metadata.metadata_cas_required,
     }
+    # `MARK` is not the user's: an unfinished import has left it (see `comparison.py`).
     custom = {f'custom_metadata "{name}"': value for name, value in metadata.custom_metadata.items() if name != MARK}
     return {name: value for name, value in settings.items() if value} | metadata.upkeep() | custom
 

@@ -6,7 +6,10 @@ secret.
 
 In the methods, `secret` is the source's secret, and `found` is the target's, or None if the target has none. A history is
 *plain* if its versions can simply be written in order. Any other, such as one with a destroyed version, is written under
-temporary metadata, with the *mark* and the *placeholders* that `comparison.py` explains.
+temporary metadata. The server numbers versions itself, so a version without data needs a *placeholder*: an empty version that
+is destroyed afterwards. The temporary metadata has a *mark*, by which a later run recognises an interrupted import.
+
+The *upkeep* of a secret is the metadata that only Conclave has: `owner`, `expire_time`, `rotation_period` and `generate`.
 """
 
 import math
@@ -31,9 +34,12 @@ from conclave.importing.report import Report
 VERSIONS_DEFAULT: Final = 10
 """Versions that a server keeps without a setting."""
 VERSION_NUMBER_MAX: Final = 100_000
-"""Reaching a number takes as many writes."""
+"""The highest version number that is copied. No number can be skipped, so version 100,000 takes 100,000 writes."""
 ATTEMPTS_MAX: Final = 3
-"""After a failed check-and-set, which a repeated request also causes, the secret is compared again."""
+"""For one secret. After a failed check-and-set, the secret is read and compared again.
+
+The cause may be another client's write, or a request of our own that was repeated after it had succeeded.
+"""
 _BY_HAND: Final = "Correct it and run the command again, or copy this secret with `conclave kv put`."
 _OWN_SCHEDULE: Final = (
     "The target generates its own values from now on, and its next rotation may be a whole period away.",
@@ -57,7 +63,8 @@ class Writer:
     Attributes:
         conflict_remedy: what the operator can do about a different secret.
         mount_versions_max: the mount's `max_versions`; None if it is unknown.
-        is_conclave: False if the server returns numbers as doubles, and has neither owners and deadlines nor our limits.
+        is_conclave: False for Vault and OpenBao. Their versioned mounts return numbers as doubles, their secrets have no
+            upkeep, and `limits.py` does not apply to them.
     """
 
     remote: Remote
@@ -82,7 +89,7 @@ class Writer:
         """Write secrets concurrently, and report the results."""
         has_history = False
 
-        def watched() -> Iterator[Secret]:
+        def watched() -> Iterator[Secret]:  # `secrets` may be an iterator, which can be read only once.
             nonlocal has_history
             for secret in secrets:
                 has_history |= secret.metadata is not None
@@ -122,7 +129,7 @@ class Writer:
         elif secret.metadata is not None and self.folder.is_versioned:
             fitted = limits.fitted_history(secret, outcome) if self.is_conclave else secret
             self._write_history(fitted, found, outcome)
-            is_scheduled = self.is_conclave and secret.metadata.upkeep().keys() >= {"generate", "rotation_period"}
+            is_scheduled = self.is_conclave and {"generate", "rotation_period"}.issubset(secret.metadata.upkeep())
             if is_scheduled and outcome.result in ("created", "updated"):
                 outcome.note(*_OWN_SCHEDULE)
         else:
@@ -144,11 +151,12 @@ class Writer:
         elif found is not None and (found.versions or found.data) and self.existing is Existing.KEEP:
             outcome.fail("The target has a different secret.", self.conflict_remedy)
         elif found is not None and self.existing is Existing.REPLACE and self.folder.is_versioned:
+            # Only `_write_history` removes the target's old versions, so the data becomes a history with one version.
             versioned = Secret(secret.path, metadata=Metadata(), versions=[Version(1, data=data)])
             self._write_history(versioned, found, outcome)
         else:
             outcome.result = "created" if found is None else "updated"
-            outcome.losses = losses(found, data, None) if found else []
+            outcome.losses = losses(found, data, metadata=None) if found else []
             if not self.is_dry_run:
                 self._put(secret.path, data, found.current_version if found else 0)
                 self._verify_current(secret, outcome)
@@ -177,7 +185,7 @@ class Writer:
             return
         if relation is Relation.DIFFERENT and self.existing is not Existing.REPLACE:
             assert found is not None, "nothing is not different"
-            self._resolve(secret, found, outcome)
+            self._write_over_other_history(secret, found, outcome)
             return
         if secret.current_version > VERSION_NUMBER_MAX:
             remedy = "Use `conclave kv export` and `conclave kv import -current-only` for it."
@@ -201,7 +209,7 @@ class Writer:
             if replaced is not None:
                 self._remove(secret, replaced)
             self._append_and_verify(secret, kept, outcome)
-        if outcome.result:
+        if outcome.result:  # A failed verification has cleared it.
             self._note_lost_versions(secret, outcome)
 
     def _append_and_verify(self, secret: Secret, kept: Secret | None, outcome: Outcome) -> None:
@@ -212,7 +220,7 @@ class Writer:
             raise
         self._verify_history(secret, outcome)
 
-    def _resolve(self, secret: Secret, found: Secret, outcome: Outcome) -> None:
+    def _write_over_other_history(self, secret: Secret, found: Secret, outcome: Outcome) -> None:
         """Handle a target with another history: keep its versions, and at most write the current data and the metadata."""
         has_data = self.is_same(secret.current_data, found.current_data)
         has_metadata = comparison.has_same_metadata(secret, found)
@@ -284,13 +292,18 @@ class Writer:
         """
         path = secret.path
         by_number = {each.version: each for each in secret.versions}
-        max_versions = len(by_number)  # The server prunes the placeholders of the versions that the source has pruned.
-        if 1 in by_number:  # The source has pruned none. With a high limit, another client's write prunes none either.
+        # Say that the source has only versions 8 to 10. Then 1 to 7 are written as placeholders, and a limit of 3 makes the
+        # server prune exactly those.
+        max_versions = len(by_number)
+        if 1 in by_number:
+            # The source has pruned no version, so the target must prune none. With a high limit, that holds even if another
+            # client writes a version meanwhile.
             max_versions = max(limits.VERSIONS_MAX, max_versions)
         temporary = Metadata(max_versions=max_versions, custom_metadata={MARK: str(first_marked)})
         stored: Metadata | None = None
         for number in range(first_missing, secret.current_version + 1):
             version = by_number.get(number, Version(number))
+            # The API cannot set a version's deletion time. The server derives it from `delete_version_after` at the write.
             wanted = replace(temporary, delete_version_after=_remaining_lifetime(version))
             if wanted != stored:
                 self._set_metadata(path, wanted)
@@ -317,14 +330,15 @@ class Writer:
             return []
         return list(state.versions)
 
-    def _change(self, family: str, path: str, versions: list[Version]) -> None:
+    def _change(self, endpoint: str, path: str, versions: list[Version]) -> None:
         if versions:
-            self.remote.write(self.folder.api_path(family, path), {"versions": [each.version for each in versions]})
+            self.remote.write(self.folder.api_path(endpoint, path), {"versions": [each.version for each in versions]})
 
     def _set_metadata(self, path: str, metadata: Metadata | None) -> None:
         state = read_state(self.remote, self.folder, path)
         fields: dict[str, Any] = typed_json.members(metadata or Metadata())
-        fields["metadata_cas"] = (state and state.current_metadata_version) or 0  # Vault ignores it
+        # This is the check-and-set of the metadata; 0 for a new secret. Vault ignores the field.
+        fields["metadata_cas"] = (state and state.current_metadata_version) or 0
         self.remote.write(self.folder.api_path("metadata", path), fields)
 
     def _kept_versions(self, metadata: Metadata) -> int:

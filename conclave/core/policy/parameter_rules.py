@@ -1,9 +1,16 @@
 """Whether the fields of a request fit a rule's allowed, denied and required parameters. Pure.
 
-A declared field is judged as its handler takes it (`sdk/fields/decoded.py`), and so are the rule's values for it. A denial
-also holds for the text as it was sent, and without the white space around it, which most handlers remove.
+A client must not avoid a rule by spelling a value differently: if the rule denies `ttl = "1h"`, it also denies 3600. So a
+field that the handler declares arrives here as a `Decoded` (`sdk/fields/decoded.py`). Its `decode` gives the *meaning* of a
+value: the list of entries that the handler would get. The sent value and the rule's values are compared by their meanings. A
+denial also holds for the text as it was sent, and without the white space around it, which most handlers remove.
 
-Clients write both lists, so plain values are looked up in a set, and the comparisons with globs are limited.
+A field can also have several names, such as `policies` and `token_policies`. And it can be *in the path*: the request has
+given its value through a placeholder of the route, such as `{name}`, or through another field.
+
+Clients write both the policies and the requests, and could make the comparison slow. So plain values are looked up in a set,
+and the comparisons with globs are limited.
+
 Source: Vault's page "Policies", "Parameter constraints".
 """
 
@@ -37,7 +44,8 @@ def parameters_fit(
 ) -> bool:
     """Whether no parameter is denied, all are allowed, and the required ones have a value.
 
-    `in_rule` has the placeholders that are part of the rule's own path. To deny their fields only keeps them out of the body.
+    `in_rule` has the route's placeholders that the rule's own path includes, such as "name" for `identity/group/name/*`. If
+    that rule denies all values of the parameter "name", it keeps the name out of the body, but accepts the name in the path.
 
     Raises:
         InvalidRequest: deciding that needs too many comparisons, or a compared value is too long.
@@ -64,6 +72,8 @@ class _Parameter:
     """One parameter of a request. Its methods find the parts of a rule that apply to it.
 
     Attributes:
+        field: how to decode its values; None if they are only compared as they are.
+        sent: its plain JSON value.
         spellings: the name that was sent, and then the other names of its field.
         names: the same in lower case, as a rule has them.
     """
@@ -82,19 +92,21 @@ class _Parameter:
         return "*" in denied or is_unlisted
 
     def denials(self, allowed: Listed, denied: Listed, in_rule: Collection[str]) -> list[Sequence[Scalar]]:
-        """Return the lists of its denied values."""
+        """Return the lists of its denied values, one for each of its names; an empty list denies all values."""
         sent_name = self.names[0]
-        # A rule that lists this name, and denies another name of the field altogether, only closes that other name.
+        # A denial holds for all names of the field, with one exception. Say that a rule allows some `token_policies`, and
+        # denies `policies` altogether. Its author only wants to close the second name. So if the rule lists the sent name,
+        # an empty list under another name is ignored.
         is_listed = sent_name in allowed or sent_name in denied
         names = [name for name in self.names if name in denied]
         denials = [denied[name] for name in names if denied[name] or name == sent_name or not is_listed]
         if self.field is not None and self.field.is_in_path and self.field.placeholder in in_rule:
-            return list(filter(None, denials))
+            return list(filter(None, denials))  # Only denials of particular values apply; see `parameters_fit`.
         return denials
 
     def allowed_lists(self, allowed: Listed) -> list[Sequence[Scalar]]:
         """Return the lists of its allowed values; one of them must fit, if there are any."""
-        # The list of another name counts only if this name has none, so that it cannot widen that.
+        # If the sent name has a list, only that list counts: the list of another name must not allow further values.
         names = self.names[:1] if self.names[0] in allowed else self.names
         return [_allowed_for(name, allowed) for name in names if name in allowed]
 
@@ -110,7 +122,10 @@ def _check_spellings(allowed: Listed, denied: Listed, parameters: Collection[str
 
 
 def _check_length(sent: Any) -> None:
-    """Reject a value that takes too long to normalise, or to write as text. Only routes for data accept such a body."""
+    """Reject a value that takes too long to normalise, or to write as text.
+
+    Only the routes that store a client's own data accept a body with such a value.
+    """
     length = 0
     waiting = [sent]
     while waiting:
@@ -134,7 +149,7 @@ class _Comparer:
         self._comparisons = 0
 
     def is_denied(self, denied: Sequence[Scalar], sent: Any, field: Decoded | None) -> bool:
-        """Compare as strings, so that no other spelling gets through.
+        """Tell whether a value is denied. All values are compared as strings, so that no other spelling gets through.
 
         The texts are the value as sent and as the field decodes it, and the denied values are decoded in the same way. One
         match denies. A denied value that decodes to several entries, such as "a,b", denies only a request with all of them.
@@ -144,7 +159,7 @@ class _Comparer:
         _check_length(sent)
         texts = set(map(_text, _entries([sent])))
         patterns = set(map(_text, denied))
-        texts.update(field.implied if field else ())
+        texts.update(field.implied if field else ())  # further spellings, such as the other names of an object
         decoders = () if field is None or sent is None else (field.decode, field.loose_decode)
         for decode in filter(None, decoders):
             if field is None or (meant := decode(sent)) is None:
@@ -156,27 +171,31 @@ class _Comparer:
                     patterns.add(_text(values[0]))
                 elif texts.issuperset(map(_text, values)):
                     return True
-        return len(self._unmatched(texts, patterns)) < len(texts)
+        return len(self._unmatched(texts, patterns)) < len(texts)  # At least one text has matched.
 
     def is_allowed(self, allowed: Sequence[Scalar], sent: Any, field: Decoded | None) -> bool:
-        """Compare the meanings, if the field and its value have any."""
+        """Tell whether a value is allowed: by its meaning, or as it was sent if it cannot be decoded."""
         if not allowed:
             return True
         _check_length(sent)
         meant = None if field is None or sent is None else field.decode(sent)
         if field is None or meant is None:
             return self._are_listed(allowed, _entries([sent]))
+        # Each allowed value is decoded, too. `lists` has these meanings; the sent meaning may equal one as a whole.
+        # `singles` has the meanings with one entry; the sent entries may be any choice of these, or match them as globs.
         decoded = [(each, values) for each in allowed if each != "*" and (values := field.decode(each)) is not None]
         lists = [values for _, values in decoded]
         singles = [values[0] for each, values in decoded if len(values) == 1 and _stars(values[0]) <= _stars(each)]
-        # An empty text is no way around a required field.
+        # An empty text can decode to no entries, which `_are_listed` would accept. That must be no way around a required
+        # field, so `meant` must have an entry.
         if meant in lists or (meant and self._are_listed(singles, _entries(meant))):
             return True
-        # A glob for a single value, such as "*m" or "shop/*", may be about its text.
+        # A glob may be meant for the text as it was sent: "*m" allows the duration "5m", although its meaning is 300.
         return len(meant) <= 1 and self._are_listed(allowed, _entries([sent]))
 
     def _are_listed(self, allowed: Sequence[Any], entries: list[Any]) -> bool:
         """Compare strings by globs, numbers and booleans by value. A single `*` allows nothing, as in Vault."""
+        # In Python, True equals 1. The first item of each pair keeps booleans and numbers apart.
         others = {(isinstance(each, bool), each) for each in allowed if isinstance(each, int | float)}
         if not all(
             isinstance(each, str) or (isinstance(each, int | float) and (isinstance(each, bool), each) in others)
@@ -202,7 +221,12 @@ class _Comparer:
 
 
 def _allowed_for(name: str, allowed: Listed) -> Sequence[Scalar]:
-    """Return the allowed values of a parameter. A policy's name counts only in its normal spelling; `*` allows nothing."""
+    """Return the allowed values of a parameter.
+
+    If the parameter takes names of policies, an allowed name counts only in its normal spelling: in lower case, without
+    commas, and without white space around it. Any other becomes `*`, which allows nothing. It cannot simply be dropped,
+    because an empty list would allow everything.
+    """
     if name not in POLICY_FIELDS:
         return allowed[name]
     return [
@@ -212,7 +236,11 @@ def _allowed_for(name: str, allowed: Listed) -> Sequence[Scalar]:
 
 
 def _stars(value: object) -> set[int]:
-    """Return the ends at which a value is a glob. Decoding must not make one of a plain value, such as "a*/"."""
+    """Return the ends at which a value has a `*`: 0 for its start, and -1 for its end.
+
+    `is_allowed` uses this to ignore an allowed value that becomes a glob only by decoding, as "a*/" does if it loses its
+    slash.
+    """
     return {end for end in (0, -1) if isinstance(value, str) and value and value[end] == "*"}
 
 

@@ -27,13 +27,19 @@ def history(view: StateView) -> list[Installed]:
 
 
 def note_version(view: StateView, version: str) -> int:
-    """Record that this version leads, if it is new; return whether it was (0 or 1). A background step."""
+    """Record that this version leads, unless it has led before; return the number of new records, 0 or 1.
+
+    The leader runs this as one of the steps in `core/background/scheduler.py`, which each return the amount of their work.
+    """
     cluster: Records = view.area(AREA_CLUSTER)
     if cluster.get(f"{_DIRECTORY}/{version}") is not None:
         return 0
     before = history(view)
-    installed = Installed(version, view.now_ns, before[-1].version if before else "")
+    previous = before[-1].version if before else ""
+    installed = Installed(version, view.now_ns, previous)
     cluster.put(f"{_DIRECTORY}/{version}", installed)
-    if before:  # This version may have work that the previous one did not schedule, such as the renewal of a CRL.
+    if before:
+        # This version may have work that the previous one did not schedule, such as the renewal of a CRL. So each mount
+        # runs its `Engine.clock_task`, as it does after a restore.
         request_clock_tasks(view)
     return 1

@@ -28,18 +28,19 @@ def read_bindings(text: str) -> Bindings:
     """Parse bindings, or raise `InvalidRequest`. It must not run on the event loop."""
     if len(text) > TEXT_CHARACTERS_MAX:
         raise InvalidRequest(f"bindings have at most {TEXT_CHARACTERS_MAX} characters")
-    with suppress(ValueError):
+    with suppress(ValueError):  # A text that is not Base64 is parsed as it is.
         text = decode_text(base64_text.decode(one_word(text)), "bindings")
     found: dict[str, set[str]] = {}
     try:
         for block in _blocks(clean_value(text)):
-            found.setdefault(block.labels[0], set()).update(_roles(block.value))
+            name = block.labels[0]  # resource "NAME" { … }
+            found.setdefault(name, set()).update(_roles(block.value))
     except hcl.HclError as error:
         raise InvalidRequest(f"unable to parse bindings: {error}") from None
     if len(found) > RESOURCES_MAX or any(len(roles) > ROLES_MAX for roles in found.values()):
         raise InvalidRequest(f"bindings have at most {RESOURCES_MAX} resources, each with {ROLES_MAX} roles")
     for name in found:
-        read_resource(name)
+        read_resource(name)  # It raises `InvalidRequest` for an invalid name.
     return {name: sorted(roles) for name, roles in sorted(found.items())}
 
 
@@ -79,11 +80,12 @@ def by_resource(bindings: Bindings) -> dict[Resource, set[str]]:
 
 
 def without(bindings: Bindings, kept: dict[Resource, set[str]]) -> Bindings:
-    """Return the bindings that are not among others."""
+    """Return the bindings without the roles that `kept`, a result of `by_resource`, has on the same resources."""
     remaining = {name: sorted(set(roles) - kept.get(read_resource(name), set())) for name, roles in bindings.items()}
     return {name: roles for name, roles in remaining.items() if roles}
 
 
 def among(bindings: Bindings, others: dict[Resource, set[str]]) -> Bindings:
-    """Return the bindings that are among others."""
-    return without(bindings, by_resource(without(bindings, others)))
+    """Return the bindings with only the roles that `others`, a result of `by_resource`, has on the same resources."""
+    not_in_others = without(bindings, others)
+    return without(bindings, by_resource(not_in_others))

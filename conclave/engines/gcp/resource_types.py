@@ -1,9 +1,10 @@
-"""The service of a relative resource name, by its type: the name without its ids. Pure.
+"""Finds the service of Google Cloud that a resource belongs to, if its name does not say so. Pure.
 
-For example, `projects/shop/topics/orders` has the type `projects/topics`, which belongs to the service `pubsub`. Each table
-maps a service to a regular expression of its types.
+A binding may have a relative name such as `projects/shop/topics/orders`, without `//pubsub.googleapis.com/` in front. The
+service then follows from the resource's *type*, which is its name without the ids: `projects/topics` belongs to `pubsub`.
+Each table maps a service to a regular expression of its types.
 
-Types that several services have, such as `projects/instances`, are left out.
+Types that several services have, such as `projects/instances`, are left out. Such a resource needs its full name.
 
 Source: the paths of `getIamPolicy` in each service's API description.
 """
@@ -11,6 +12,7 @@ Source: the paths of `getIamPolicy` in each service's API description.
 import re
 from typing import Final
 
+# The types that every release of Conclave knows. They must match as a whole. "crm" stands for cloudresourcemanager.
 _MAIN_TYPES: Final = {
     "crm": r"projects|folders|organizations|tagKeys|tagValues",
     "storage": r"b(/o|/managedFolders)?",
@@ -28,7 +30,8 @@ _MAIN_TYPES: Final = {
     "dns": r"projects/managedZones",
     "sourcerepo": r"projects/repos",
 }
-"""The types that every release knows."""
+# The types below `projects/locations/`, without that prefix. Each also covers the types below it: "lakes" covers
+# `projects/locations/lakes/zones`.
 _IN_LOCATION: Final = {
     "aiplatform": "endpoints|feature(Groups|OnlineStores|stores)|models|notebookRuntimeTemplates|reasoningEngines",
     "analyticshub": "dataExchanges|subscriptions",
@@ -74,7 +77,7 @@ _IN_LOCATION: Final = {
     "vmwareengine": "privateClouds",
     "workstations": "workstationClusters",
 }
-"""The types below `projects/locations`, each with those below it."""
+# Further types; each also covers the types below it. The first match counts.
 _OTHERS: Final = {
     "accesscontextmanager": "accessPolicies",
     "apigee": "organizations/(environments|spaces)",
@@ -97,7 +100,6 @@ _OTHERS: Final = {
     "|backendServices|images|instanceTemplates|interconnect(s|Groups|AttachmentGroups)|licenseCodes|licenses"
     "|machineImages|recoverableSnapshots|snapshotGroups)",
 }
-"""Further types, each with those below it. The first match counts."""
 
 
 def service_of(kind: str) -> str:
@@ -110,4 +112,5 @@ def service_of(kind: str) -> str:
 
 
 def _find(table: dict[str, str], form: str, kind: str) -> str:
+    # `form` is a regular expression for the whole type, with "{}" in the place of a service's entry in the table.
     return next((service for service, types in table.items() if re.fullmatch(form.format(types), kind)), "")

@@ -22,32 +22,38 @@ class Author(Struct, array_like=True, frozen=True, gc=False):
 
     actor: str  # the display name of its token
     operation: str
-    client_id: str = ""
-    is_entity: bool = False
+    client_id: str = ""  # the id of its entity; without an entity, a hash of its token's policies and namespace
+    is_entity: bool = False  # whether `client_id` is the id of an entity
 
 
 UPGRADE: Final = Author("kv_upgrade", "upgrade")
+"""The author of a secret that was written before its mount was upgraded to a versioned one."""
 
 
 def author_of(ctx: Context, operation: str) -> Author:
     token = ctx.token
-    if token is None:  # only in a task
+    if token is None:  # Only the engine's scheduled tasks write without a token.
         return Author("kv_schedule", operation)
     client = client_id(token.entity_id, ctx.request.namespace, token.policies)
-    return Author(token.display_name[:ACTOR_CHARACTERS_MAX], operation, client, bool(token.entity_id))
+    return Author(token.display_name[:ACTOR_CHARACTERS_MAX], operation, client, is_entity=bool(token.entity_id))
 
 
 def with_author(
     authors: dict[int, Author], author: Author, used: Callable[[], Collection[int]]
 ) -> tuple[dict[int, Author], int]:
-    """Return a table that contains an author, and its number; `used` returns the numbers that are still needed."""
+    """Return a table that contains an author, and the author's number in it. `authors` is not changed.
+
+    If the author is new, the table drops the authors that the secret no longer refers to. `used` returns the numbers that it
+    still refers to, and is called only then.
+    """
     for number, known in authors.items():
         if known == author:
             return authors, number
     needed = used()
     number = max(authors, default=0) + 1
-    kept = [entry for entry in authors.items() if entry[0] in needed]
-    return dict([*kept[1 - AUTHORS_MAX :], (number, author)]), number
+    kept = [(known_number, known) for known_number, known in authors.items() if known_number in needed]
+    newest = kept[-(AUTHORS_MAX - 1) :]  # This leaves room for the new author.
+    return dict([*newest, (number, author)]), number
 
 
 def describe_author(author: Author) -> dict[str, str]:

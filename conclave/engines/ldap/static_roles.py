@@ -1,4 +1,13 @@
-"""Static roles: existing accounts whose passwords the engine rotates and returns."""
+"""Static roles: existing accounts whose passwords the engine rotates and returns.
+
+A role's record has only the user name. Its passwords and settings are in an `Account` (`accounts.py`).
+
+Creating a role normally rotates the password at once. The role and its account are stored before that, so that a crash cannot
+lose the new password. Until that first rotation is done, the account is *incomplete*, and reads treat the role as missing. If
+the request is interrupted, a task finishes the rotation.
+
+The engine's *own* account (`is_own`) is the one with which it logs in to the directory. No role may manage or show it.
+"""
 
 from typing import Annotated, Final
 
@@ -115,7 +124,8 @@ class StaticRoleOperations(Engine):
         data = {"dn": account.dn, "rotation_period": account.period_seconds, "username": account.username}
         if account.password_policy:
             data["password_policy"] = account.password_policy
-        return Response(({"last_vault_rotation": rfc3339(account.rotated_ns)} if account.rotated_ns else {}) | data)
+        last_rotation = {"last_vault_rotation": rfc3339(account.rotated_ns)} if account.rotated_ns else {}
+        return Response(last_rotation | data)
 
     @operation("static-role/{name...}", delete=True)
     def delete_static_role(self, ctx: MountContext, name: str) -> Response:
@@ -136,6 +146,7 @@ class StaticRoleOperations(Engine):
         name = checked(name)
         account = _required(ctx, name, "unknown role")
         ctx.note_use(REPORTED_STATIC_ROLES, name)
+        # During a rotation, `read` waits until the valid password is known. So the callback reads the account again.
         return AccountRotation(account).read(ctx, lambda: _credentials(ctx, _required(ctx, name, "unknown role")))
 
     @operation("rotate-role/{name...}", update=True)
@@ -152,7 +163,7 @@ class StaticRoleOperations(Engine):
             current = _required(step, name, "role doesn't exist")
             if current.key != account.key:
                 raise InvalidRequest("the role was replaced by another request meanwhile")
-            save(step, replace(current, is_requested=True))
+            save(step, replace(current, is_requested=True))  # From now on, a task retries until the rotation is done.
 
         async with rotation.lock(ctx):
             await ctx.atomically(request)
@@ -167,10 +178,16 @@ class StaticRoleOperations(Engine):
 
 
 async def _take_over(ctx: MountContext, name: str, body: WriteStaticRole) -> Step:
-    """Create a role. After a failure, it stays only if the account may have a new password."""
+    """Create a role, and rotate its account's password unless that is skipped.
+
+    If the rotation fails, the role is removed again, unless the directory may already have the new password.
+    """
     account = _new_account(ctx, name, body)
-    skips = configured(ctx).skip_static_role_import_rotation
-    if skips if body.skip_import_rotation is None else body.skip_import_rotation:
+    skips_rotation = configured(ctx).skip_static_role_import_rotation
+    if body.skip_import_rotation is not None:
+        skips_rotation = body.skip_import_rotation
+    if skips_rotation:
+        # Setting `counted_ns` starts the first rotation period, and makes the account complete.
         return lambda step: _create(step, name, replace(account, counted_ns=step.now_ns))
     AccountRotation(account).emit_on_failure(ctx)
     async with engine_session(ctx) as session:
@@ -188,7 +205,7 @@ async def _take_over(ctx: MountContext, name: str, body: WriteStaticRole) -> Ste
 def _credentials(ctx: Context, account: Account) -> Response:
     if is_own(ctx, account):
         raise own_account_error("username or dn")
-    if account.doubt:
+    if account.doubt:  # The directory has denied a login with the password after a rotation.
         ctx.warn(UNVERIFIED)
     return Response(
         {
@@ -244,6 +261,8 @@ def _create(ctx: MountContext, name: str, account: Account) -> Response:
     if _account(ctx, name) is not None:
         raise InvalidRequest("the role was created by another request meanwhile")
     check_free(ctx, account.username, account.owner)
+    # A role that exists here is left from an interrupted creation. If that was for another user, its account can be
+    # forgotten only if its password certainly has not changed.
     interrupted = STATIC_ROLES.get(ctx, name)
     if interrupted is not None and interrupted.username.casefold() != account.username.casefold():
         if not is_unchanged(ctx.storage, interrupted.username):
@@ -273,8 +292,11 @@ def _update(ctx: MountContext, name: str, body: WriteStaticRole) -> Response:
         account = replace(account, period_seconds=body.rotation_period)
     if body.password_policy is not None:
         account = replace(account, password_policy=body.password_policy)
-    # After a denied password, rotations try no further login. A write lowers `DENIED` to `UNTRIED`, so the next one does.
-    save(ctx, replace(account, dn=account.dn if body.dn is None else body.dn, doubt=min(account.doubt, Doubt.UNTRIED)))
+    if body.dn is not None:
+        account = replace(account, dn=body.dn)
+    # Once the directory has denied a new password, rotations stop trying to log in, because that could lock the account.
+    # A write lowers `DENIED` to `UNTRIED`, so the next rotation tries again.
+    save(ctx, replace(account, doubt=min(account.doubt, Doubt.UNTRIED)))
     return Response()
 
 

@@ -118,6 +118,7 @@ class ImportOperations(Engine):
     @operation("wrapping_key", read=True, writes=True)
     async def read_wrapping_key(self, ctx: Context) -> Step:
         """Show the public key for wrapping keys to import."""
+        # Generating an RSA key is slow, so a thread does it. Another request may store one meanwhile, so `show` looks again.
         new = None
         if ctx.storage.recall(WRAPPING_KEY, WrappingKey) is None:
             new = await ctx.in_thread(_new_wrapping_key)
@@ -142,11 +143,11 @@ class ImportOperations(Engine):
         version = await _received(ctx, kind, body)
 
         def add(step: MountContext) -> Response:
-            _reject_existing(step, name)
+            _reject_existing(step, name)  # Another request may have created it while this one was unwrapping.
             key = Key(
                 name,
                 kind.name,
-                {1: version},
+                versions={1: version},
                 is_derived=body.derived,
                 is_exportable=body.exportable,
                 allows_plaintext_backup=body.allow_plaintext_backup,
@@ -169,6 +170,8 @@ class ImportOperations(Engine):
 
         def add(step: MountContext) -> Response:
             key = _imported(step, name)
+            # A version that was imported as a public key has an empty `key`. Importing its private half *completes* it.
+            # If `number_to_complete` stays 0, the import adds a new version instead.
             latest_lacks_private = not key.versions[key.latest_version].key
             number_to_complete = body.version
             if not number_to_complete and latest_lacks_private and version.key:
@@ -256,7 +259,7 @@ async def _received(ctx: Context, kind: KeyType, body: KeyMaterial) -> KeyVersio
         raise InvalidRequest(f"a wrapped key has at most {CIPHERTEXT_CHARACTERS_MAX} characters")
     sealed = batches.decoded(body.ciphertext)
 
-    def received() -> tuple[bytes, str]:
+    def unwrap_and_check() -> tuple[bytes, str]:
         key = _unwrapped(wrapping_key, algorithm, sealed)
         try:
             public_text = primitives.check_kept(kind, key)
@@ -267,8 +270,10 @@ async def _received(ctx: Context, kind: KeyType, body: KeyMaterial) -> KeyVersio
         # Older formats are accepted as well, but all private keys are stored as PKCS #8.
         return primitives.private_bytes(primitives.load_private(key)), public_text
 
-    key, public_text = await ctx.in_thread(received)
-    return KeyVersion(ctx.now_ns, key, key if kind.name == "hmac" else ctx.random(HMAC_KEY_BYTES), public_text)
+    key, public_text = await ctx.in_thread(unwrap_and_check)
+    # Every version has a key for HMACs. For the type "hmac", that is the imported key itself.
+    hmac_key = key if kind.name == "hmac" else ctx.random(HMAC_KEY_BYTES)
+    return KeyVersion(created_ns=ctx.now_ns, key=key, hmac_key=hmac_key, public_text=public_text)
 
 
 def _public_version(ctx: Context, kind: KeyType, pem: str) -> KeyVersion:
@@ -281,14 +286,16 @@ def _public_version(ctx: Context, kind: KeyType, pem: str) -> KeyVersion:
         primitives.check_type(kind, public)
     except ValueError as error:
         raise InvalidRequest(f"error importing key: {error}") from None
-    return KeyVersion(ctx.now_ns, b"", ctx.random(HMAC_KEY_BYTES), primitives.public_text(public))
+    return KeyVersion(
+        created_ns=ctx.now_ns, key=b"", hmac_key=ctx.random(HMAC_KEY_BYTES), public_text=primitives.public_text(public)
+    )
 
 
 def _unwrapped(wrapping_key: WrappingKey, algorithm: hashes.HashAlgorithm, sealed: bytes) -> bytes:
     """Return the key in `sealed`: an AES key encrypted with the wrapping key, followed by the key wrapped with it."""
     private = primitives.load_private(wrapping_key.private)
     assert isinstance(private, rsa.RSAPrivateKey), "all wrapping keys are RSA keys"
-    length = private.key_size // 8
+    length = private.key_size // 8  # of the first part: an RSA ciphertext is as long as the RSA key
     if len(sealed) <= length:
         raise InvalidRequest("provided ciphertext is too short")
     try:

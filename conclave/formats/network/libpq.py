@@ -3,6 +3,9 @@
     postgresql://vault:secret@db1:5432,db2:5433/shop?sslmode=verify-full
     host=db1,db2 port=5432,5433 user=vault password=secret dbname=shop
 
+Conclave connects with another driver, asyncpg, so it reads the text itself. A caller takes three steps: `parse` returns the
+written parameters, `with_defaults` adds those of the node's environment and files, and `address` says how to connect.
+
 * Parameters of drivers are applied or dropped here; only the others are sent to the server.
 * A parameter that requires a protection which asyncpg lacks is rejected.
 * Messages never quote the address, because any part of a malformed one may be a password.
@@ -27,9 +30,11 @@ from conclave.formats.network.loopback import are_local
 
 HOSTS_MAX: Final = 32
 PORT: Final = "5432"
+# The values of `sslmode`, from the weakest to the strictest.
 _MODES: Final = ("disable", "allow", "prefer", "require", "verify-ca", "verify-full")
 _TLS_ATTEMPTS: Final = {"disable": (False,), "allow": (False, True), "prefer": (True, False)}
 """`Address.uses_tls` for the modes that permit clear text. The other modes make one attempt, with TLS."""
+# The supported values of some parameters. For example, `channel_binding=require` is missing, and so is rejected.
 _CHOICES: Final = {
     "sslmode": _MODES,
     "sslnegotiation": ("postgres", "direct"),
@@ -80,6 +85,7 @@ VARIABLES: Final = {
         for name in _OF_ASYNCPG - {"dbname", "connect_timeout", "sslpassword"}
     },
 }
+# The file in `~/.postgresql` that is the default of each parameter.
 _USUAL_FILES: Final = {
     "sslrootcert": "root.crt",
     "sslcrl": "root.crl",
@@ -130,7 +136,7 @@ class Address(Struct, frozen=True):
     """How to connect.
 
     Attributes:
-        hosts: with their ports, in the order in which they are tried. None for the local defaults.
+        hosts: with their ports, in the order in which they are tried. A host of None stands for the local defaults.
         tls: None for clear text.
         uses_tls: the attempts for each host: with TLS or without.
         parameters: those of the driver.
@@ -163,7 +169,7 @@ def parse(text: str, *, has_templates: bool = False) -> dict[str, str]:
     url = _URL.match(text)
     if url is not None:
         _check_password_is_whole(text, url, has_templates=has_templates)
-        pairs = _of_url(*url.groups(""))
+        pairs = _of_url(url["authority"], url["path"], url["query"] or "")
     elif has_templates:
         pairs = _of_keywords(text, "{{username}}", "{{password}}")
     else:
@@ -236,14 +242,19 @@ def with_defaults(written: dict[str, str], variables: Mapping[str, str] = VARIAB
     given = defaults | written
     if "service" in given:
         services = configparser.ConfigParser(interpolation=None)
-        with contextlib.suppress(KeyError, ValueError, configparser.Error):
+        with contextlib.suppress(KeyError, ValueError, configparser.Error):  # no such section, or a malformed file
             services.read(given.get("servicefile", home / ".pg_service.conf"))
             return defaults | dict(services[given["service"]]) | written | {"service": ""}
     return given
 
 
 def address(given: Mapping[str, str], least_mode: str = "disable") -> Address:
-    """Return how to connect. `least_mode` is a further lower bound for an `sslmode` other than "disable".
+    """Return how to connect.
+
+    Args:
+        given: the parameters, from `parse` or `with_defaults`.
+        least_mode: the weakest `sslmode` that the caller's other settings allow, such as "verify-ca" if they have a CA. A
+            weaker one is raised to it, except for an explicit `sslmode=disable`.
 
     Raises:
         AddressError: a value is malformed, or requests an unsupported feature.
@@ -282,7 +293,10 @@ def is_exposed(address: Address) -> bool:
 
 
 def required_mode(given: Mapping[str, str], least_mode: str = "disable") -> str:
-    """Return the `sslmode` that satisfies all parameters, which `address` has accepted, and `least_mode`."""
+    """Return the strictest of `sslmode`, `least_mode`, and the modes that other parameters imply.
+
+    `address` must have accepted the parameters.
+    """
     mode = given.get("sslmode", "prefer")
     requested = [mode, least_mode]
     if given.get("sslnegotiation") == "direct":
@@ -314,7 +328,10 @@ def _is_port(text: str) -> bool:
 
 
 def _tls(given: Mapping[str, str], mode: str) -> Tls:
-    files = {name: Path(given[name]) for name in _USUAL_FILES if given.get(name, "system") != "system"}
+    # "system" names no file: `sslrootcert=system` stands for the system's CAs.
+    files = {name: Path(given[name]) for name in _USUAL_FILES if name in given and given[name] != "system"}
+    # `sslsni=0` keeps the host's name out of the handshake, but "verify-full" needs that name for its check.
+    omits_name = given.get("sslsni") == "0" and mode != "verify-full"
     return Tls(
         checks_chain=mode.startswith("verify"),
         checks_name=mode == "verify-full",
@@ -323,7 +340,7 @@ def _tls(given: Mapping[str, str], mode: str) -> Tls:
         certificate=files.get("sslcert"),
         key=files.get("sslkey"),
         key_password=given.get("sslpassword", ""),
-        server_name="" if given.get("sslsni") == "0" and mode != "verify-full" else None,
+        server_name="" if omits_name else None,  # None sends the host's name.
         version_min=_version(given.get("ssl_min_protocol_version", "TLSv1.2")),
         version_max=_version(given.get("ssl_max_protocol_version", "TLSv1.3")),
         protocols=("postgresql",),

@@ -1,4 +1,12 @@
-"""The operations of the gcp auth method."""
+"""The operations of the gcp auth method, with which service accounts and instances of Google Cloud log in.
+
+A role of the type `iam` takes a JWT that a service account has signed. One of the type `gce` takes the identity token of a
+Compute Engine instance. `tokens.py` verifies the token, and returns a `Proof`: the account and the instance that it names.
+`bounds.py` then asks Google whether these fit the role's *bounds*, its fields `bound_…`. The issued token keeps the proof as
+its `evidence`, so that a renewal can check the bounds again.
+
+A *stranger* is anybody else with a project in Google Cloud. Google signs the tokens of their instances, too.
+"""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -55,7 +63,7 @@ class TokenLogin(Struct):
 def _risks_of_role(ctx: MountContext, name: str) -> Iterator[Risk]:
     role = ctx.storage.get(role_path(name), Role)
     if role and role.admits_strangers:
-        yield Risk("it admits instances of a stranger's project", {"bound_projects": "PROJECT"})
+        yield Risk("it admits instances of a stranger's project", fields={"bound_projects": "PROJECT"})
 
 
 class Gcp(GoogleMount, RoleMethod):
@@ -74,6 +82,7 @@ class Gcp(GoogleMount, RoleMethod):
     @operation("config", update=WriteConfig)
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
         """Change the credentials for Google's APIs, and the names and metadata of aliases."""
+        # The fields that all Google mounts share, such as the credentials, are checked here. `store_access` stores them.
         store_access = await access_change(ctx, body, settings.SERVICES)
 
         def write(step: MountContext) -> Response:
@@ -100,6 +109,7 @@ class Gcp(GoogleMount, RoleMethod):
             raise InvalidRequest(f"unknown fields: {', '.join(unknown)[:200]}")
         before = ctx.storage.get(role_path(name), Role)
         role = roles.changed(before or Role(new_uuid(ctx.random), body.type or ""), body)
+        # `allow_strangers` is not stored. A role that already admits strangers may go on doing so without the field.
         allows_strangers = body.allow_strangers
         if allows_strangers is None:
             allows_strangers = before is not None and before.admits_strangers
@@ -144,9 +154,11 @@ class Gcp(GoogleMount, RoleMethod):
             account = await admitted_account(google, role, proof)
             instance = proof.instance if role.type == GCE else None
             project = instance.project_id if instance else account.project_id
+            # The groups are the project, and the folders and the organization above it.
             groups = await ancestors(google, project) if role.add_group_aliases else None
 
         def confirm(storage: Storage) -> None:
+            # This runs in the step that creates the token. The role may have changed during the calls to Google.
             check_unchanged(storage, role_path(body.role), role)
 
         login = Login(
@@ -163,7 +175,10 @@ class Gcp(GoogleMount, RoleMethod):
 
     @override
     def login_role(self, ctx: Context, path: str) -> str:
-        return decode_fields(TokenLogin, ctx.request)[0].role if path == "login" else ""
+        if path != "login":
+            return ""
+        body, _ = decode_fields(TokenLogin, ctx.request)
+        return body.role
 
     async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
         """Check the account or instance again, and return the role's current token parameters."""
@@ -175,7 +190,8 @@ class Gcp(GoogleMount, RoleMethod):
         check_same_policies(token, role.parameters)
         with _asking_google(ctx):
             account = await admitted_account(google, role, proof)
-            project = proof.instance.project_id if proof.instance and role.type == GCE else account.project_id
+            instance = proof.instance if role.type == GCE else None
+            project = instance.project_id if instance else account.project_id
             groups = await ancestors(google, project) if role.add_group_aliases else []
         return ParametersWithGroups(**msgspec.structs.asdict(role.parameters), groups=groups)
 

@@ -1,11 +1,17 @@
-"""Access tokens for Google's Directory API.
+"""Access tokens for Google's Directory API, from which the provider `gsuite` reads a user's groups and attributes.
+
+The mount's configuration decides where a token comes from:
 
     gsuite_service_account   the account's key signs the request for a token
     impersonate_principal    the node's default credentials let Google sign for that account
     neither                  the node's default credentials are used directly
 
-Files and default credentials belong to the node, so a mount in a namespace can only use a pasted key. The library google-auth
-finds the default credentials; a key needs no further library.
+With `gsuite_admin_impersonate`, a token of the first two kinds acts for that user, the *subject*. The request for such a
+token is an *assertion*: a JWT that the service account has signed.
+
+`gsuite_service_account` is the path of a key file, or a *pasted* key: the file's JSON itself. The *default credentials* are
+those that the library google-auth finds on the node; a key needs no further library. Files and default credentials belong to
+the node, so a mount in a namespace can only use a pasted key.
 
 Source: RFC 7523; Google's pages "Using OAuth 2.0 for server to server applications" and "Service Account Credentials API".
 """
@@ -72,6 +78,7 @@ def check_credentials(config: ProviderConfig, *, is_confined: bool) -> None:
             "in a namespace, the node's files and credentials cannot be used: "
             "gsuite_service_account must be the JSON key itself"
         )
+    # Both calls raise `InvalidRequest`: for an unusable key, and for a missing library.
     if config.gsuite_service_account:
         _account(config.gsuite_service_account)
     elif needs_token:
@@ -102,27 +109,31 @@ class AccessTokens:
         self._token.expires_ns = 0
 
     async def _new(self, ctx: MountContext) -> tuple[str, int]:
+        # Return a new token, and the seconds for which to use it. `ctx.call` runs blocking work in a thread.
         config = self._config
         subject = self._config.gsuite_admin_impersonate
         if config.gsuite_service_account:
             key = await ctx.call(partial(_account, config.gsuite_service_account))
             claims = assertion_claims(key.client_email, SCOPES, ctx.wall_ns, subject)
-            return await self._exchanged(key.token_uri or TOKEN_ADDRESS, await ctx.call(partial(key.signed, claims)))
+            assertion = await ctx.call(partial(key.signed, claims))
+            return await self._exchanged(key.token_uri or TOKEN_ADDRESS, assertion)
         if not config.impersonate_principal:
             return await ctx.call(partial(_default_token, *SCOPES)), DEFAULT_TOKEN_SECONDS
         if not subject:
             generated = await self._as_principal(ctx, "generateAccessToken", {"scope": SCOPES}, _Generated)
             return generated.access_token, DEFAULT_TOKEN_SECONDS
+        # Only an assertion can name a subject. This node lacks the principal's key, so Google signs the assertion.
         claims = assertion_claims(config.impersonate_principal, SCOPES, ctx.wall_ns, subject)
         signed = await self._as_principal(ctx, "signJwt", {"payload": msgspec.json.encode(claims).decode()}, _Signed)
         return await self._exchanged(TOKEN_ADDRESS, signed.signed_jwt)
 
     async def _as_principal[T](self, ctx: MountContext, verb: str, value: object, as_type: type[T]) -> T:
-        headers = {"Authorization": f"Bearer {await ctx.call(partial(_default_token, CLOUD_SCOPE))}"}
+        # Call a method of the Service Account Credentials API for `impersonate_principal`.
+        node_token = await ctx.call(partial(_default_token, CLOUD_SCOPE))
+        headers = {"Authorization": f"Bearer {node_token}"}
         address = f"{SIGNING_ADDRESS}/{quote(self._config.impersonate_principal, safe='@')}:{verb}"
-        return result(
-            await repeated(lambda: self._clients.call("POST", address, value=value, headers=headers)), as_type
-        )
+        reply = await repeated(lambda: self._clients.call("POST", address, value=value, headers=headers))
+        return result(reply, as_type)
 
     async def _exchanged(self, address: str, assertion: str) -> tuple[str, int]:
         granted = await exchange_assertion(self._clients, address, assertion)
@@ -152,4 +163,4 @@ def _default_token(*scopes: str) -> str:
 
 
 def _library() -> Any:
-    return library("gsuite_service_account", "gsuite")
+    return library(field="gsuite_service_account", extra="gsuite")

@@ -1,4 +1,11 @@
-"""The operations of the radius auth method."""
+r"""The operations of the radius auth method. A RADIUS server checks the password (`exchange.py`).
+
+A user's policies come from the entry in `users/`, or else from `unregistered_user_policies`.
+
+The server may accept several names for one account, such as `bob`, `bob@corp` and `CORP\bob`; `corp` is the *realm*. A user
+must not escape a restriction, such as a disabled entity or a policy with `deny`, by typing another of these names. So a login
+lists the account's *possible* other names and their policies, and the core applies their restrictions (see `Login`).
+"""
 
 import re
 from collections.abc import Iterator
@@ -103,7 +110,7 @@ def _risks_of_config(ctx: MountContext, path: str) -> Iterator[Risk]:
     config = ctx.storage.get(path, Config)
     if config and not config.require_message_authenticator and not are_local([config.host]):
         problem = "somebody on the way to the server can turn a rejection into an acceptance (CVE-2024-3596)"
-        yield Risk(problem, {"require_message_authenticator": "true"})
+        yield Risk(problem, fields={"require_message_authenticator": "true"})
 
 
 class Radius(Engine):
@@ -124,7 +131,8 @@ class Radius(Engine):
         """Log in with a name and a password."""
         config = _configured(ctx)
         typed = (body.username or urlusername).strip()
-        if urlusername and typed.lower() != urlusername.strip().lower():  # Quotas and the audit log have seen the path.
+        # Quotas and the audit log have already taken the name from the path, so the body must not name another user.
+        if urlusername and typed.lower() != urlusername.strip().lower():
             raise InvalidRequest("'username' differs from the name in the path; send only one of them")
         check_origin(ctx, config.parameters)
         _check_credential("username", typed, ATTRIBUTE_BYTES_MAX)
@@ -133,6 +141,7 @@ class Radius(Engine):
         policies = _policies(ctx.storage, config, typed)
 
         def confirm(storage: Storage) -> None:
+            # This runs in the step that creates the token. Other requests may have written meanwhile.
             check_unchanged(storage, "config", config)
             check_current(policies, _policies(storage, config, typed))
 
@@ -140,12 +149,12 @@ class Radius(Engine):
         parameters = with_policies(config.parameters, policies)
         possible_names = _possible_names(typed, accepted)
         login = Login(
-            typed.lower(),
-            typed,
-            parameters,
-            metadata,
+            alias_name=typed.lower(),
+            display_name=typed,
+            parameters=parameters,
+            metadata=metadata,
             confirm=confirm,
-            evidence=body.password,
+            evidence=body.password,  # The token keeps it, so that `renewal` can authenticate again.
             possible_names=possible_names,
             possible_policies=await _possible_policies(ctx.storage, typed, possible_names),
             has_realms=True,
@@ -171,7 +180,8 @@ class Radius(Engine):
         config = changed(before or Config(), body)
         was_local = before is None or are_local([before.host])
         leaves_loopback = was_local and not are_local([config.host])
-        if leaves_loopback and body.require_message_authenticator is None:  # Others are on the way to that host.
+        if leaves_loopback and body.require_message_authenticator is None:
+            # On the network, somebody could forge a response that has no Message-Authenticator (CVE-2024-3596).
             config = structs.replace(config, require_message_authenticator=True)
         ctx.storage.put("config", config)
         health_of(ctx, self.type).forget(_PROVIDER)
@@ -216,7 +226,7 @@ async def _authenticate(ctx: MountContext, config: Config, name: str, password: 
 
 
 def _possible_names(typed: str, accepted: str) -> list[str]:
-    r"""Return other names that the account may have: the server's, and that or the typed one without `DOMAIN\` and `@realm`.
+    r"""Return other names that the account may have: the server's name for it, and both names without `DOMAIN\` and `@realm`.
 
     None is proven: two realms may have the same user name, and a server may return one name for several users.
     """

@@ -1,6 +1,10 @@
 """Credentials for Google: the key of a service account, or the node's default credentials.
 
-The library google-auth finds the default credentials; a key needs no further library.
+The *default credentials* are those that the optional library google-auth finds on the node, such as the account of the
+instance on which it runs. A key needs no further library.
+
+`crypto/google_keys.py` parses key files. This module passes its names on to engines and auth methods, and turns its errors
+into request errors.
 
 Source: Google's page "Application Default Credentials".
 """
@@ -45,11 +49,11 @@ __all__ = [
 ]
 
 LIBRARY_SECONDS_MAX: Final = 5
-"""The limit for opening a connection."""
+"""How long google-auth may take to open a connection."""
 
 
 def read_credentials(text: str, *, needs_id: bool = True) -> Credentials:
-    """Do the same as `read_key_file`, but raise `InvalidRequest`."""
+    """Parse the JSON of a service account's key file, like `read_key_file`; raise `InvalidRequest` if it is invalid."""
     try:
         return read_key_file(text, needs_id=needs_id)
     except ValueError as error:
@@ -57,7 +61,11 @@ def read_credentials(text: str, *, needs_id: bool = True) -> Credentials:
 
 
 def read_leniently(text: str) -> tuple[Credentials, str]:
-    """Like `read_credentials`, but a file without a usable key gives credentials without one, and the reason."""
+    """Like `read_credentials`, but accept a file without a usable private key.
+
+    Returns:
+        The credentials and "". Without a usable key: only the file's public values, and a message that says why.
+    """
     try:
         return read_key_file(text), ""
     except KeyMissing as error:
@@ -68,7 +76,8 @@ def read_leniently(text: str) -> tuple[Credentials, str]:
 
 def default_token(google_auth: Any, scopes: Sequence[str]) -> str:
     """Do the same as `default_login`, but return only the token."""
-    return default_login(google_auth, scopes)[0]
+    token, _account = default_login(google_auth, scopes)
+    return token
 
 
 def default_login(google_auth: Any, scopes: Sequence[str]) -> tuple[str, str]:
@@ -80,7 +89,8 @@ def default_login(google_auth: Any, scopes: Sequence[str]) -> tuple[str, str]:
     Raises:
         Unavailable: there are none, or Google rejects them.
     """
-    request = partial(google_auth.transport.requests.Request(), timeout=(LIBRARY_SECONDS_MAX, max(1, seconds_left())))
+    read_seconds = max(1, seconds_left())  # until the deadline of the current request or task
+    request = partial(google_auth.transport.requests.Request(), timeout=(LIBRARY_SECONDS_MAX, read_seconds))
     try:
         credentials, _ = google_auth.default(scopes=scopes, request=request)
         credentials.refresh(request)
@@ -92,8 +102,12 @@ def default_login(google_auth: Any, scopes: Sequence[str]) -> tuple[str, str]:
 def library(field: str, extra: str) -> Any:
     """Import `google.auth`. It must not run on the event loop.
 
+    Args:
+        field: the configuration's field for a key, with which the library is not needed.
+        extra: the optional dependency of Conclave's package that installs the library.
+
     Raises:
-        InvalidRequest: it is missing. The message names the field that replaces it, and the extra that installs it.
+        InvalidRequest: the library is missing. The message names `field` and `extra`.
     """
     for name in ("google", "urllib3"):
         logging.getLogger(name).setLevel(logging.WARNING)  # Their debug lines have requests and responses.

@@ -1,4 +1,12 @@
-"""Passwords of entries for `sdk/rotation.py`: a modify request sets one, and a bind tests it."""
+"""Rotates the password of an entry in an LDAP directory: a modify request sets it, and a *bind* (a login) tests it.
+
+`sdk/rotation.py` has the steps of every rotation, and `sdk/root_credentials/credential.py` those for a mount's own account.
+They document the methods that are overridden here. The new password is stored as the *next* one before the directory gets it,
+and `commit` makes it the current one.
+
+`EntryRotation` is for any entry. `BindRotation` is for the mount's own account, `binddn`. In its methods, `sent` has the
+fields of a write of `config` that is not stored yet.
+"""
 
 import re
 from abc import abstractmethod
@@ -21,7 +29,7 @@ from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES
 from conclave.sdk.rotation import PasswordRotation, Passwords
 
 _OTHER: Final = 80
-"""The result code of OpenLDAP's load balancer for a lost response. RACF uses it for rejections."""
+"""LDAP's result code "other". OpenLDAP's load balancer sends it for a lost response; IBM's RACF, for a real rejection."""
 _INVALID_CREDENTIALS: Final = 49
 _AFTER_PASSWORD: Final = re.compile(r"\bdata 53[01]\b")
 """Active Directory's reasons after a correct password: the account may not log in at this time, or from this host."""
@@ -51,13 +59,15 @@ class EntryRotation(PasswordRotation):
     async def set_password(self, ctx: MountContext, password: str) -> None:
         async with open_session(ctx, lambda: self.settings(ctx), password) as session:
             change = await self.password_change(ctx, session, password)
-            # Writes and deletions do not wait for the lock, so that they work while the directory hangs.
+            # Writes and deletions of the account do not wait for the rotation's lock, so that they work while the directory
+            # hangs. One may have dropped this password while the session was being opened.
             if self.load(ctx).next != password:
                 raise NotSent("the account was replaced or deleted during its rotation")
             try:
                 await session.change(change)
             except DirectoryRejection as rejection:
                 if rejection.code == _OTHER and not change.changes[0].attribute.startswith("racf"):
+                    # The change may have happened. A rejection would discard the next password; this error keeps it.
                     raise Unavailable(hidden(str(rejection), [password])) from None
                 raise
 
@@ -66,10 +76,10 @@ class EntryRotation(PasswordRotation):
         settings = replace(self.settings(ctx), user=await self.user(ctx), passwords=(password,))
         try:
             async with open_session(ctx, lambda: settings):
-                return bool(settings.user)
+                return bool(settings.user)  # An anonymous login proves nothing.
         except LoginRejected as rejection:
             if rejection.code != _INVALID_CREDENTIALS or _UNUSABLE.search(str(rejection)):
-                raise
+                raise  # This rejection does not tell whether the password is right.
             return bool(_AFTER_PASSWORD.search(str(rejection)))
 
 
@@ -98,19 +108,23 @@ class BindRotation(RootPasswordRotation, EntryRotation):
 
     @override
     def moves(self, ctx: Context, sent: Struct) -> bool:
-        return not overwritten(self._stored(ctx), sent).servers <= self._stored(ctx).servers
+        before = self._stored(ctx)
+        return not overwritten(before, sent).servers <= before.servers  # The write adds a server.
 
     @override
     async def logs_in(self, ctx: MountContext, password: str) -> bool:
-        urls = self._stored(ctx).connection().urls  # The change may have gone to another server.
+        # `settings` may name a server that is only for changes (`rotation_url`). The password must work on the usual ones.
+        urls = self._stored(ctx).connection().urls
         return await _binds(ctx, replace(self.settings(ctx), urls=urls, passwords=(password,)))
 
     @override
     async def was_reset(self, ctx: MountContext, sent: Struct) -> bool:
         before = self._stored(ctx)
         config = overwritten(before, sent)
-        kept = self.settings_of(ctx, replace(config, bindpass=before.bindpass))
-        return not await _binds(ctx, kept) and await _binds(ctx, replace(kept, passwords=(config.bindpass,)))
+        with_stored_passwords = self.settings_of(ctx, replace(config, bindpass=before.bindpass))
+        if await _binds(ctx, with_stored_passwords):
+            return False
+        return await _binds(ctx, replace(with_stored_passwords, passwords=(config.bindpass,)))
 
     @override
     async def would_lock_out(self, ctx: MountContext, sent: Struct) -> bool:
@@ -118,13 +132,15 @@ class BindRotation(RootPasswordRotation, EntryRotation):
         written = self.settings_of(ctx, overwritten(before, sent).replacing(before))
         if await _binds(ctx, written):
             return False
-        async with open_session(ctx, lambda: self.settings_of(ctx, before)):  # It raises: the account may be locked.
+        # If the stored password fails, too, the account may be locked. Then the answer is unknown, and `open_session` raises.
+        async with open_session(ctx, lambda: self.settings_of(ctx, before)):
             return bool(before.binddn)
 
     @override
     def schedule(self, step: MountContext) -> None:
         super().schedule(step)
         config = self._stored(step)
+        # After a rotation, logins also try the former password for a while, because replicas get the new one later.
         if config.last_password and not config.next_password:
             until_ns = config.rotated_ns + OLD_PASSWORD_SECONDS * NANOSECONDS
             if step.now_ns < until_ns:
@@ -158,16 +174,24 @@ class BindRotation(RootPasswordRotation, EntryRotation):
 
 
 def compared_bind(config_type: type[DirectoryConfig], *user_fields: str) -> Compared:
-    """Declare `bindpass` for restores. `user_fields` complete the name that `binddn` logs in with."""
+    """Return the declaration with which a restore keeps the live `bindpass`, instead of the snapshot's outdated one.
+
+    The restore does so only if the snapshot has the same user, on servers that the live configuration has, too. `user_fields`
+    are the fields of the configuration that, with `binddn`, make up the name of that user. See `sdk/engine/restores.py`.
+    """
     user_of = attrgetter("account", *user_fields)
     rotated = Rotated(
-        lambda _, config: [(url, user_of(config)) for url in config.servers if config.bindpass],
-        taking("bindpass", "next_password", "last_password", "rotated_ns"),
-        lambda *_: [_TASK],
+        logins=lambda _, config: [(url, user_of(config)) for url in config.servers if config.bindpass],
+        merge=taking("bindpass", "next_password", "last_password", "rotated_ns"),
+        tasks=lambda *_: [_TASK],
         unfinished=lambda config: [config.next_password],
     )
     return Compared(
-        Loss.ROOT_CREDENTIALS, "config", config_type, attrgetter("bindpass", "next_password"), rotated=rotated
+        Loss.ROOT_CREDENTIALS,
+        path="config",
+        record_type=config_type,
+        values=attrgetter("bindpass", "next_password"),
+        rotated=rotated,
     )
 
 

@@ -1,12 +1,20 @@
-"""Statements that operators write, with names and passwords put in so that they never become SQL.
+"""Fills the placeholders in operators' SQL statements, in such a way that a name or password never becomes SQL itself.
 
     CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';
 
-A value is quoted for a place that is read once. Other places (see `placeholders.py`) accept only values that need no
-quoting there. If a value contains `$`, dollar-quoted strings get another delimiter. A placeholder without a value is an
-error, because its text could become a password.
+`placeholders.py` scans a statement into *spans*: its placeholders, semicolons and dollar quotes. The `Kind` of a placeholder
+says how the database reads that place:
 
-A statement may also be a JSON list of statements, or either in Base64, as Vault takes them. Pure.
+    DIRECT   "{{name}}"                            read once, within quotes: the value is escaped
+    NESTED   EXECUTE 'DROP ROLE "{{name}}"'        may be read again as SQL: the value must have no quote or backslash
+    OPEN     EXECUTE 'DROP ROLE ' || '{{name}}'    may then also lose its quotes: a name must be plain, too
+    BARE     DROP ROLE {{name}}                    has no quotes: the value must be plain
+
+A *plain* value has only letters, digits and `_.:+@-`. If a value contains `$`, dollar-quoted strings get another delimiter. A
+placeholder without a value is an error, because its text could become a password.
+
+A *field*, such as a role's `creation_statements`, is a list of statements. Each of them may also be a JSON list of
+statements, or either in Base64, as Vault takes them; `expanded` decodes these forms. Pure.
 """
 
 import base64
@@ -57,11 +65,11 @@ _CALLS: Final = re.compile(rf"\b (?: call | select | perform | execute | prepare
 _FORMATS: Final = re.compile(r"\bformat\s*+\(")
 """They call `format()`, for which a `%` in a value has a meaning."""
 _ARRAY_CAST: Final = re.compile(r"'\s*+::[\w ]{1,64}+\[")
-"""What follows an array of one word in PostgreSQL: `'{{a}}'::text[]`."""
+"""The cast in `'{{a}}'::text[]`. It shows that `{{a}}` is PostgreSQL's literal of a nested array, and no placeholder."""
 _NAME_CHARACTERS_SHOWN: Final = 40
 _BODY_TAG: Final = re.compile(r"body(\d{1,9})")
 _SPAN_BYTES: Final = 250
-"""An estimate, for the budget of the caches."""
+"""The estimated memory of one `Span`, for the budget of the caches."""
 
 
 def _expand(statement: str) -> tuple[str, ...]:
@@ -135,12 +143,15 @@ def _decoded(statement: str) -> list[str]:
 
 
 def _without_base64(text: str) -> str:
+    # SQL such as "ROLLBACK" happens to be valid Base64. So the decoded form counts only if it is printable text, apart
+    # from white space and null characters.
     try:
         content = base64.b64decode(text.encode("ascii").translate(None, b" \t\r\n"), validate=True)
         try:
             decoded = decode_text(content, "statement").strip()
         except TextError:
-            decoded = content.decode()  # with a null character, which `statement_list` names as the cause
+            # `decode_text` rejects null characters. They are kept here, so that `statement_list` can name them in its error.
+            decoded = content.decode()
     except ValueError:
         return text
     return decoded if "".join(decoded.replace("\0", "").split()).isprintable() else text
@@ -162,7 +173,11 @@ def plain_name(text: str) -> str:
 
 
 def takes_any_name(statements: Sequence[str], syntax: Syntax) -> bool:
-    """Tell whether names are only used as they stand: within quotes, and never passed to a function."""
+    """Tell whether the statements are safe with any user name; if not, the caller must use a `plain_name`.
+
+    They are if each placeholder of the name is `Kind.DIRECT`, and they can call no function and have no code in another
+    language.
+    """
     for text in expanded(statements):
         lowered = text.lower()
         if _CALLS.search(lowered) or _OTHER_LANGUAGE.search(lowered):
@@ -174,7 +189,7 @@ def takes_any_name(statements: Sequence[str], syntax: Syntax) -> bool:
 
 
 def placeholders_in(statements: Sequence[str], syntax: Syntax | None) -> Iterator[str]:
-    """Yield the names of the placeholders of a field. The comments of SQL have none."""
+    """Yield the names of the placeholders of a field. With a `syntax`, those in the comments of SQL are left out."""
     for text in expanded(statements):
         if syntax is None:
             yield from map(name_of, PLACEHOLDER.finditer(text))
@@ -261,7 +276,9 @@ class _Substitution:
         if self._characters_left < 0:
             raise InvalidRequest(f"the values would add more than {FILLED_CHARACTERS_MAX} characters to the statements")
         may_lose_quotes = self._has_other_language or (self._joins_sql and not span.is_protected)
-        kind = Kind.OPEN if may_lose_quotes and span.kind is not Kind.BARE else span.kind
+        kind = span.kind
+        if may_lose_quotes and kind is not Kind.BARE:
+            kind = Kind.OPEN
         if kind is Kind.DIRECT:
             if span.has_escapes:
                 value = value.replace("\\", "\\\\")
@@ -278,14 +295,18 @@ class _Substitution:
         return value
 
     def _check_executable(self, span: Span, value: str, kind: Kind) -> None:
-        """Reject a value that cannot be quoted within a string that may be executed."""
+        """Reject a value that cannot be quoted within a string that may be executed.
+
+        `kind` is NESTED or OPEN. `span.kind` is the scanner's verdict, which may be DIRECT if `_value` has made it OPEN.
+        """
         forbidden = QUOTES + "\\"
         if span.kind is not Kind.DIRECT:
             if self._has_format:
                 forbidden += "%"
             if span.has_dollars:
                 forbidden += "$"
-        # A password or an expiration is useless without quotes around it, so it has some at every level.
+        # A password or an expiration is valid SQL only within quotes. So a working statement quotes it in the executed
+        # SQL, too, and it need not be plain. A name may well stand there without quotes.
         is_unquoted = kind is Kind.OPEN and span.name not in {"password", "expiration"}
         has_forbidden = any(character in value for character in forbidden)
         if has_forbidden or (is_unquoted and _NOT_PLAIN.search(value)):

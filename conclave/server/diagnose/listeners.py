@@ -1,4 +1,8 @@
-"""Checks of a node's addresses, and of its listeners' certificates."""
+"""The checks of `operator diagnose` for a node's addresses, and for its listeners' certificates.
+
+Each public function is one check; `name` labels its results. A *finding* is a status with a text, which `tls` turns into a
+result. A *managed* certificate is one that the node issues and renews itself (`tls_managed`).
+"""
 
 import contextlib
 import os
@@ -37,7 +41,10 @@ def own_addresses(config: ServerConfig, name: str) -> Iterator[Result]:
         yield Result(name, Status.FAIL, str(error))
         return
     message = f"clients use {where.api}, other nodes {where.cluster}"
-    if {urlsplit(where.api).hostname, split(where.cluster)[0]} & {"0.0.0.0", "::"}:  # noqa: S104  (compared with)
+    api_host = urlsplit(where.api).hostname
+    cluster_host, _ = split(where.cluster)
+    wildcards = {"0.0.0.0", "::"}  # noqa: S104  (only compared, never bound)
+    if api_host in wildcards or cluster_host in wildcards:
         yield Result(name, Status.WARN, message, "Set api_addr and cluster_addr to addresses that others can reach.")
     else:
         yield Result(name, Status.OK, message)
@@ -50,6 +57,7 @@ def sockets(config: ServerConfig, name: str) -> Iterator[Result]:
         with contextlib.suppress(StartFailed):  # `own_addresses` reports it
             address = join(*node_addresses(config).cluster_listen)
             wanted.append(ListenerSettings(name=f"the cluster port at {address}", address=address))
+    # All sockets stay open until the last one is tried, so two listeners with the same port are noticed.
     with contextlib.ExitStack() as stack:
         results = [_listen(settings, stack, name) for settings in wanted]
     yield from results
@@ -60,7 +68,9 @@ def _listen(settings: ListenerSettings, stack: contextlib.ExitStack, name: str) 
         opened = [unix_socket(settings.unix)] if settings.unix else tcp_sockets(*split(settings.address))
         if settings.unix:
             stack.callback(remove_socket, settings.unix.path)
-        for each in [stack.enter_context(each) for each in opened]:
+        for each in opened:  # All are registered first, so that all are closed if a `listen` fails.
+            stack.enter_context(each)
+        for each in opened:
             each.listen()
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
@@ -79,6 +89,7 @@ def tls(config: ServerConfig, name: str) -> Iterator[Result]:
         if settings.tls is None:
             yield Result(name, Status.WARN, f"{settings.name}: TLS is disabled", "Tokens and secrets travel in clear.")
             continue
+        # Only the listener behind api_addr needs a certificate for that address's host.
         is_advertised = api.scheme == "https" and api.port == split(settings.address)[1]
         try:
             check = _managed_findings if Path(settings.tls.cert_file) == managed_file(config) else _findings
@@ -100,12 +111,13 @@ def _managed_findings(settings: TlsSettings, host: str | None) -> Iterator[tuple
     elif problem := validity_problem(present.certificate, datetime.now(UTC), EXPIRY_NOTICE):
         yield Status.WARN, f"the certificate in {path} {problem}; the node renews it once it is unsealed"
     else:
+        # A managed certificate has its private key in the same file.
         yield from _findings(structs.replace(settings, key_file=settings.cert_file), host)
 
 
 def _findings(settings: TlsSettings, host: str | None) -> Iterator[tuple[Status, str]]:
     files = read_files(settings)
-    new_context(settings, files)
+    new_context(settings, files)  # It raises if the listener could not start with these files.
     chain = x509.load_pem_x509_certificates(files.certificates.encode())
     for certificate in chain:
         yield _validity(certificate, settings.cert_file)
@@ -122,9 +134,10 @@ def _findings(settings: TlsSettings, host: str | None) -> Iterator[tuple[Status,
 
 def _of_authorities(findings: Sequence[tuple[Status, str]]) -> Iterator[tuple[Status, str]]:
     """Yield the problems of a bundle; an expired CA is only a warning while another one works."""
-    # No finding is reported as worse than this. It is FAIL only if every CA of the bundle fails.
-    worst = max(Status.WARN, min(status for status, _ in findings))
-    yield from ((min(status, worst), text) for status, text in findings if status is not Status.OK)
+    all_fail = all(status is Status.FAIL for status, _ in findings)
+    for status, text in findings:
+        if status is not Status.OK:
+            yield (Status.FAIL if all_fail else Status.WARN), text
 
 
 def _validity(certificate: x509.Certificate, file: str) -> tuple[Status, str]:
@@ -133,7 +146,9 @@ def _validity(certificate: x509.Certificate, file: str) -> tuple[Status, str]:
     end = certificate.not_valid_after_utc
     named = f"the certificate {certificate.subject.rfc4514_string()!r} in {file}"
     if problem := validity_problem(certificate, now, EXPIRY_NOTICE):
-        return Status.WARN if start <= now <= end else Status.FAIL, f"{named} {problem}"
+        is_valid_now = start <= now <= end  # Then the problem is only that it expires soon.
+        status = Status.WARN if is_valid_now else Status.FAIL
+        return status, f"{named} {problem}"
     return Status.OK, f"{named} is valid until {end:%Y-%m-%d}"
 
 
@@ -144,6 +159,7 @@ def _is_for(certificate: x509.Certificate, host: str) -> bool:
         return False
     try:
         return ip_address(host) in names.get_values_for_type(x509.IPAddress)
-    except ValueError:
-        fitting = {host, "*." + host.partition(".")[2]}
+    except ValueError:  # The host is a name, not an IP address.
+        _, _, parent_domain = host.partition(".")
+        fitting = {host, f"*.{parent_domain}"}
         return any(name.lower() in fitting for name in names.get_values_for_type(x509.DNSName))

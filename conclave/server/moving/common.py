@@ -1,4 +1,8 @@
-"""What both sides of a migration need: its error, its reports, and a way to open a store or a state."""
+"""Helpers of `operator migrate`, which copies a stopped cluster's state from one storage to another.
+
+Both sides, `source.py` and `destination.py`, use them to report errors and progress, and to open an external store or a
+state.
+"""
 
 import contextlib
 import time
@@ -16,7 +20,7 @@ from conclave.storage.errors import StorageError
 from conclave.storage.state.overlay import Overlay
 
 type ShowProgress = Callable[[str, int, int], None]
-"""Gets the name of a phase, the amount that is done, and the total; 0 if that is unknown."""
+"""Gets the name of a phase, the amount that is done, and the total. The total is 0 if it is unknown."""
 
 
 class MigrationFailed(Exception):
@@ -25,7 +29,7 @@ class MigrationFailed(Exception):
 
 @contextlib.contextmanager
 def failing_as(block: str) -> Iterator[None]:
-    """Report an error as that of one block of the configuration."""
+    """Turn an error into `MigrationFailed`, and name the configuration's block that it is about, such as "storage_source"."""
     try:
         yield
     except (ClusterError, RequestError, StartFailed, StorageError, OSError, ValueError) as error:

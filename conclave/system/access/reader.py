@@ -1,4 +1,11 @@
-"""The records of a namespace that a client may see. Others influence no answer, but the answer says that it is incomplete."""
+"""Reads policies, entities, groups, tokens and roles for the routes that tell who has which access.
+
+These routes combine many records, and must reveal none that the client could not read with a direct request. So a `Reader`
+checks the client's permission for each record, and treats a *hidden* one, which the client may not read, as missing. A hidden
+record influences no answer. Instead, the reader collects sentences that say what was left out, and the response carries them.
+
+A *grant* gives somebody a level of access to one object (`core/grants/`). It is loaded by name, like a policy.
+"""
 
 from collections.abc import AsyncIterator, Iterable
 from typing import Any, Final, override
@@ -37,21 +44,22 @@ class Reader:
         self.view = ctx.view
         self.identities = Identities.of(ctx.view)
         self.grants = Grants(ctx.view)
-        self.logins: object = None  # kept by `Logins.so_far`
+        # `Logins.so_far` keeps this namespace's `Logins` here. Its module imports this one, so the type is not named.
+        self.logins: object = None
         self._notes = notes  # each sentence, and whether it is a caveat
         self._policies: dict[str, Policy | None] = {}
-        self._reached: dict[str, list[GroupHead]] = {}
+        self._reached: dict[str, list[GroupHead]] = {}  # by a group's id: that group and its ancestors, unless hidden
         self._is_readable: dict[str, bool] = {}  # by the ids of groups
 
     @classmethod
     async def open(cls, ctx: RequestContext) -> Reader:
         """Return the reader of a request's namespace."""
-        return await cls(ctx, {}).at(ctx.view)
+        return await cls(ctx, notes={}).at(ctx.view)  # `at` loads the engines that the reader needs.
 
     async def at(self, view: StateView) -> Reader:
         """Return the reader of another namespace. Both share `incomplete`."""
         mounts = [view.router.locate(IDENTITY_PATH).mount, *view.router.auth_mounts.values()]
-        await view.load_engines(filter(None, mounts))  # for `permits`
+        await view.load_engines(filter(None, mounts))  # `permits` needs their routes.
         return type(self)(context_in(self.ctx, view), self._notes)
 
     async def upwards(self) -> AsyncIterator[Reader]:
@@ -127,7 +135,10 @@ class Reader:
         return entity if entity and self.may("entities", f"identity/entity/id/{entity.id}") else None
 
     def ids(self, kind: str, plural: str) -> AsyncIterator[str]:
-        """Iterate over the id of each "entity" or "group"."""
+        """Iterate over all ids of one `kind`, "entity" or "group"; none if the client may not list them.
+
+        `plural` names that kind in the note about this gap.
+        """
         may_list = self.may(plural, f"identity/{kind}/id/", Operation.LIST)
         return cooperatively(all_paths(self.view.area(AREA_IDENTITY), kind) if may_list else (), PIECE)
 
@@ -150,7 +161,9 @@ class Reader:
         """Yield the valid service tokens, also those of disabled entities."""
         if not self.may("tokens", "auth/token/accessors/", Operation.LIST):
             return
-        if any(until_ns > self.view.now_ns for until_ns in read_bounds(self.view).until_ns.values()):
+        batch_token_bounds_ns = read_bounds(self.view).until_ns.values()
+        may_have_batch_tokens = any(until_ns > self.view.now_ns for until_ns in batch_token_bounds_ns)
+        if may_have_batch_tokens:
             self.caveat(BATCH_TOKENS)
         storage = self.view.area(AREA_TOKENS)
         tokens = Tokens(self.view)
@@ -165,7 +178,8 @@ class Reader:
     async def call(self, mount: Mount, path: str, requested: Operation, *, is_shown: bool = True) -> dict[str, Any]:
         """Return the data of a read or a listing of an auth method; empty if it is missing or hidden.
 
-        Data that is not shown needs no permission.
+        Pass `is_shown=False` for data that the caller only uses internally, and never puts into the response. The client then
+        needs no permission for it.
         """
         if self.view.engine_of(mount) is None:
             self.note(NOT_LOADED)

@@ -1,4 +1,8 @@
-"""The intact records of a damaged state, for an operator who has neither a healthy member nor a recent snapshot."""
+"""The intact records of a damaged state, for an operator who has neither a healthy member nor a recent snapshot.
+
+`snapshots.py` saves them as a snapshot file. It passes a `SalvageReader` to `write_file`, in the place of the state's usual
+reader. The file needs the number of its records, so `measure` first walks over all of them to count them.
+"""
 
 import heapq
 import logging
@@ -19,24 +23,32 @@ log = logging.getLogger(__name__)
 class SalvageReader:
     """Leaves out the records that do not decrypt, or are out of order. The counts are valid after `measure`.
 
-    A search in a damaged tree may end anywhere. So `pairs` either starts at the beginning, or continues its last walk.
-    Such a tree may reject writes, so the changes that are not flushed come from memory.
+    In a damaged B-tree of LMDB, the search for a key may end anywhere. So `pairs` never searches: it either starts at the
+    first record, or continues its last walk.
+
+    Such a tree may also reject writes, so the newest changes cannot be flushed first. They come from the overlay, which has
+    them in memory, and override the records on disk.
     """
 
     def __init__(self, reader: StateReader, barrier: Barrier, overlay: Overlay) -> None:
+        # The position in the log includes the unflushed changes.
         self.applied = structs.replace(
             reader.applied, index=overlay.applied_index, term=overlay.applied_term, time_ns=overlay.now_ns
         )
-        self._unflushed = overlay.unflushed()
+        self._unflushed = overlay.unflushed()  # None stands for a deleted key.
         self._stored_count = 0  # of the intact records on disk
         self.count = self.left_out_count = 0
         self._reader = reader
         self._barrier = barrier
         self._walk = self._intact()
-        self._last = b""
+        self._last = b""  # the key that the current walk has yielded last
 
     def measure(self) -> Iterator[bytes]:
-        """Count the intact records; yield an empty piece for each chunk, like `write_file`."""
+        """Count the intact records.
+
+        The caller sends this iterator ahead of the file's pieces. It yields an empty piece after each `CHUNK_BYTES`, like
+        `write_file`, so that the walk is done in short steps.
+        """
         size_bytes = 0
         for key, value in self._intact():
             self.count += 1
@@ -48,7 +60,7 @@ class SalvageReader:
         log.warning("salvaging a state", extra={"records": self.count, "left_out": self.left_out_count})
 
     def pairs(self, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Iterate over the intact records behind a key."""
+        """Iterate over the intact records after a key. It must be the key yielded last, or empty to start again."""
         assert after in {b"", self._last}, "a file is written from its start to its end"
         if not after:
             self._walk = self._intact()
@@ -57,19 +69,20 @@ class SalvageReader:
     def _intact(self) -> Iterator[tuple[bytes, bytes]]:
         self._last = b""
         changed = sorted((key, value) for key, value in self._unflushed.items() if value is not None)
-        for pair in heapq.merge(changed, (pair for pair in self._stored() if pair[0] not in self._unflushed)):
-            self._last = pair[0]
-            yield pair
+        unchanged = ((key, value) for key, value in self._stored() if key not in self._unflushed)
+        for key, value in heapq.merge(changed, unchanged):
+            self._last = key
+            yield key, value
 
     def _stored(self) -> Iterator[tuple[bytes, bytes]]:
         last = b""
         self._stored_count = 0
-        for pair in self._reader.remains():
+        for key, value in self._reader.remains():  # It skips damaged pages, but does not check the records.
             try:
-                authenticate(self._barrier, [pair])
+                authenticate(self._barrier, [(key, value)])
             except Corrupt:
                 continue
-            if pair[0] > last:
-                last = pair[0]
+            if key > last:
+                last = key
                 self._stored_count += 1
-                yield pair
+                yield key, value

@@ -1,4 +1,10 @@
-"""Functions whose results come from outside: environment, clock, randomness, network interfaces, plugins. Times are UTC."""
+"""Template functions whose results come from outside: environment, clock, randomness, network interfaces, plugins.
+
+`OWN` has those of consul-template, and `SPRIG` those of the Go library Sprig, which templates call with the prefix `sprig_`.
+A piped value is the last argument. A *plugin* is any program that a template runs for its output.
+
+Times are UTC. A *layout* is a time format in Go's style: the way in which the time 2006-01-02 15:04:05 would be written.
+"""
 
 import base64
 import os
@@ -17,10 +23,11 @@ from conclave.formats.gotemplate.times import NANOSECONDS, formatted
 from conclave.formats.gotemplate.values import Receiver, text_of
 
 PLUGIN_SECONDS_MAX: Final = 30
+_REFERENCE: Final = re.compile(r"\$(\w+|\{[^}]*\})")  # $NAME or ${NAME}
 
 
 class Time(Receiver):
-    """The result of `sprig_now`."""
+    """The result of `sprig_now`. A template can call its `methods`, like those of Go's `time.Time`."""
 
     def __init__(self, time_ns: int) -> None:
         self.time_ns = time_ns
@@ -71,6 +78,15 @@ def _required_variable(name: str) -> str:
     return _variable(name)
 
 
+def _variable_or_default(default: str, name: str) -> str:
+    # A template writes `envOrDefault NAME DEFAULT`; `of_two_strings` passes the last argument first.
+    return os.environ.get(name, default)
+
+
+def _expand_variables(text: str) -> str:
+    return _REFERENCE.sub(lambda reference: _variable(reference[1].strip("{}")), text)
+
+
 def _random_text(alphabet: str) -> Function:
     def call(length: int) -> str:
         return "".join(random.SystemRandom().choices(alphabet, k=bounded(length)))
@@ -106,7 +122,7 @@ def _plugin(name: str, *arguments: str) -> str:
 
 OWN: Final[Table] = {
     "env": _variable,
-    "envOrDefault": of_two_strings(lambda default, name: os.environ.get(name, default)),
+    "envOrDefault": of_two_strings(_variable_or_default),
     "mustEnv": _required_variable,
     "plugin": _plugin,
     "sockaddr": _address,
@@ -116,7 +132,7 @@ SPRIG: Final[Table] = {
     "date": _date,
     "dateModify": _shifted,
     "env": _variable,
-    "expandenv": of_text(lambda text: re.sub(r"\$(\w+|\{[^}]*\})", lambda name: _variable(name[1].strip("{}")), text)),
+    "expandenv": of_text(_expand_variables),
     "now": lambda: Time(time.time_ns()),
     "randAlpha": _random_text(string.ascii_letters),
     "randAlphaNum": _random_text(string.ascii_letters + string.digits),

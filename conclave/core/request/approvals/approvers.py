@@ -1,7 +1,12 @@
 """Who may approve a request, and whose approvals count. Both follow the current entities and groups.
 
+A rule of a policy can have a control group (`core/policy/control_groups.py`). A request under that rule is *held*: stored
+until others have approved it. Each *factor* of the control group names groups, and the number of approvals needed from
+their members.
+
 An approver is an enabled entity in one of a factor's groups or their subgroups, in the namespace of the requester's token.
-It is never the requester's entity, or one that has created the requester's token. Merged entities are one person.
+It is never the requester's entity, or a *creator* of the requester's token: another entity whose tokens have led to that one.
+Merged entities are one person.
 """
 
 from collections.abc import Iterable, Sequence
@@ -18,12 +23,13 @@ class Approvers:
     """The approvers of one request."""
 
     def __init__(self, held: HeldRequest) -> None:
-        home = held.home
+        home = held.home  # the records of the namespace of the requester's token
         requester = held.approval.requester
         self.identities = Identities(home.area(AREA_IDENTITY), home.random, home.now_ns)
         self._approval = held.approval
-        self._requester_ids = self._current([requester.entity_id])
+        self._requester_ids = self._current([requester.entity_id])  # one id, or none if it has no entity
         self._excluded_ids = self._requester_ids | self._current(requester.creator_ids)
+        # The entities that have approved so far. `count` decides which of these approvals are still valid.
         self._approver_ids = self._current(each.entity_id for each in held.approval.authorizations)
 
     @property
@@ -48,9 +54,11 @@ class Approvers:
         return bool(self._current([token.entity_id]) & self._requester_ids)
 
     def is_excluded(self, token: TokenRecord) -> bool:
-        """Tell whether a token and the requester's have the same entity, or the entity of one has created the other.
+        """Tell whether the requester may be behind a token, which therefore must not approve.
 
-        A requester without an entity, such as an orphan token, stands for its creators.
+        That is so if the token's entity is the requester's or a creator of the requester's token, or if the requester's
+        entity is a creator of this token. If the requester has no entity, as with an orphan token, the creators of its
+        token take that entity's place: two tokens with a common creator then count as one person.
         """
         own = self._current([token.entity_id])
         creators = self._current(token.creator_ids)

@@ -1,9 +1,12 @@
-"""Warnings about rules and capabilities that no request can match, and about control groups with gaps. Pure.
+"""Warnings about a policy that is valid, but probably does not do what its author means. Pure.
 
-Such a rule is valid, so it is never rejected: its mount may be enabled later.
+There are two main kinds. A rule or a capability may match no request, as `secret/db` in a kv-v2 mount, where the path is
+`secret/data/db`. Or a control group, which makes requests wait for approvals, may have a gap: it guards `update`, but not
+`patch`. Such a rule is never rejected: for example, its mount may be enabled later.
 
 The *literal start* of a rule is its path up to the first wildcard or template: `secret/data/` of `secret/data/+/db`. It
-decides the rule's namespace and mount. A rule is *open* (`is_open`) if its path goes on after that start.
+decides the rule's namespace and mount. A rule is *open* (`is_open`) if its path goes on after that start. A rule may begin
+with the path of a child namespace; `within` is its literal start without that path.
 """
 
 from collections.abc import Callable, Container, Iterator
@@ -40,13 +43,13 @@ _ALTERNATIVES: Final = {
 }
 """For a capability, the other ones that can have the same effect."""
 _DEPTH_MAX: Final = 32
-"""The folders above a rule that are searched for another rule; each costs a copy of the path."""
+"""The most folders above a path in which `_is_covered` looks for a rule; each costs a copy of the path."""
 _API_PREFIX: Final = "v1/"
 _HALF_A_SUBSCRIPTION: Final = 'grants no events: that needs both the capability "subscribe" and subscribe_event_types'
 
 
 class Below(Protocol):
-    """Finds the namespace of a rule."""
+    """Finds the namespace of a rule: the policy's own, or one below it with whose path the rule begins."""
 
     def __call__(self, start: str, /, *, is_open: bool) -> tuple[Router, str] | None:
         """Return its router, and the rule's literal start within it; None if a wildcard may match further namespaces."""
@@ -77,9 +80,15 @@ def warnings_for(
     has_group: Callable[[str], bool] | None = None,
     is_full: bool = True,
 ) -> Iterator[list[Finding]]:
-    """Yield the warnings of each rule; for missing mounts and groups only with `needs_mounts` and `has_group`.
+    """Yield one list of warnings for each rule.
 
-    Unless it `is_full`, an idle `list` beside other capabilities passes: most published policies have one.
+    Args:
+        router: has the mounts of the policy's namespace.
+        below: finds the namespace of each rule; with None, all rules are in the policy's namespace.
+        needs_mounts: whether to warn of a rule at whose path nothing is mounted.
+        has_group: tells whether a group of approvers exists; with None, missing groups give no warning.
+        is_full: whether to warn of a `list` without effect even if its rule has other capabilities, too. Most published
+            policies have such a rule, as with `read` and `list` on `secret/data/*`.
     """
     listed = {rule.path for rule in policy.rules if not _LISTINGS.isdisjoint(rule.capabilities)}
 
@@ -98,7 +107,7 @@ def warnings_for(
         rule_router, within = place
         if is_open and any(rule_router.starting_with(within, after=within)):
             return  # The wildcard can match the rest of a mount's path.
-        if cause := _cause(rule, rule_router, within, needs_mounts=needs_mounts):
+        if cause := _why_unmatched(rule, rule_router, within, needs_mounts=needs_mounts):
             yield f"matches no request: {cause}"
         elif kv_rule := _in_kv_mount(rule, rule_router, within):
             yield from _kv_mistakes(kv_rule, listed, is_full=is_full)
@@ -143,7 +152,7 @@ def _unguarded(capabilities: frozenset[str], control_group: ControlGroup) -> Ite
 
 
 def _surprise(pattern: str) -> str:
-    """Name a character that a request would have to contain, although the author hardly means that."""
+    """Return a warning about a character that is matched literally, which the author hardly means; "" if there is none."""
     if not pattern.isprintable():
         code = next(ord(character) for character in pattern if not character.isprintable())
         return f"contains the invisible character U+{code:04X}"
@@ -152,7 +161,8 @@ def _surprise(pattern: str) -> str:
     return ""
 
 
-def _cause(rule: Rule, router: Router, within: str, *, needs_mounts: bool) -> str:
+def _why_unmatched(rule: Rule, router: Router, within: str, *, needs_mounts: bool) -> str:
+    # Return why no request can match the rule's path; "" if there is nothing to warn of.
     literal = _literal_start(rule.path)
     is_open = literal != rule.path
     location = router.locate(within)
@@ -162,7 +172,8 @@ def _cause(rule: Rule, router: Router, within: str, *, needs_mounts: bool) -> st
         return "nothing is mounted there" if needs_mounts else ""
     if location.mount.engine_key != "kv-v2" or may_be_kv_path(location.relative_path, is_open=is_open):
         return ""
-    mount_path = literal.removesuffix(within) + location.mount.path
+    namespace_path = literal.removesuffix(within)
+    mount_path = namespace_path + location.mount.path
     directory = "metadata" if rule.capabilities <= _LISTINGS else "data"
     advised = f"{mount_path}{directory}/{rule.path[len(mount_path) :]}"
     if directory == "data" and advised.endswith("/"):
@@ -187,10 +198,12 @@ def _kv_mistakes(kv: _KvRule, listed: Container[str], *, is_full: bool) -> Itera
     """Name the capabilities that have no effect. `listed` has the paths of the policy's rules that permit listings."""
     path = kv.rule.path
     capabilities = kv.rule.capabilities
+    # `operations` is empty if the rule names no directory of kv-v2. Then any operation may match.
     operations = KV_V2_DIRECTORIES.get(kv.directory, ())
     has_listings = not operations or "list" in operations
     is_denial = "deny" in capabilities
-    # A denial of a folder is useful where the folder can be listed.
+    # A path that ends in a slash matches only listings. A denial of it is useful where the folder can be listed; anywhere
+    # else, it must be meant for the folder's secrets. Any other rule is meant for them if it has a capability for secrets.
     is_about_secrets = not has_listings if is_denial else not _ON_SECRETS.isdisjoint(capabilities)
     if path.endswith("/") and is_about_secrets:
         yield f'covers no secret, because it names only a folder; write "{path}*"'
@@ -230,6 +243,7 @@ def _is_covered(path: str, patterns: Container[str]) -> bool:
 def _literal_start(pattern: str) -> str:
     """Return the part of a pattern before its first wildcard or template."""
     literal = pattern.partition("{{")[0].removesuffix("*")
+    # "+" is a wildcard only as a whole segment. Because of the added first slash, `plus` is the index of "+" in `literal`.
     plus = f"/{literal}/".find("/+/")
     return literal if plus < 0 else literal[:plus]
 

@@ -1,4 +1,9 @@
-"""While older members remain, a node logs the stored objects that it would reject or read differently as the leader."""
+"""During an upgrade, warns in the log of stored objects that this newer version would reject or read differently.
+
+So the operator learns of them while the upgrade can still be undone. An upgrade is *mixed* while some members run an older
+version. Then follows its *trial*, in which all run the new one. It is finished when the cluster's version reaches `PROTOCOL`,
+this program's version of the protocol. See docs/guides/operate/upgrades.md.
+"""
 
 import asyncio
 import logging
@@ -16,17 +21,21 @@ from conclave.system.events.reports.survey import survey_all
 log = logging.getLogger(__name__)
 
 PAUSE_SECONDS_MIN: Final = 30
-"""The check is repeated, because an older leader goes on storing objects, and namespaces are unsealed."""
+"""Between two checks. They are repeated, because an older leader goes on storing objects, and namespaces get unsealed."""
 TRIAL_PAUSE_SECONDS_MIN: Final = 3600
+"""The same during the trial, once a check has succeeded."""
 LOGGED_MAX: Final = 1000
-"""`conclave report` has the rest."""
-_CRITERIA: Final = Criteria(frozenset({Kind.INCOMPATIBLE}), 0, 0, 0, 0)
+"""The most objects that are logged; `conclave report` shows the rest."""
+_CRITERIA: Final = Criteria(
+    kinds=frozenset({Kind.INCOMPATIBLE}), now_ns=0, recording_since_ns=0, unused_for_seconds=0, expires_within_seconds=0
+)
+"""The times matter only for other kinds of findings."""
 
 
 async def keep_checking(node: LocalNode) -> None:
     """Log each incompatible object once, and their number when it changes, until the upgrade is finished."""
     logged: set[tuple[str, Finding]] = set()
-    last_count = None
+    last_count = None  # until a check has succeeded
     while node.membership.cluster_version() < PROTOCOL:
         began_seconds = node.store.monotonic_seconds()
         try:
@@ -37,12 +46,15 @@ async def keep_checking(node: LocalNode) -> None:
             log.warning("cannot check the stored objects", extra={"reason": str(error)})
         except Exception as error:  # noqa: BLE001  # the edge of the loop: a plugin or a record may be at fault
             node.failure(error)
+        # A member that has not reported its protocol yet counts as older.
         is_mixed = any((peer.protocol or 0) < PROTOCOL for peer in node.membership.peers())
         seconds_min = PAUSE_SECONDS_MIN if is_mixed or last_count is None else TRIAL_PAUSE_SECONDS_MIN
-        await asyncio.sleep(max(seconds_min, PAUSE_FACTOR * (node.store.monotonic_seconds() - began_seconds)))
+        took_seconds = node.store.monotonic_seconds() - began_seconds
+        await asyncio.sleep(max(seconds_min, PAUSE_FACTOR * took_seconds))  # A slow check is repeated less often.
 
 
 async def _check(node: LocalNode, logged: set[tuple[str, Finding]]) -> int:
+    # Log the findings that are not in `logged` yet, and return the number of all. Each is paired with its namespace's path.
     found: list[tuple[str, Finding]] = []
     await survey_all(node, _CRITERIA, lambda namespace, finding: found.append((namespace, finding)))
     async for namespace, finding in cooperatively(found, LOGGED_MAX):

@@ -1,8 +1,12 @@
-"""Opens the state with the unseal key: at once, when the state arrives, and again while this node catches up.
+"""Unseals this node with the unseal key, which the key shares have restored.
 
-A node can be unsealed before it has applied all committed entries, or before the leader knows that it is unsealed. A new root
-key may then still arrive through the log. Members do not send it to nodes that were sealed when it was replaced, but the same
-key shares may open it. So the unseal key is kept until this node has caught up, and no longer.
+To *open* the state is to decrypt its root key with the unseal key, and its keyring with the root key. That happens at once if
+the node has a state. A node that has just joined has none yet, so it keeps the unseal key until the state arrives.
+
+A node can also be unsealed before it has applied all committed entries, or before the leader knows that it is unsealed. A
+change of the root key may then still arrive through the log, and seal the node again. The other members do not send the new
+root key to a node that they knew as sealed, but the same unseal key may decrypt it. So the unseal key is kept until this node
+has caught up, and no longer.
 """
 
 import asyncio
@@ -47,8 +51,8 @@ class Opening:
 
     Args:
         vault: the core to unseal.
-        opens: called before each unsealing.
-        compares: whether this node can compare its state while it is sealed; not on an external store.
+        opens: a callback that runs just before each unsealing.
+        compares: whether this node can compare its state with other members' while it is sealed; not on an external store.
 
     Attributes:
         is_behind: whether this node may miss committed entries, according to the last `catch_up`.
@@ -56,13 +60,14 @@ class Opening:
 
     def __init__(self, vault: Vault, opens: Callable[[], None], *, compares: bool) -> None:
         self.is_behind = False
-        self._has_waited_in_vain = False  # unlike `is_behind`, not while the first caller still waits
+        # Whether the last finished `catch_up` has failed. `is_behind` differs: it is also true while a call still waits.
+        self._has_waited_in_vain = False
         self._vault = vault
         self._opens = opens
         self._compares = compares
         # The task that keeps the unseal key, until this node is unsealed and has caught up.
         self._keeping: asyncio.Task[None] | None = None
-        self._changed = asyncio.Event()
+        self._changed = asyncio.Event()  # set if the state or its keys have changed since the last attempt to open it
 
     @property
     def awaits_state(self) -> bool:
@@ -72,14 +77,14 @@ class Opening:
     async def catch_up(self) -> None:
         """Apply all committed entries, if possible within a short time: only then are the current shares known."""
         replica = self._vault.replica
-        if self._has_waited_in_vain and replica.leader is None:
+        if self._has_waited_in_vain and replica.leader is None:  # Without a leader, another wait would fail, too.
             return
         self.is_behind = True
         with contextlib.suppress(ClusterError, TimeoutError):
             async with asyncio.timeout(CAUGHT_UP_SECONDS_MAX):
                 await replica.read_barrier()
             self.is_behind = False
-            if self._compares:
+            if self._compares:  # This brief wait lets a small state be compared before the node serves from it.
                 await self._vault.comparison.await_first_round()
         self._has_waited_in_vain = self.is_behind
 
@@ -101,7 +106,8 @@ class Opening:
         opened = asyncio.Event()
         self._keeping = self._vault.spawn(self._open_later(unseal_key, opened))
         waiting = self._vault.spawn(opened.wait())
-        try:  # `_keeping` outlasts this call, so no task group can own it.
+        # Wait until the state is open, or the task has ended. `_keeping` outlasts this call, so no task group can own it.
+        try:
             await asyncio.wait(
                 [self._keeping, waiting], timeout=JOINED_SECONDS_MAX, return_when=asyncio.FIRST_COMPLETED
             )
@@ -155,13 +161,16 @@ class Opening:
         try:
             root_key = unwrap_root_key(unseal_key, wrapped_root)
         except WrongKey as error:
+            # `swapped_at` is not 0 if a restore has replaced the state.
             raise InvalidRequest(RESTORED_STATE if overlay.swapped_at else WRONG_KEY) from error
         try:
             keyring = unwrap_keyring(root_key, wrapped_keyring)
-        except WrongKey as error:
+        except WrongKey as error:  # The root key is right, so the keyring's record must be damaged.
             self._vault.store.note_corruption(Corrupt("the keyring was changed"))
             raise InvalidRequest(WRONG_KEY) from error
         config = overlay.get(SEAL_CONFIG_KEY, uncommitted=False)
+        # Keys that were restored from an archive come with a tag that authenticates the restored log. Only the keyring can
+        # verify it (`storage/archive/epochs.py`).
         tag = SealConfig.decode(config).restored_tag if config else None
         if tag:
             try:
@@ -172,7 +181,7 @@ class Opening:
         self._vault.unseal_with(Keys(root_key, Barrier(keyring), public_key_for(unseal_key)))
 
     async def _open_later(self, unseal_key: bytes, opened: asyncio.Event) -> None:
-        while not self._try(unseal_key):
+        while not self._try_to_open(unseal_key):
             await self._changed.wait()
         opened.set()
         await self._stay_open(unseal_key)
@@ -181,12 +190,18 @@ class Opening:
         """Unseal this node again if a new root key arrives, until the node is up to date."""
         while True:
             is_up_to_date = await self._is_up_to_date()
-            is_opened_again = self._vault.is_sealed and self._changed.is_set() and self._try(unseal_key)
+            is_opened_again = False
+            if self._vault.is_sealed and self._changed.is_set():
+                is_opened_again = self._try_to_open(unseal_key)
+            # After a new unsealing, the leader must again learn that this node is unsealed. That takes another round.
             if is_up_to_date and not is_opened_again:
                 return
 
-    def _try(self, unseal_key: bytes) -> bool:
-        """Try to unseal, and return whether it worked: a log may start with a state that another one replaces."""
+    def _try_to_open(self, unseal_key: bytes) -> bool:
+        """Try to unseal, and return whether this node is unsealed.
+
+        A key that does not fit is no error here: the log may start with one state, and later replace it with another.
+        """
         self._changed.clear()
         if not self._vault.is_sealed:
             return True
@@ -199,10 +214,12 @@ class Opening:
         return not self._vault.is_sealed
 
     async def _is_up_to_date(self) -> bool:
-        """Wait until this node has applied all committed entries, and the leader knows this node's state.
+        """Wait until this node has applied all committed entries, and the leader knows whether it is sealed.
 
-        The announcement to the leader arrives before the request for the commit index, because both use the same connection.
-        Returns False after a while without a quorum.
+        One read barrier ensures both. This node's announcement that it is unsealed reaches the leader before the barrier's
+        request for the commit index, because both use the same connection.
+
+        Returns False after a while without a quorum. A removed node can never catch up, and gets True to end its wait.
         """
         try:
             await self._vault.replica.read_barrier()

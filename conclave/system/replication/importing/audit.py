@@ -1,8 +1,12 @@
-"""Audit devices, with their salts, so that a value has the same hash in the old log and in the new one.
+"""Imports the audit devices of Vault or OpenBao, for `operator import`.
 
-A node rejects every request that none of its devices records, and a dry run may not open or contact anything. So a file is
-imported if this node could open it, and a socket or syslog only beside another device. As with the API, the configuration
-must allow the creation of devices, because they write to the hosts' files.
+A device hashes secret values with its *salt*, which is `AuditDevice.key` here. The salt is imported, too, so that a value has
+the same hash in the old log and in the new one.
+
+A node rejects every request that none of its devices records, so a broken device could block the whole cluster. The import
+cannot try a device, because it may be a dry run, which must not open or contact anything. So a file is imported if this node
+could open it, and a socket or syslog only beside another device. As with the API, the configuration must allow the creation
+of devices, because they write to the hosts' files.
 """
 
 from typing import Final
@@ -19,7 +23,7 @@ from conclave.sdk.importing import Record, Unsupported
 from conclave.system.replication.importing.mounts import entries
 
 _DECLARED: Final = "audit-config"
-"""The table of a device from OpenBao's configuration."""
+"""The field `table` has this value for a device that OpenBao's configuration file declares, instead of the API."""
 _DECLARE: Final = (
     "add an audit block with this path to every node's configuration; do so before the import to keep its hashes"
 )
@@ -27,14 +31,16 @@ _DECLARE: Final = (
 
 def import_audit_devices(run: Import) -> None:
     table = AuditTable(run.view.area(AREA_AUDIT))
+    # Files come first, because any other device is imported only if there is one already.
     for entry in sorted(entries(run.source, "audit"), key=lambda each: each.get("type") != "file"):
+        # `item` catches `Unsupported` and request errors: it undoes this device's changes, and reports it as skipped.
         with run.item(f"sys/audit/{entry.text('path')}", "audit_devices", entry):
             _import_device(run, table, _device_of(run, entry))
 
 
 def _import_device(run: Import, table: AuditTable, device: AuditDevice) -> None:
     path = f"sys/audit/{device.path}"
-    if own := table.at(device.path):
+    if own := table.at(device.path):  # This cluster has a device at that path; it only takes the imported salt.
         run.report.note(path, "this cluster's device at this path stays, but its hashes now equal those in the old log")
         table.remove(own.path)
         table.put(structs.replace(own, key=device.key or own.key))

@@ -1,4 +1,13 @@
-"""A path within a mount, and what all declared pages need there: permissions, breadcrumbs, reads and the command line."""
+"""A path within a mount, and what all declared pages need there: permissions, breadcrumbs, reads and the command line.
+
+*Declared* pages are built from an engine's declarations of its routes, for paths without a page of their own. `outline.py`
+sorts these declarations, and defines the types used here:
+
+* An `Endpoint` is one pattern, such as `roles/{name}`. A `Call` is one of its operations, with the engine's *hints* for the
+  web interface (`sdk/hints.py`).
+* A `Collection` is a list, such as `roles`, and its items. Usually a LIST returns it. With the hint `lists`, a read does.
+* A *record* is the result of a read that a page may send by itself, because it has no side effect and is no secret.
+"""
 
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
@@ -100,14 +109,17 @@ class Place:
         path = self.whole(listed_path(collection, folder))
         if not collection.listing.hints.lists:
             listing = await self.ctx.api.listing(path, after, limit)
-            return listing._replace(info={}) if collection.listing.hints.is_viewable is False else listing
-        # A read returns this list, in an object such as "data.headers". `read` has already taken the first step, "data".
+            shows_only_names = collection.listing.hints.is_viewable is False  # None means that there is no hint.
+            return listing._replace(info={}) if shows_only_names else listing
+        # A read returns the whole list, as the keys of the object that the hint names, such as "data.headers". `api.read`
+        # returns the content of "data", so the first step is skipped. The page is then cut out here.
         found = await self.ctx.api.read(path)
         for key in collection.listing.hints.lists.split(".")[1:]:
             found = found.get(key) or {}
         info = {name.removesuffix("/"): each for name, each in found.items()}
         names = sorted(name for name in info if name > after)
-        return Listing(names[:limit], info, names[limit - 1] if len(names) > limit else "")
+        next_after = names[limit - 1] if len(names) > limit else ""  # empty on the last page
+        return Listing(names[:limit], info, next_after)
 
     async def listed(self, collection: Collection, name: str) -> dict[str, Any] | None:
         """Return what a collection's list says about an item; None if it has no such item."""
@@ -116,7 +128,7 @@ class Place:
         if not collection.listing.hints.lists:  # Only a LIST has folders.
             parent, slash, base_name = name.rpartition("/")
             folder = parent + slash
-        found = await self.listing(collection, folder, _just_before(base_name))
+        found = await self.listing(collection, folder, after=_just_before(base_name))
         if base_name not in found.names:
             return None
         info = found.info.get(base_name)
@@ -126,6 +138,7 @@ class Place:
         """Return a record."""
         assert endpoint.is_record, "a page must not send any other read"
         assert endpoint.read is not None
+        # These are the boolean options without which the response would be incomplete.
         options = {field.name: "true" for field in endpoint.read.fields if field.is_requested}
         return await self.ctx.api.read(self.whole(path), **options)
 
@@ -134,6 +147,7 @@ class Place:
         try:
             return await self.read(endpoint, path)
         except InvalidRequest, NotFound:
+            # A path that this namespace lacks must not look merely unset.
             if self._is_only_in_root(path, Operation.READ):
                 raise
             return {}
@@ -145,7 +159,10 @@ class Place:
     # -- parts of pages --
 
     def trail(self, collection: Collection | None = None, name: str = "") -> list[tuple[str, str]]:
-        """Return the breadcrumbs: the mount, then a collection, then one of its items."""
+        """Return the breadcrumbs: the mount, then a collection, then one of its items.
+
+        Each is a text and an address. The address is empty if the token may not open that page.
+        """
         trail = self.ctx.mount_trail() if self.ctx.tabs else [(self.title, self.url(""))]
         if collection and collection.path:
             trail.append((collection.title, self.url(collection.list_path) if self.allows_list(collection) else ""))
@@ -154,7 +171,11 @@ class Place:
         return trail
 
     def command(self, call: Call, path: str) -> tuple[list[str], str, str]:
-        """Return the arguments of the macro `commands`. A call that needs fields gets the command that explains them."""
+        """Return how to send a call without the web interface, for the macro `commands` in `templates/components.html`.
+
+        The result has the arguments of `conclave`, and then the HTTP method and the API path for `curl`. A write or deletion
+        with fields gets the command that explains these fields instead.
+        """
         kind = call.declared.operation
         quoted = quote(self.whole(path))
         if call.fields and kind in (Operation.UPDATE, Operation.DELETE):

@@ -1,6 +1,12 @@
-"""The authorization endpoint of the OpenID provider: exchanges the session for a code, and returns to the application.
+"""The page to which an application sends its user's browser, to sign the user in with Conclave as the OpenID provider.
 
-The API checks the client and its `redirect_uri` first. Until then, errors are shown here, and nothing redirects.
+With the token of the user's session, this page asks the API for an authorization code. It then redirects the browser to the
+application's `redirect_uri`, with the code or an error. A user without a suitable session is sent to the login form first,
+and comes back here.
+
+Anybody can put any `redirect_uri` into a link. So the API first checks that it belongs to the client. If not, the error is
+shown here, and nothing redirects.
+
 Source: OpenID Connect Core 1.0, sections 3.1.2.1 and 3.1.2.6.
 """
 
@@ -17,11 +23,12 @@ from conclave.ui.routing import foreign_post, page
 from conclave.ui.submission import Fields
 
 NEW_LOGIN_SECONDS_MAX: Final = 60
-"""`max_age=0` demands a new login; afterwards, its token may have this age."""
+"""`max_age=0` demands a new login, but no token is 0 seconds old. So after that login, the request has this `max_age`."""
 
 _IN_ROOT: Final = VAULT_PREFIX + "identity/oidc/provider/{name}/authorize"
 _IN_NAMESPACE: Final = VAULT_PREFIX + "{namespace...}/identity/oidc/provider/{name}/authorize"
 _OWN_PARAMETERS: Final = ("namespace", "prompt")
+"""The parameters of the query that this page handles itself, and does not pass on to the API."""
 
 
 class _LoginNeeded(Exception):
@@ -35,6 +42,7 @@ async def authorize(ctx: PageContext, name: str, namespace: str = "") -> Respons
     provider = f"identity/oidc/provider/{name}"
     query = dict(ctx.query)
     application = {each: query.get(each, "") for each in ("client_id", "redirect_uri")}
+    # `sign-in` needs no token. It checks that the client exists, and may use this `redirect_uri`.
     checked = await ctx.api.using(token="", namespace=namespace).call("GET", f"{provider}/sign-in", query=application)
     if checked.status != 200:
         return ctx.render("login/unknown_application.html", status=400, problem=checked.data["error_description"])
@@ -42,10 +50,11 @@ async def authorize(ctx: PageContext, name: str, namespace: str = "") -> Respons
     try:
         result = await _code_or_error(ctx, namespace, provider, prompts)
     except _LoginNeeded as needed:
-        if "none" not in prompts:
+        if "none" not in prompts:  # With `prompt=none`, the application forbids showing a login form.
             return ctx.redirect(address_of(LOGIN_PATH, namespace, reason=str(needed), next=_after_login(ctx)))
         result = {"error": "login_required"}
-    parameters = {each: value for each, value in {**result, "state": query.get("state")}.items() if value}
+    with_state = {**result, "state": query.get("state")}  # The application gets its own `state` back.
+    parameters = {each: value for each, value in with_state.items() if value}
     address, mark, fragment = application["redirect_uri"].partition("#")
     separator = "&" if "?" in address else "?"
     return attempts.leave(ctx, f"{address}{separator}{urlencode(parameters)}{mark}{fragment}")
@@ -54,7 +63,7 @@ async def authorize(ctx: PageContext, name: str, namespace: str = "") -> Respons
 @foreign_post(_IN_ROOT)
 @foreign_post(_IN_NAMESPACE)
 async def authorize_by_post(ctx: PageContext, fields: Fields, **_: str) -> Response:
-    """Continue with a GET, with which the browser sends its cookies."""
+    """Continue with a GET. The session's cookie is `SameSite=Lax`, so the browser omits it from another site's POST."""
     return RedirectResponse(f"{address_of(ctx.path)}?{urlencode({**ctx.query, **fields})}", 303)
 
 

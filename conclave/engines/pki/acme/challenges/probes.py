@@ -1,6 +1,10 @@
-"""The three ways to check a client's control of a name: http-01, dns-01 and tls-alpn-01.
+"""The three ways to check that an ACME client controls a name: http-01, dns-01 and tls-alpn-01.
 
-Clients without a token choose the hosts, so these rules apply:
+The client proves that by publishing its *key authorization*: the challenge's token, a dot, and the thumbprint of its
+account's key. For http-01, it serves that text at a well-known URL. For dns-01, it puts the text's hash into a TXT record.
+For tls-alpn-01, it puts the hash into a certificate. In the code below, `expected` is the key authorization.
+
+Clients without a token of this server choose the hosts that it contacts, so these rules apply:
 
 * Connections go only to ports 80 and 443, without proxies, and never to link-local, multicast or unspecified addresses.
 * Every address must be within the mount's permitted ranges, and outside its excluded ones.
@@ -44,11 +48,11 @@ CONNECT_SECONDS_MAX: Final = 3.0
 ADDRESSES_MAX: Final = 8
 REDIRECTS_MAX: Final = 10
 BODY_BYTES_MAX: Final = 512
-"""A key authorization has 87."""
+"""A key authorization has 87 bytes."""
 _REDIRECTS: Final = frozenset({301, 302, 303, 307, 308})
 _ALPN: Final = "acme-tls/1"
 _ACME_IDENTIFIER: Final = x509.ObjectIdentifier("1.3.6.1.5.5.7.1.31")
-_OCTET_STRING_OF_32: Final = b"\x04\x20"
+_OCTET_STRING_OF_32: Final = b"\x04\x20"  # DER's header before the 32 bytes of the hash in that extension
 
 
 class Prober:
@@ -81,7 +85,8 @@ class Prober:
             raise Problem("connection", f"{host} sent an invalid response or redirect") from None
 
     async def _http_01(self, host: str, expected: str) -> None:
-        path = f"/.well-known/acme-challenge/{expected.partition('.')[0]}"
+        token, _, _thumbprint = expected.partition(".")
+        path = f"/.well-known/acme-challenge/{token}"
         first_url = str(URL.build(scheme="http", host=host, path=path))
         url = first_url
         for _ in range(REDIRECTS_MAX + 1):  # The first request is not a redirect.
@@ -99,6 +104,7 @@ class Prober:
 
     @external_call("http", "GET")
     async def _get(self, location: str, opened: AsyncExitStack) -> aiohttp.ClientResponse:
+        # The response and its connection stay open until the caller closes `opened`.
         url = parsed(location)
         written_host = urlsplit(location).hostname or ""
         if url.scheme not in PORTS or not (url.is_default_port() or url.port in PORTS.values()):
@@ -116,6 +122,7 @@ class Prober:
         pool = await opened.enter_async_context(aclosing(ConnectionPool(unchecked, CONNECT_SECONDS_MAX)))
 
         async def send(address: str) -> aiohttp.ClientResponse:
+            # The URL gets the checked address, so that the name is not resolved again. The name stays in `Host` and in TLS.
             checked = url.with_user(None).with_host(address).with_port(port)
             return await opened.enter_async_context(pool.request("GET", checked, headers))
 
@@ -126,7 +133,8 @@ class Prober:
         strings = [b"".join(record.strings).strip() for record in await self._records(name, "TXT")]
         if not strings:
             raise Problem("dns", f"{name} has no TXT record")
-        if jws.encode(sha256(expected.encode()).digest()).encode() not in strings:
+        expected_record = jws.encode(sha256(expected.encode()).digest())
+        if expected_record.encode() not in strings:
             raise Problem("incorrectResponse", f"no TXT record of {name} matches the key authorization")
 
     async def _tls_alpn_01(self, host: str, expected: str) -> None:
@@ -183,6 +191,7 @@ class Prober:
 
     async def _records(self, name: str, kind: str) -> list[Any]:
         try:
+            # Without a DNS server in the mount's settings, `configure` takes those of this machine.
             resolver = dns.asyncresolver.Resolver(configure=not self._resolver)
             if self._resolver:
                 address, resolver.port = resolver_address(self._resolver)

@@ -1,8 +1,8 @@
 """The ASGI bridge: passes streams, pages and preflight requests to a Starlette application (`app.py`) through uvicorn.
 
-`protocol/head.py` has already read the head. uvicorn's parser gets it in a canonical form, so both always agree about
-the request. Each such request has its own uvicorn protocol; its transport is a restricted view of the connection, which
-can only pause, write and close.
+`protocol/head.py` has already parsed the *head*: the request line and the headers. uvicorn's parser gets the head in a
+canonical form, so both parsers always agree about the request. Each such request has its own uvicorn protocol; its
+transport is a restricted view of the connection, which can only pause, write and close.
 
 A node imports this module, and with it uvicorn and Starlette, at its first such request.
 
@@ -38,8 +38,9 @@ _DROPPED: Final = frozenset(
         b"upgrade",
     }
 )
-"""Headers for the connection and the framing, which are replaced."""
+"""Headers for the connection and the framing. `canonical` drops the client's, and writes its own."""
 _ODD_IN_TARGET: Final = re.compile(rb"[^!$%&'()*+,./0-9:;=?@A-Z_a-z~-]")
+"""A byte of the path or the query that `canonical` percent-encodes."""
 
 
 class _Transport(asyncio.Transport):
@@ -77,10 +78,10 @@ class _UnchunkedTransport(_Transport):
         self._has_head = False
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        if not self._has_head:  # uvicorn writes it in one piece.
+        if not self._has_head:  # uvicorn writes the response's head in one piece.
             self._has_head = True
             super().write(bytes(data).replace(b"transfer-encoding: chunked\r\n", b""))
-        self._parser.feed_data(data)
+        self._parser.feed_data(data)  # The parser calls `on_body` with the content of each chunk.
 
     def on_body(self, piece: bytes) -> None:
         """Take a piece of the body from the parser."""
@@ -106,9 +107,12 @@ class AsgiBridge(HttpToolsProtocol):
         self._done = done
 
     def begin(self, head: Head, stream: ClientStream, *, is_last: bool) -> None:
-        """Start with the head of a request; its body follows through `feed`."""
-        is_plain = head.headers.is_old and head.path.endswith(MONITOR_PATH.encode())
-        self.connection_made((_UnchunkedTransport if is_plain else _Transport)(stream, self._client))
+        """Start with the head of a request; its body follows through `feed`. With `is_last`, the connection then closes."""
+        is_http_1_0 = head.headers.is_old
+        if is_http_1_0 and head.path.endswith(MONITOR_PATH.encode()):
+            self.connection_made(_UnchunkedTransport(stream, self._client))
+        else:
+            self.connection_made(_Transport(stream, self._client))
         self.data_received(canonical(head, is_last=is_last))
 
     @property
@@ -122,10 +126,12 @@ class AsgiBridge(HttpToolsProtocol):
         return self.has_response_started and self.scope["path"].endswith(MONITOR_PATH)
 
     def feed(self, piece: bytes, body: Body) -> None:
-        """Pass on a piece of the body."""
+        """Pass on a piece of the body. It comes without the chunked framing, so that is added again for uvicorn's parser."""
         if body.is_chunked:
-            end = b"0\r\n\r\n" if body.is_complete else b""
-            piece = (b"%x\r\n%b\r\n" % (len(piece), piece) if piece else b"") + end
+            if piece:  # An empty chunk would end the body.
+                piece = b"%x\r\n%b\r\n" % (len(piece), piece)
+            if body.is_complete:
+                piece += b"0\r\n\r\n"
         if piece:
             self.data_received(piece)
 
@@ -166,7 +172,7 @@ def _new_config(context: ListenerContext) -> Config:
 def canonical(head: Head, *, is_last: bool) -> bytes:
     """Return a request's head in canonical form: one target, one host, one framing, no protocol upgrade."""
     target = head.path + (b"?" + head.query if head.query else b"")
-    target = _ODD_IN_TARGET.sub(lambda odd: b"%%%02X" % odd[0][0], target)
+    target = _ODD_IN_TARGET.sub(lambda odd: b"%%%02X" % ord(odd.group()), target)
     headers = head.headers
     lines = [b"%b %b HTTP/1.%b" % (head.method, target, b"0" if headers.is_old else b"1")]
     lines.append(b"host: " + headers.values.get(b"host", b""))

@@ -1,7 +1,12 @@
 """The connections among the nodes on an external store: forwarded requests, read indexes, and the leader's batches.
 
-They carry secrets in clear, so access to the store must not suffice to take part. A node issues its own certificate with the
-authority's key, which is behind the barrier. So it has connections from its first unsealing on.
+The frames carry secrets that only TLS protects, so access to the store must not suffice to connect. A node issues its own
+certificate with the key of the cluster's CA, the *authority*, and that key is behind the barrier. So a node has connections
+only from its first unsealing on.
+
+The *roster* (`roster.py`) lists the running nodes. Each peer has two connections: `Channel.CONTROL` for read indexes and
+*announcements*, in which a node describes itself, and `Channel.BULK` for requests and batches. A peer is *outdated* if it has
+announced a protocol below `PROTOCOL_MIN`. It then gets no requests or batches, and its frames are ignored.
 """
 
 import contextlib
@@ -38,7 +43,7 @@ from conclave.cluster.transport.tls import Admittance, PeerAddress, Receiver, Re
 log = logging.getLogger(__name__)
 
 INCARNATION: Final = b""
-"""Nodes have no data directory to tell apart: each process has an id of its own."""
+"""With Raft, an incarnation tells a node's data directories apart. Here none is needed: each process has its own id."""
 
 
 class Links(Receiver, Observer):
@@ -68,8 +73,8 @@ class Links(Receiver, Observer):
         self._handlers = handlers
         self._clocks = clocks
         self._announcement = announcement
-        self._transport: Transport = IsolatedTransport()
-        self._rpcs = Rpcs(lambda peer, frame: self._transport.send(peer, Channel.BULK, frame), 0)
+        self._transport: Transport = IsolatedTransport()  # It connects to nobody; `open` replaces it.
+        self._rpcs = Rpcs(lambda peer, frame: self._transport.send(peer, Channel.BULK, frame), first_id=0)
         self._connected: set[int] = set()  # on the control channel
         self.is_left_behind = False
 
@@ -110,13 +115,14 @@ class Links(Receiver, Observer):
             self._transport.send(peer, Channel.CONTROL, frame)
 
     def reaches(self, peer: int) -> bool:
-        """Tell whether requests can be sent to a node. A connection outlasts a silent network for a while."""
+        """Tell whether requests can be sent to a node."""
         if self._roster.is_outdated(peer):
             return False
+        # A connection stays open for a while after the network has failed, so the peer must also have sent a recent frame.
         return self._roster.hears(peer) and self._transport.is_connected(peer, Channel.BULK)
 
     async def call(self, peer: int, term: int, service: Service, body: bytes, timeout_seconds: float) -> bytes:
-        """Call a service of another node; raises as `Peers.call_leader`."""
+        """Call a service of another node; raises as `Peers.call_leader`. `peer` is 0 if the caller knows no such node."""
         if peer in (0, self._raft_id) or self._roster.is_outdated(peer):
             raise NotLeader("no other node is known for this request")
         return await self._rpcs.call(peer, term, service, body, timeout_seconds=timeout_seconds)
@@ -133,7 +139,7 @@ class Links(Receiver, Observer):
 
     @override
     def leader_changed(self, leader: int) -> None:
-        if leader:
+        if leader:  # 0 means that no leader is known.
             self._rpcs.superseded(leader)
 
     @override
@@ -144,7 +150,7 @@ class Links(Receiver, Observer):
 
     @override
     def admit(self, raft_id: int, incarnation: bytes) -> Admittance:
-        return Admittance()  # Its certificate shows that it was unsealed.
+        return Admittance()  # Every peer is admitted, because its certificate shows that it was unsealed.
 
     @override
     def frame_received(self, peer: int, frame: Frame, reply: Reply) -> None:
@@ -165,9 +171,11 @@ class Links(Receiver, Observer):
             case Announce():
                 if frame.protocol < PROTOCOL_MIN:
                     log.error(TOO_OLD, extra={"node_id": frame.node_id, "version": frame.version})
-                if self._roster.announced(peer, frame):
+                is_new_peer = self._roster.announced(peer, frame)
+                if is_new_peer:
                     self.dial()
-                if self._clocks.heard(frame.cluster_address, frame.clock):
+                awaits_clock_reading = self._clocks.heard(frame.cluster_address, frame.clock)
+                if awaits_clock_reading:
                     reply(self._announcement())
             case _:
                 log.debug("an unexpected frame", extra={"peer": peer})
@@ -175,12 +183,12 @@ class Links(Receiver, Observer):
     def _handler_for(self, raft_id: int, frame: Forward) -> Callable[[bytes], Awaitable[bytes]] | None:
         """Return the handler of a request; None if it is for the leader of a term that this node does not lead."""
         handler = self._handlers.get(frame.service)
-        peer = self._roster.peer(raft_id, 0)
+        peer = self._roster.peer(raft_id, leader=0)  # Only its node id is needed, not whether it leads.
         head = self.replica.head
         if handler is None or peer is None or head is None:
             return None
         leads = self.replica.node_state is NodeState.LEADER and frame.term == head.term.number
-        if frame.service is not Service.MEMBER and not leads:
+        if frame.service is not Service.MEMBER and not leads:  # Any node serves `MEMBER`, leader or not.
             return None
         return lambda body: handler(body, peer.node_id)
 
@@ -204,7 +212,9 @@ class Links(Receiver, Observer):
     def peer_disconnected(self, peer: int, channel: Channel) -> None:
         if channel is Channel.BULK:
             self._rpcs.broken(peer)
-        elif peer in self._connected:  # not for a refused attempt: a firewall would depose every idle leader
+        elif peer in self._connected:
+            # `peer_lost` makes a follower suspect that its leader has died. So only an established connection counts,
+            # and not a failed attempt to connect. Otherwise a firewall between the nodes would depose every idle leader.
             self._connected.remove(peer)
             self.replica.peer_lost(peer)
 

@@ -1,5 +1,8 @@
 """The cluster's authority as the state holds it, and the two steps that replace it. Pure, apart from new keys.
 
+The *authority* is the CA that signs the certificates with which members connect to each other. After a leak, its key must
+be replaced while the members stay connected:
+
     replace   a new key signs the members' certificates, and they trust both authorities
     drop      they trust only the new one
 
@@ -7,7 +10,7 @@ The old key certifies the new one (a *link*: "new with old" in RFC 4210, section
 their certificates. So they need not switch at the same time, and one that was left behind can tell why it is rejected.
 A member only moves forward along the links: an older state never brings an authority back.
 
-The stored form is the key's PEM, and after a replacement one more line.
+The stored form is the key's PEM. After a replacement, a line "History: " follows, with the other fields in Base64.
 See docs/internals/adr/0048-replacing-the-authority.md.
 """
 
@@ -37,7 +40,10 @@ class Issued(Struct, array_like=True, frozen=True):
 
 
 class Authority(Struct, array_like=True, frozen=True):
-    """An authority. Stored: new fields go last, with defaults. `known_pem` below is a member's `Issued.authority_pem`.
+    """An authority. Stored: new fields go last, with defaults.
+
+    In the methods, `known_pem` is what a member trusts now, in the form of `Issued.authority_pem`: the certificate of its
+    own authority, followed by those of replaced ones.
 
     Attributes:
         serial: counts the steps; members announce the one that they have completed.
@@ -73,7 +79,7 @@ class Authority(Struct, array_like=True, frozen=True):
 
     @property
     def is_replaceable(self) -> bool:
-        """Whether a successor would have a link for the members of each trusted authority."""
+        """Whether a successor, which keeps `LINKS_MAX` links, would have one for the members of each trusted authority."""
         return len(self.replaced) < LINKS_MAX
 
     def successor(self, cluster_id: str, now: dt.datetime) -> Authority:
@@ -82,7 +88,8 @@ class Authority(Struct, array_like=True, frozen=True):
         key_pem = certificates.new_private_key()
         link = certificates.authority_with(key_pem, cluster_id, now, signer_pem=self.key_pem)
         replaced = (certificates.authority_with(self.key_pem, cluster_id, now), *self.replaced)
-        return Authority(key_pem, self.serial + 1, (link, *self.links)[:LINKS_MAX], replaced, self.fingerprint)
+        links = (link, *self.links)[:LINKS_MAX]
+        return Authority(key_pem, serial=self.serial + 1, links=links, replaced=replaced, previous=self.fingerprint)
 
     def without_replaced(self) -> Authority:
         """Return the authority after the second step."""
@@ -96,8 +103,11 @@ class Authority(Struct, array_like=True, frozen=True):
 
     def is_adopted(self, known_pem: bytes) -> bool:
         """Tell whether a member has a certificate of this authority, and trusts no dropped one."""
-        is_current = certificates.is_authority_key(known_pem, self.key_pem)
-        return is_current and (bool(self.replaced) or len(certificates.split(known_pem)) == 1)
+        if not certificates.is_authority_key(known_pem, self.key_pem):
+            return False
+        if self.replaced:  # Before the second step, the member may still trust earlier authorities.
+            return True
+        return len(certificates.split(known_pem)) == 1
 
     def issue(
         self,
@@ -110,8 +120,10 @@ class Authority(Struct, array_like=True, frozen=True):
         now: dt.datetime,
         validity: dt.timedelta = MEMBER_VALIDITY,
     ) -> Issued:
-        """Sign a request; raises like `sign_request`. `known_pem` is empty if the signing node has no certificate."""
+        """Sign a request; raises like `sign_request`. `known_pem` is the signing node's; empty if it has no certificate."""
         if known_pem and certificates.is_authority_key(known_pem, self.key_pem):
+            # The signing node already uses this key, so it passes on its own certificate of the authority. It leaves out
+            # each replaced authority that it has dropped, even if its state is older and still lists that one.
             own, *trusted = certificates.split(known_pem)
             own = certificates.renewed_authority(own, self.key_pem, now)
             replaced = tuple(each for each in self.replaced if each in trusted)

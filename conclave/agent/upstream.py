@@ -1,4 +1,4 @@
-"""Requests to the server, from any thread, over connections that are reused.
+"""The requests of the agent and the proxy to the server, from any thread, over connections that are reused.
 
 A request is never repeated here, because it may have had its effect. Errors are those of `conclave.client`, with
 messages of one line and without credentials.
@@ -49,18 +49,20 @@ class Request(NamedTuple):
 class TlsContextCache:
     """The TLS context for the server. It is built on first use and shared: the system's authorities take 2 MB.
 
-    With a `fallback`, requests present the client certificate only to a server that agrees not to log in with it.
+    With a `fallback`, requests present the client certificate only to a server that agrees not to log in with it. The
+    server agrees by choosing `NO_LOGIN_PROTOCOL` in the handshake. For other servers, `Transport` connects again with the
+    fallback's context, which has no client certificate.
     """
 
     def __init__(self, settings: Settings, fallback: TlsContextCache | None = None) -> None:
         self.settings = settings
         self.fallback = fallback
         self._context: ssl.SSLContext | None = None
-        self._ca_content = b""
-        self._failure = ""
+        self._ca_content = b""  # what the CA file held when `_context` was built
+        self._failure = ""  # the last error of a reload, so that it is logged only once
 
     def context(self) -> ssl.SSLContext:
-        """Return the context for a new connection. It follows the CA file, because nothing sends a pod SIGHUP."""
+        """Return the context for a new connection. A changed CA file is reloaded here, because nothing sends a pod SIGHUP."""
         if self._context and self._read_ca() != self._ca_content:
             try:
                 self.reload()
@@ -81,7 +83,7 @@ class TlsContextCache:
         context = tls_context(self.settings)
         if self.fallback:
             self.fallback.reload()
-            # Some servers require a protocol that they know.
+            # "http/1.1" is offered too, because some servers reject a client that offers no protocol that they know.
             context.set_alpn_protocols(["http/1.1", NO_LOGIN_PROTOCOL])
         self._context = context
         self._ca_content = ca_content
@@ -91,7 +93,7 @@ class TlsContextCache:
     def _read_ca(self) -> bytes:
         with suppress(OSError):
             file = Path(self.settings.ca_cert)
-            if self.settings.ca_cert and file.is_file():  # A pipe gives its text once.
+            if self.settings.ca_cert and file.is_file():  # A pipe gives its text only once, and `tls_context` needs it.
                 return file.read_bytes()
         return b""
 
@@ -146,7 +148,9 @@ class Upstream:
         reply = self.send(Request(method, target, self.headers_for(token, headers), data), timeout_seconds)
         if reply.status >= 300:
             raise rejection_of(reply, method, path)
-        if held_request(path, reply.body, wants_wrapping=bool(wrap_seconds)):  # OpenBao ignores NO_APPROVAL.
+        # The header `NO_APPROVAL` asks the server to deny a request that needs an approval. OpenBao ignores the header,
+        # and holds the request for its approvers, so the denial is raised here.
+        if held_request(path, reply.body, wants_wrapping=bool(wrap_seconds)):
             raise Rejected(redacted(f"{method} {path}: {NEEDS_APPROVAL}"), 403, [NEEDS_APPROVAL])
         response = json_object(reply.body)
         if reply.body.strip() and not response:
@@ -169,10 +173,10 @@ class Upstream:
     def send(self, request: Request, timeout_seconds: float = 0) -> Reply:
         """Send a request as it is; a timeout replaces that of the settings.
 
-        A secondary's rejection gets the status 503 instead of 400: the request is valid, and will work after a promotion.
+        A DR secondary's rejection gets the status 503 instead of 400: the request is valid, and will work after a promotion.
 
         Raises:
-            CommandError: there is no response, or only a proxy's.
+            CommandError: there is no response, or only one from an HTTP proxy in front of the server.
         """
         url = base_url(self.settings.address) + request.target
         headers = dict(self.settings.headers) | request.headers
@@ -191,7 +195,8 @@ class Upstream:
             )
         except ServerError as error:
             text = f"no response from the server: {error.reason}" if isinstance(error, NoResponse) else str(error)
-            error.args = (redacted(re.sub(r'/v1/[^\s"]*', "", text)),)  # a proxied path may hold a secret
+            # The message loses the request's path, because the path of a proxied request may hold a secret.
+            error.args = (redacted(re.sub(r'/v1/[^\s"]*', "", text)),)
             raise
         except ValueError:  # its message quotes the header
             raise AgentError("the token, a header or the path has characters that HTTP does not allow") from None

@@ -57,14 +57,16 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def _dispatch(words: list[str]) -> int:
     if words and words[0] in _VERSION:
         words = ["version", *words[1:]]
-    if words and words[0] == "help":
+    if words and words[0] == "help":  # `conclave help kv get` means `conclave kv get -h`.
         name, rest = find(words[1:])
         rest = ["-h"] if name in REGISTRY else [*rest, "-h"]
     else:
         name, rest = find(words)
-    unknown = " ".join([*name.split(), *rest[:1]]).replace("--", "-", 1)
-    if unknown in ABSENT:
-        _report(f"`conclave {unknown}` is not supported: {ABSENT[unknown]}")
+    # `name` is the longest known command or group. Together with the next word, it may be one of Vault's commands that
+    # Conclave lacks, such as "plugin register" or "-autocomplete-install", which `ABSENT` spells with one dash.
+    longer_name = " ".join([*name.split(), *rest[:1]]).replace("--", "-", 1)
+    if longer_name in ABSENT:
+        _report(f"`conclave {longer_name}` is not supported: {ABSENT[longer_name]}")
     elif name not in REGISTRY:
         return _show_group(name, rest)
     elif not _runs_on(sys.platform, name):
@@ -84,6 +86,7 @@ def _runs_on(platform: str, name: str) -> bool:
 
 
 def _show_group(name: str, words: list[str]) -> int:
+    """Handle a command line that names no command. `name` is a group, such as "kv", or empty for the whole program."""
     if words and words[0] in {*_HELP, "help"}:
         sys.stdout.write(group_help(name))
         return EXIT_OK
@@ -96,7 +99,7 @@ def _report(message: str) -> None:
 
 
 def _flags_in_front(words: Sequence[str]) -> list[str]:
-    """Only a flag requests help, never data: `kv put a x=1 -h` writes."""
+    """Return the flags before the first argument. Only these can request help: `kv put a x=1 -h` writes."""
     flags = []
     for word in words:
         if not word.startswith("-") or word in ("-", "--"):
@@ -111,15 +114,18 @@ def _run(declared: Command, words: list[str]) -> int:
         return EXIT_OK
     try:
         return _call(declared, words)
-    except OutputOnly as shown:
-        sys.stdout.write(f"{for_terminal(str(shown), is_json=True) if sys.stdout.isatty() else shown}\n")
+    except OutputOnly as shown:  # The request is printed instead of sent, as a curl command or a policy.
+        text = str(shown)
+        if sys.stdout.isatty():
+            text = for_terminal(text, is_json=True)
+        sys.stdout.write(f"{text}\n")
         return shown.exit_code
     except CommandError as error:
         _report(str(error))
         return declared.usage_exit_code if error.exit_code == EXIT_LOCAL else error.exit_code
     except TextError as error:
         _report(f"Error reading {error}")
-    except BrokenPipeError, ImportError:
+    except BrokenPipeError, ImportError:  # `main` handles the first, and `_dispatch` the second.
         raise
     except UnicodeEncodeError:
         _report("Error: an argument or a value is not valid UTF-8")
@@ -129,16 +135,17 @@ def _run(declared: Command, words: list[str]) -> int:
 
 
 def _call(declared: Command, words: list[str]) -> int:
+    """Run a command, and add advice to the message of its error."""
     call = parse_call(declared, words)
     try:
         return declared.run(call)
-    except Held as held:
+    except Held as held:  # The server holds the request until somebody approves it.
         return show_held(call, declared, held)
     except UsageError:
         raise
     except CommandError as error:
-        is_guarded = isinstance(error, Rejected) and error.cause.endswith(NEEDS_APPROVAL)
-        if is_guarded and not call.flags.boolean("wait-for-approval"):
+        needs_approval = isinstance(error, Rejected) and error.cause.endswith(NEEDS_APPROVAL)
+        if needs_approval and not call.flags.boolean("wait-for-approval"):
             error.args = (f"{error}\nAdd -wait-for-approval to ask for one.",)
         elif call.wants_advice:
             advice = advice_for(error)

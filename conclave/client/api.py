@@ -2,7 +2,8 @@
 
 Rules: The token is only sent in X-Vault-Token, and never unencrypted to another host. At most one redirect is followed, and
 never from https to http. Requests are only retried if BAO_MAX_RETRIES allows it, and only after responses that mean that
-nothing was done (412 and 5xx except 501). A request may be shown instead of sent.
+nothing was done (412 and 5xx except 501). With `Settings.show`, a request is not sent, but raised as `OutputOnly`, with the
+matching curl command or policy.
 Not supported: compression. Connections are reused only on request; most commands make one to three requests.
 Source: Vault's pages "HTTP API" and "Commands (CLI)"; its environment variables.
 """
@@ -45,7 +46,8 @@ _HEADER_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 class Client:
     """Sends requests to one server. With `keeps_alive`, it reuses its connections until `close`.
 
-    `wait` gets a request that is held for approval, and returns its final response.
+    A policy can require an *approval* of a request by other people. The server then *holds* the request: it stores it for
+    them. `wait` gets such a request, and returns its final response. Without `wait`, the client raises `Held`.
     """
 
     def __init__(
@@ -75,7 +77,7 @@ class Client:
         return self.replaced(headers=(*self.settings.headers, NO_APPROVAL))
 
     def needing_results(self) -> Client:
-        """Return a client for reads that a command cannot go on without: it asks for an approval only if it waits."""
+        """Return a client for reads whose results a command needs. Without `wait`, these are denied instead of held."""
         return self if self._wait else self.without_approvals()
 
     def close(self) -> None:
@@ -128,6 +130,10 @@ class Client:
         is_read: bool = True,
         empty: Secret | None = None,
     ) -> Secret | None:
+        """Send a request, and return its response as a `Secret`, or `empty` if the response has no content.
+
+        With `is_read`, a 404 is no error: the result is None, unless the 404 carries data or warnings.
+        """
         try:
             response = self.request(method, path, params=params, body=body)
         except Missing as error:
@@ -154,13 +160,13 @@ class Client:
         """
         data = body if body is None or isinstance(body, bytes) else compact_json(body).encode()
         sent = self._build(method, path, params, data)
-        self._show(sent, path)
+        self._raise_if_only_shown(sent, path)
         with self._attempting(sent, path):
             reply = self._retried(sent, raw=raw)
         held = held_request(path, reply.body, wants_wrapping=bool(self.settings.wrap_ttl))
         if held is None:
             return reply
-        if NO_APPROVAL in self.settings.headers:  # OpenBao ignores the header.
+        if NO_APPROVAL in self.settings.headers:  # OpenBao ignores this header, and holds the request anyway.
             raise Rejected(f"permission denied: {NEEDS_APPROVAL}", 403, [NEEDS_APPROVAL])
         if self._wait is None:
             raise held
@@ -168,6 +174,7 @@ class Client:
 
     @contextmanager
     def _attempting(self, sent: HttpRequest, path: str) -> Iterator[None]:
+        """Note in a `ServerError` which request has failed, and let the error pass."""
         try:
             yield
         except ServerError as error:
@@ -199,11 +206,11 @@ class Client:
     def feed(self, path: str, params: Mapping[str, Any] | None) -> Exchange:
         """Send a GET whose response is read while it arrives."""
         sent = self._build("GET", path, params, None)
-        self._show(sent, path)
+        self._raise_if_only_shown(sent, path)
         sent.headers.update([NO_APPROVAL])
         with self._attempting(sent, path):
             reply = self._transport.request(sent, _REDIRECTS, may_be_stream)
-            if reply.stream is None:
+            if reply.stream is None:  # The response is an error, or it comes from a proxy.
                 check_origin(sent, reply)
                 raise rejection(HttpReply(reply.status, reply.body, "GET", sent.url), self.settings.namespace)
         return reply.stream
@@ -254,7 +261,7 @@ class Client:
             _check_header(name, value)
         return HttpRequest(method, url, headers, body)
 
-    def _show(self, sent: HttpRequest, path: str) -> None:
+    def _raise_if_only_shown(self, sent: HttpRequest, path: str) -> None:
         if self.settings.show == "curl":
             raise OutputOnly(curl_command(sent.method, sent.url, sent.headers, sent.body, self.settings))
         if self.settings.show == "policy":
@@ -265,10 +272,11 @@ class Client:
             raise ServerError("a request with a snapshot cannot be shown as a command or a policy")
 
     def _send(self, sent: HttpRequest) -> Reply:
-        return self._transport.request(sent, _REDIRECTS, lambda _: False, keeps_alive=self._keeps_alive)
+        return self._transport.request(sent, _REDIRECTS, is_stream=lambda _: False, keeps_alive=self._keeps_alive)
 
     def _checked(self, sent: HttpRequest, reply: Reply, *, raw: bool = False) -> HttpReply:
-        # This is a second redirect, as during a change of leader, or one that may not be followed.
+        """Return a successful response of the server. Raise for a redirect, an error status, or a proxy's response."""
+        # The transport follows one redirect. So this is a second one, as during a change of leader, or a forbidden one.
         if 300 <= reply.status < 400:
             target = printable(re.split(r"/v1/|\?", reply.header("location"))[0]) or "another path"
             raise Unreachable(
@@ -286,6 +294,7 @@ class Client:
 
 
 def warnings_of(stream: Exchange) -> list[str]:
+    """Return the warnings of a streamed response, which has them in a header, as a JSON list."""
     header = stream.response.getheader("X-Conclave-Warnings", "")
     found = json_object(b'{"warnings":%b}' % header.encode()).get("warnings")
     return [str(each) for each in found] if isinstance(found, list) else []
@@ -305,5 +314,5 @@ def _check_header(name: str, value: str) -> None:
 
 
 def _own_wrap_ttl(method: str, path: str) -> str:
-    """These two requests exist only for wrapping, so they always have a lifetime."""
+    """Return the default wrapping lifetime. Only `wrap` and `rewrap` have one, because they exist only for wrapping."""
     return "5m" if method != "GET" and path.strip("/") in ("sys/wrapping/wrap", "sys/wrapping/rewrap") else ""

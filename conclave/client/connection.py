@@ -1,6 +1,9 @@
 """Connects to a server and sends single requests: over TCP, TLS, a Unix socket, or an HTTP proxy.
 
 Nothing here repeats a request; callers decide that, and which redirects to follow.
+
+`Transport` sends a request. That gives an `Exchange`, which has the *head* of the response, its status and headers, and owns
+the connection until the body is read. `Exchange.reply` turns it into a `Reply`.
 """
 
 import http.client
@@ -36,7 +39,7 @@ _ALERTS: Final = {
     "protocol version": "protocol version not supported",
     "unknown ca": "unknown certificate authority",
 }
-"""Go's words, where OpenSSL has others."""
+"""Go's names of TLS alerts, by OpenSSL's names, where the two differ; see `_reason`."""
 _NOT_IN_HOST: Final = re.compile(r"[\x00-\x20\x7f]")
 _LABEL_CHARACTERS_MAX: Final = 63
 """Limit for each label of a host name."""
@@ -123,7 +126,7 @@ class Transport:
         if reply.stream:
             reply.stream.close()
         again = redirected(sent, reply.header("location"))
-        name = self._settings.server
+        name = self._settings.server  # The token of a named server (`named_servers.py`) must go to no other address.
         if name and not again.url.startswith(base_url(self._settings.address) + "/"):
             target = printable(again.url.partition("/v1/")[0])
             raise Unreachable(
@@ -151,12 +154,13 @@ class Transport:
         exchange = Exchange(request, self._unix_url or request.url, connection, pool)
         is_sent = False
         try:
-            _limit(connection, timeout_seconds or self._settings.timeout_seconds)
+            _set_timeout(connection, timeout_seconds or self._settings.timeout_seconds)
             if request.body is not None and not isinstance(request.body, bytes):
                 request.body.seek(0)
             self._request(connection, request, request.body)
             is_sent = True
-            exchange.sock = connection.sock  # after the head of the response, only the response may hold it
+            # Keep the socket now: `getresponse` clears `connection.sock` if the server will close the connection.
+            exchange.sock = connection.sock
             exchange.response = connection.getresponse()
         except BaseException as error:
             exchange.abort(error, is_sent=is_sent)
@@ -183,7 +187,7 @@ class Transport:
             connection.connect()
             exchange.sock = connection.sock
             try:
-                self._request(connection, request, _regular(pieces))
+                self._request(connection, request, _even_chunks(pieces))
             except OSError as error:
                 exchange.response = _early_response(exchange.sock, error)
             else:
@@ -219,11 +223,13 @@ class Transport:
         if parts.scheme == "http":
             return http.client.HTTPConnection(parts.hostname, _port(parts), timeout=timeout_seconds)
         name = self._settings.tls_server_name or parts.hostname
-        contexts = self._context(), self._fallback and self._fallback()
+        context = self._context()
+        fallback = self._fallback() if self._fallback else None
         if not self._proxy:
-            return _TlsConnection(parts.hostname, _port(parts), name, timeout_seconds, *contexts)
+            return _TlsConnection(parts.hostname, _port(parts), name, timeout_seconds, context, fallback)
+        # The socket goes to the proxy, which opens a tunnel to the server. TLS runs within that tunnel.
         via = _parts(self._proxy)
-        connection = _TlsConnection(via.hostname or "", _port(via), name, timeout_seconds, *contexts)
+        connection = _TlsConnection(via.hostname or "", _port(via), name, timeout_seconds, context, fallback)
         login = b64encode(unquote(f"{via.username}:{via.password or ''}").encode()).decode()
         headers = {"Proxy-Authorization": f"Basic {login}"} if via.username else {}
         connection.set_tunnel(parts.hostname, _port(parts), headers)
@@ -273,7 +279,7 @@ class Exchange:
             body = response.read(RESPONSE_BYTES_MAX + 1)
             if len(body) > RESPONSE_BYTES_MAX:
                 raise ServerError(f"the response of {self.request.url} is larger than {RESPONSE_BYTES_MAX} bytes")
-            if response.length:
+            if response.length:  # the bytes that Content-Length has announced, but that have not arrived
                 raise http.client.HTTPException("the body is incomplete")
         return Reply(head.status, head.headers, body)
 
@@ -304,7 +310,7 @@ class Exchange:
         """Close the connection after an error.
 
         Raises:
-            NoResponse: it was an error of the network or of HTTP.
+            NoResponse: it was an error of the network or of HTTP. The caller must raise any other error itself.
         """
         self.connection.close()
         if isinstance(error, OSError | http.client.HTTPException):
@@ -329,14 +335,14 @@ def redirected(sent: HttpRequest, target: str) -> HttpRequest:
     return sent._replace(url=url)
 
 
-def _limit(connection: http.client.HTTPConnection, timeout_seconds: float | None) -> None:
+def _set_timeout(connection: http.client.HTTPConnection, timeout_seconds: float | None) -> None:
     if connection.timeout != timeout_seconds:
         connection.timeout = timeout_seconds
         if connection.sock:
             connection.sock.settimeout(timeout_seconds)
 
 
-def _regular(pieces: Iterable[bytes]) -> Iterator[bytes]:
+def _even_chunks(pieces: Iterable[bytes]) -> Iterator[bytes]:
     """Join small pieces and split large ones, because each chunk is copied and has a system call of its own."""
     chunk = bytearray()
     for piece in pieces:
@@ -389,6 +395,7 @@ class _Pool:
                 connection, idle_since = self._idle.pop()
             except IndexError:
                 return None
+            # An idle socket becomes readable when the server closes it.
             if time.monotonic() - idle_since < IDLE_SECONDS_MAX and not _is_readable(connection.sock):
                 return connection
             connection.close()
@@ -437,14 +444,15 @@ class _TlsConnection(http.client.HTTPSConnection):
 
     def connect(self) -> None:
         try:
-            http.client.HTTPConnection.connect(self)
+            http.client.HTTPConnection.connect(self)  # Only TCP and the tunnel: TLS follows below, with `_name`.
         except (OSError, http.client.HTTPException) as error:
             if not self.proxy:
                 raise
             raise _ProxyFailed(f"proxyconnect tcp: the proxy {self.proxy}: {_reason(error, self.proxy)}") from error
         self.sock = self._tls.wrap_socket(self.sock, server_hostname=self._name)
         if self._fallback and self.sock.selected_alpn_protocol() != NO_LOGIN_PROTOCOL:
-            self.sock.close()  # No request was sent.
+            # The server has not promised to ignore the client certificate for logins. No request was sent yet.
+            self.sock.close()
             self._tls, self._fallback = self._fallback, None
             self.connect()
 
@@ -474,7 +482,7 @@ def _check_host(name: str) -> None:
     if _NOT_IN_HOST.search(name):
         raise ValueError("host names cannot contain spaces")
     if not name.isascii() or len(name) > _LABEL_CHARACTERS_MAX:
-        name.encode("idna")
+        name.encode("idna")  # raises a `ValueError` for a label that is invalid or too long
 
 
 def _port(parts: SplitResult) -> int:

@@ -1,4 +1,7 @@
-"""Trusts a CA by its fingerprint. Requests here carry no credentials, because their server is not verified yet."""
+"""Gets a cluster's CA certificates for a client that knows only the fingerprint of one of them, the *pinned* CA.
+
+Requests here carry no credentials, because their server is not verified yet.
+"""
 
 import hashlib
 import re
@@ -32,18 +35,25 @@ def by_fingerprint(bundle: str) -> dict[str, str]:
 
 
 def fetch_ca(settings: Settings, fingerprint: str) -> str:
-    """Return a cluster's CAs in PEM, as told by a server with a certificate from the pinned one, or raise `ServerError`."""
-    pinned = _published(anonymous(settings, None)).get(fingerprint)
+    """Return all CAs of a cluster in PEM, the pinned one first, or raise `ServerError`."""
+    # The first request does not verify the server, so only the CA that matches the fingerprint can be trusted.
+    pinned = _published(anonymous(settings, ca_pem=None)).get(fingerprint)
     if pinned is None:
         raise ServerError(
             f"{settings.shown_address} has no CA with this fingerprint: it belongs to another cluster, "
             "its CA was replaced, or somebody intercepts the connection"
         )
-    return "".join(({fingerprint: pinned} | _published(anonymous(settings, pinned))).values())
+    # The second request verifies the server with the pinned CA, so all CAs in its response can be trusted.
+    verified = _published(anonymous(settings, ca_pem=pinned))
+    return "".join(({fingerprint: pinned} | verified).values())
 
 
 def anonymous(settings: Settings, ca_pem: str | None) -> Client:
-    """Return a client without credentials that trusts only these CAs; "": those of the system; None: any server."""
+    """Return a client without credentials.
+
+    Args:
+        ca_pem: the only CAs that it trusts. With "", it trusts those of the system. With None, it accepts any server.
+    """
     bare = Settings(
         settings.address,
         ca_cert_text=ca_pem or "",
@@ -59,6 +69,7 @@ def anonymous(settings: Settings, ca_pem: str | None) -> Client:
 
 
 def _published(client: Client) -> dict[str, str]:
+    """Return the CAs that a server publishes, in PEM, by their fingerprints."""
     try:
         data = client.fetch("GET", "sys/tls/ca").get("data")
     except Rejected as error:

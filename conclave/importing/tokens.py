@@ -1,7 +1,8 @@
 """The source's records of tokens and leases, for the importers of tokens, cubbyholes and leases.
 
-A token's record holds the token in clear. Its expiry is only in its lease. These are structs and not `Record`s, because a
-snapshot may have millions.
+The *source* is the snapshot of Vault or OpenBao that is imported (`context.py`). There, a token's record holds the token in
+clear, and its expiry is only in its lease. Other importers read JSON through the general `Record` of `sdk/importing/`. These
+records are decoded into structs instead, because a snapshot may have millions of them.
 """
 
 import hashlib
@@ -20,7 +21,7 @@ LEASES: Final = "sys/expire/id/"
 
 
 class StoredToken(Struct, frozen=True):
-    """Durations are nanoseconds."""
+    """A record below `TOKENS`. Durations are nanoseconds."""
 
     id: str
     accessor: str = ""
@@ -58,6 +59,8 @@ class Terms(Struct, frozen=True):
 
 
 class StoredLease(Struct, frozen=True):
+    """A record below `LEASES`. The lease of a token has `auth`, and that of a secret has `secret`."""
+
     lease_id: str
     client_token: str = ""
     path: str = ""
@@ -88,7 +91,7 @@ def stored_name(namespace: NamespaceImport, token_id: str) -> str:
 
 
 def lease_of(namespace: NamespaceImport, name: str, token: StoredToken) -> StoredLease | None:
-    """Return the lease of the token with this stored name."""
+    """Return the lease of a token, if it has one. `name` is the token's `stored_name`."""
     lease_id = qualified(posixpath.normpath(f"{token.path}/{name}"), namespace.view.namespace.id)
     value = namespace.source.get(LEASES + lease_id)
     return None if value is None else decode_lease(value)

@@ -23,7 +23,7 @@ class KeySecret:
         """Create the Secret if necessary, and prove that it is empty and writable."""
         empty = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": self._name}}
         _run(lambda cluster: cluster.create_if_missing(object_path(self._namespace, "secrets"), empty))
-        self.store({})
+        self.store({})  # This changes nothing, but fails if the Secret has data, or if this pod may not patch it.
 
     def store(self, values: Mapping[str, str]) -> None:
         """Fill the Secret; this may be repeated after an unknown outcome."""
@@ -32,11 +32,12 @@ class KeySecret:
     async def _store(self, cluster: OwnCluster, data: dict[str, bytes]) -> None:
         path = object_path(self._namespace, "secrets", self._name)
         current = await cluster.read(path, Secret)
-        if current.data and current.data != data:
+        if current.data and current.data != data:  # The same data comes from an earlier attempt of this call.
             raise NotStored(
                 f"the Secret {self._namespace}/{self._name} is not empty, and may hold the keys of an earlier cluster; "
                 "save and delete it, or choose another name"
             )
+        # With `unchanged`, the patch fails if somebody has changed the Secret since the read.
         await cluster.patch(path, {"/data": data}, unchanged=current.metadata)
 
 

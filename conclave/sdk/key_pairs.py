@@ -1,4 +1,4 @@
-"""Key pairs that sign tokens. PyJWT implements the formats, and is imported at the first use.
+"""Key pairs that sign JSON Web Tokens. PyJWT implements the formats, and is imported at the first use.
 
 Source: RFC 7515 (signatures), 7517 (keys), 7518 and 8037 (algorithms).
 """
@@ -21,7 +21,9 @@ from conclave.sdk.jwt import Claims, PublicKey
 type PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
 
 _GENERATORS: Final[dict[str, Callable[[], PrivateKey]]] = {
-    **dict.fromkeys(("RS256", "RS384", "RS512"), partial(rsa.generate_private_key, 65537, 2048)),
+    **dict.fromkeys(
+        ("RS256", "RS384", "RS512"), partial(rsa.generate_private_key, public_exponent=65537, key_size=2048)
+    ),
     "ES256": partial(ec.generate_private_key, ec.SECP256R1()),
     "ES384": partial(ec.generate_private_key, ec.SECP384R1()),
     "ES512": partial(ec.generate_private_key, ec.SECP521R1()),
@@ -53,12 +55,13 @@ class KeyPair(Struct, frozen=True, array_like=True, dict=True):
         return api_jws.encode(msgspec.json.encode(claims, order="sorted"), key, headers=headers)
 
     def signature(self, signed: bytes) -> str:
-        """Return the third part of a token for its first two, which have a dot between them."""
+        """Return the signature for a token that the caller assembles. `signed` is its encoded "HEADER.PAYLOAD"."""
         return url_base64(jwt.get_algorithm_by_name(self.algorithm).sign(signed, self._private_key))
 
     def half_hash(self, text: str) -> str:
         """Return the `at_hash` or `c_hash` of a string (OpenID Connect Core, 3.3.2.11)."""
-        digest = hashlib.new("sha512" if self.algorithm == "EdDSA" else f"sha{self.algorithm[2:]}", text.encode())
+        hash_bits = "512" if self.algorithm == "EdDSA" else self.algorithm[2:]  # "256" for RS256 and ES256
+        digest = hashlib.new(f"sha{hash_bits}", text.encode())
         return url_base64(digest.digest()[: digest.digest_size // 2])
 
 

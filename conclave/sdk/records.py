@@ -74,12 +74,13 @@ class Records:
 
     def list(self, path: str = "", *, after: str = "", limit: int | None = None) -> builtins.list[str]:
         """Return the sorted names in a directory; sub-directories have a trailing slash."""
+        # Within this class, `list` names this method, so annotations spell the type `builtins.list`.
         return self.directory.list(path, after=after, limit=limit, size_max=self.whole_list_names_max)
 
 
 def _new_decoder[T](as_type: type[T]) -> Callable[[bytes], T]:
     if as_type is bytes:
-        return as_type  # the raw record
+        return as_type  # `bytes(stored)` is the raw record.
     decode = msgspec.msgpack.Decoder(as_type).decode
 
     def decode_record(stored: bytes) -> T:
@@ -92,7 +93,10 @@ def _new_decoder[T](as_type: type[T]) -> Callable[[bytes], T]:
 
 
 class WatchedRecords(Records):
-    """Notes the paths that are read, so that a later request can tell whether their records have changed."""
+    """Notes the paths that are read, so that a later request can tell whether their records have changed.
+
+    `paths` gets those of `get`, `recall` and `list`; a listed directory ends with a slash. `exists` is not noted.
+    """
 
     __slots__ = ("paths",)
 

@@ -1,4 +1,7 @@
-"""The command line's options for a server, and the error of a failed start. Imports little, like `startup.py`."""
+"""The command line's options for a server, and the error of a failed start.
+
+These are needed before the slow import of the rest of the server (`startup.py`), so this module must import little.
+"""
 
 from typing import Final, NamedTuple
 

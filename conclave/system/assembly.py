@@ -4,6 +4,9 @@
 
 `VaultNode.work` is the table of everything that a node does by itself, by level (`core/levels.py`).
 Only this module connects the parts: none of them registers itself with another.
+
+`vault` is the core (`core/node/vault.py`), which serves requests. The core must not import `system`, so it calls the features
+through the interface `Services`, which `VaultNode` implements.
 """
 
 import asyncio
@@ -78,7 +81,10 @@ STOP_SECONDS_MAX: Final = 10.0
 """How long any one part may take to stop."""
 
 NewReplica = Callable[[StateMachine, Callable[[int, Pairs], bool]], ClusterNode]
-"""Creates a node's part in its cluster, with its log and transport. The function authenticates records at an index."""
+"""Creates a node's part in its cluster, with its log and transport.
+
+Its second argument tells whether encrypted records of the state at a log index are authentic (`VaultNode._is_authentic`).
+"""
 
 
 class NodeOptions(Struct, frozen=True, kw_only=True):
@@ -86,9 +92,10 @@ class NodeOptions(Struct, frozen=True, kw_only=True):
 
     Attributes:
         engines, methods: secrets engines by `Mount.engine_key`, and auth methods by type.
-        directory: has its files, and space for uploaded snapshots; None if it keeps everything in memory.
+        non_seal_keys: the external keys that, according to the configuration, no seal has ever used.
+        directory: has the node's files, and space for uploaded snapshots; None if it keeps everything in memory.
         time_directory: for the file of `lifecycle/clocks/time_file.py`; None if no directory outlasts the process.
-        is_paused: the key `pause_jobs`.
+        is_paused: the configuration's `pause_jobs`, which keeps jobs away from external systems during a restore drill.
     """
 
     info: NodeInfo
@@ -148,11 +155,11 @@ class VaultNode(Services):
         self.store.advice_on_corruption = options.advice_on_corruption
         self.replica = new_replica(self.store, self._is_authentic)
         self.store.connect(self.replica)
-        vault = self.vault = fakes.core(
+        vault = self.vault = fakes.core(  # `Vault`, unless a test has replaced it
             options.info.node_id,
             self.store,
             self.replica,
-            self,
+            self,  # as `Services`
             steady_seconds=runtime.clock,
             threads=Threads(threads, runtime.monotonic),
             engines=options.engines,
@@ -180,6 +187,7 @@ class VaultNode(Services):
         self.namespace_rotation = NamespaceRotation(vault, self.archives)
         self.namespace_shares = NamespaceShares(vault, self.namespace_rotation)
         self.provided = Provided(options.sanitized_config, options.diagnostics)
+        # `System` gives each group of routes the parts that it asks for, by their types. So the order does not matter.
         services = self.snapshots, self.archives, self.replication, self.recovery, self.webhooks, self.reporting
         key_services = self.lifecycle, self.namespace_shares, self.external_keys, vault.namespace_keys
         core = vault.pipeline, vault.jobs, vault.audit_broker, vault.http_rules, vault.event_demand
@@ -190,11 +198,16 @@ class VaultNode(Services):
         vault.levels.add(work for work in self.work() if work.name not in fakes.omitted)
 
     def work(self) -> list[Work]:
-        """Return the table of work. Within a level, rows start from the top, and end from the bottom."""
+        """Return the table of work. Within a level, rows start from the top, and end from the bottom.
+
+        A row's function gets a scope when the node reaches the row's level. When a restore or a repair replaces the state,
+        the row starts again, unless it has `survives_restore`. The function's own module says what the work is.
+        """
         vault = self.vault
         lifecycle = self.lifecycle
         reporting = self.reporting
         keep_time = self.timekeeper.start if self.timekeeper else _nothing
+        # `steer` has a row at three levels. It adjusts the cluster's time whenever the node reaches or leaves one of them.
         steer = self.timekeeper.follow_level if self.timekeeper else _nothing
         save_snapshots = self.schedule.start if self.schedule else _nothing
         rotation = lifecycle.root_key_rotation
@@ -305,6 +318,7 @@ class VaultNode(Services):
         return self.vault.scrubber.is_authentic(index, records)
 
     async def _serve_member(self, body: bytes, requester: str) -> bytes:
+        """Pass another member's RPC to the feature that its prefix names. The rotation of the root key gets all others."""
         if body.startswith(MESSAGE_PREFIX):
             return await self.vault.namespace_keys.serve(body)
         if body.startswith(DIGEST_PREFIX):

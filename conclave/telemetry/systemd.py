@@ -17,7 +17,7 @@ log = logging.getLogger(__name__)
 POLL_SECONDS: Final = 1.0
 """How often to check for a new status."""
 SEND_SECONDS_MAX: Final = 0.04
-"""systemd reads at once, or queues hundreds of messages; the event loop waits meanwhile."""
+"""The limit is short, because sending blocks the event loop. systemd reads at once, or queues hundreds of messages."""
 
 
 class Notifier:
@@ -32,8 +32,9 @@ class Notifier:
         self._address = environment.get("NOTIFY_SOCKET", "")
         self._status = status
         self._shown = ""
-        watches_us = environment.get("WATCHDOG_PID", str(os.getpid())) == str(os.getpid())
-        watchdog_microseconds = environment.get("WATCHDOG_USEC", "") if watches_us else ""
+        # The watchdog's variables may be inherited from another process; `WATCHDOG_PID` then names that one.
+        is_watched = environment.get("WATCHDOG_PID", str(os.getpid())) == str(os.getpid())
+        watchdog_microseconds = environment.get("WATCHDOG_USEC", "") if is_watched else ""
         self._watchdog_seconds = int(watchdog_microseconds) / 1e6 if watchdog_microseconds.isdecimal() else 0.0
 
     def ready(self) -> None:
@@ -53,7 +54,9 @@ class Notifier:
         """Report each change of the status, and send keep-alive pings if requested, until cancelled."""
         if not self._address:
             return
-        pause_seconds = min(POLL_SECONDS, self._watchdog_seconds / 2 or POLL_SECONDS)
+        pause_seconds = POLL_SECONDS
+        if self._watchdog_seconds:  # systemd recommends a ping after half of the watchdog's time.
+            pause_seconds = min(POLL_SECONDS, self._watchdog_seconds / 2)
         while True:
             if self._watchdog_seconds:
                 self._send("WATCHDOG=1")
@@ -66,6 +69,7 @@ class Notifier:
     def _send(self, *lines: str) -> None:
         if not self._address:
             return
+        # "@" stands for Linux's abstract namespace, whose addresses start with a null byte.
         address = "\0" + self._address[1:] if self._address.startswith("@") else self._address
         try:
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as connection:

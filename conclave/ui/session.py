@@ -1,6 +1,10 @@
 """A person's session: a token in an encrypted cookie. No node stores anything, so every node can continue it.
 
-The session renews its token when half of the lifetime has passed, and ends with it.
+The session renews its token when half of the lifetime has passed, and ends when the token does.
+
+A session *owns* its token if a login in the web interface has created it. A sign-out then revokes the token, and with it the
+token's *dependents*: the leases and child tokens that were created with it. So pages note these in a second cookie, and the
+sign-out names them first. A pasted token is never revoked, because it may be in use elsewhere.
 """
 
 import hashlib
@@ -21,12 +25,13 @@ IDLE_SECONDS_MAX: Final = 12 * 3600
 REFRESH_SECONDS: Final = 600
 """A cookie in use is replaced at this age, which restarts its idle time."""
 LIMITS_PATH: Final = "sys/internal/ui/token"
-"""Every valid token may read it, and spends no use."""
+"""Describes the client's token. Every valid token may read it, and that spends none of the token's uses."""
 DEPENDENTS_MAX: Final = 5
-"""The newest ones are named at a sign-out; they must fit into a cookie."""
+"""How many of the newest dependents are remembered; they must fit into a cookie."""
 _DISPLAY_NAME_CHARACTERS_MAX: Final = 100
 _CLUSTER_NAME_CHARACTERS_MAX: Final = 60
 """Both names are cut, because the session must fit into a cookie."""
+_DEPENDENT_NAME_BYTES_MAX: Final = 120
 _DEPENDENTS_COOKIE: Final = "dependents"
 
 
@@ -40,10 +45,12 @@ class Session(Struct, frozen=True, array_like=True):
     is_renewable: bool
     ttl_seconds: int  # counted from `renewed_seconds`; 0: the token does not expire
     renewed_seconds: float
-    saved_seconds: float
-    began_seconds: float = 0  # an open page recognizes another login by it
+    saved_seconds: float  # when the cookie was last replaced
+    began_seconds: float = 0  # an open page compares it, to notice that another login has replaced its session
     cluster_name: str = ""
-    person: bytes = b""  # the same for all logins of an entity
+    person: bytes = (
+        b""  # a digest of the entity's id, and so the same for all its logins; without an entity, of the token
+    )
 
     @property
     def left_seconds(self) -> int | None:
@@ -61,14 +68,17 @@ class Session(Struct, frozen=True, array_like=True):
 
 
 class Dependents(Struct, frozen=True, array_like=True):
-    """The credentials that are revoked with a session's token. In the session's cookie, another tab could overwrite them."""
+    """The credentials that are revoked with a session's token.
+
+    They have their own cookie, because another tab may replace the session's cookie with a copy that lacks the newest ones.
+    """
 
     token_digest: bytes
     names: list[str]
 
 
 async def begin(api: ApiClient, cookies: Cookies, *, owns_token: bool) -> Session:
-    """Start a session with the token of a client, in place of the browser's present one.
+    """Start a session with the token of `api`, in place of the browser's present session.
 
     Raises:
         RequestError: the token is invalid, has a use limit, or is too long for a cookie.
@@ -101,8 +111,8 @@ async def begin(api: ApiClient, cookies: Cookies, *, owns_token: bool) -> Sessio
     cookies.set(COOKIE, session, IDLE_SECONDS_MAX)
     if previous is None or previous.token == api.token:
         return session
-    # The previous session's token is revoked if a login has created it, unless a noted dependent or the new token would
-    # be revoked with it. The new token may be its child if it was pasted and has a parent.
+    # If the previous session owns its token, that token is revoked, unless a noted dependent or the new token would be
+    # revoked with it. The new token may be a child of the previous one if it was pasted and is no orphan.
     is_independent = owns_token or lookup.get("orphan")
     if is_independent and not dependents(previous, cookies):
         with suppress(RequestError):  # The previous token then expires by itself.
@@ -149,7 +159,7 @@ def dependents(session: Session, cookies: Cookies) -> list[str]:
 def note_dependent(session: Session, cookies: Cookies, name: str, *, exists: bool = True) -> None:
     """Remember a lease or a child of the session's token, or forget it."""
     if session.owns_token:
-        name = name.encode()[:120].decode(errors="ignore")
+        name = name.encode()[:_DEPENDENT_NAME_BYTES_MAX].decode(errors="ignore")
         names = [each for each in dependents(session, cookies) if each != name]
         if exists:
             names.insert(0, name)
@@ -172,6 +182,7 @@ async def end(session: Session, api: ApiClient, cookies: Cookies) -> None:
 
 
 async def _revoke(session: Session, api: ApiClient) -> None:
+    """Revoke the session's token, if the session owns it. A token that is already invalid is no error."""
     if session.owns_token:
         try:
             await api.using(token=session.token, namespace="").write("auth/token/revoke-self")

@@ -1,4 +1,8 @@
-"""Sends a snapshot to a server, which responds with the report of what it sets back."""
+"""Sends a snapshot to a server, for a restore or for its dry run.
+
+Conclave responds with a *report* of the changes that the restore undoes (`system/backup/setbacks/`). Vault and OpenBao have
+neither a report nor a dry run.
+"""
 
 from pathlib import Path
 from typing import Any, Final
@@ -16,8 +20,15 @@ class MissingFile(CommandError):
 
 
 def restore(call: Call, source: Path, *, is_forced: bool = False, has_counts: bool) -> dict[str, Any]:
-    """Replace the cluster's state. With `has_counts`, each difference causes a warning. Other servers have no report."""
-    query = {"report": "true"} | ({"differences": "true"} if has_counts else {})
+    """Replace the cluster's state, and return the response.
+
+    Args:
+        has_counts: whether the server also warns of the differences that nearly every restore has: the changed secrets,
+            and the numbers of differing records.
+    """
+    query = {"report": "true"}
+    if has_counts:
+        query["differences"] = "true"
     with doing("Error installing the snapshot"):
         return _upload(call, source, "snapshot-force" if is_forced else "snapshot", query)
 
@@ -25,10 +36,11 @@ def restore(call: Call, source: Path, *, is_forced: bool = False, has_counts: bo
 def dry_run(call: Call, source: Path, *, is_forced: bool = False) -> dict[str, Any]:
     """Return the report of a restore, and change nothing."""
     with doing("Error checking the snapshot"):
-        try:  # It has its own path, because other servers would ignore a parameter, and restore.
+        try:  # The dry run has its own path, because other servers would ignore a parameter, and restore.
             return _upload(call, source, "snapshot-dry-run", {"force": "true"} if is_forced else {})
         except Rejected as error:
-            if error.status in {404, 405} or "JSON input" in error.cause:  # They parse the body of an unknown path.
+            # Other servers parse the body of an unknown path as JSON, so they may reject the snapshot instead of the path.
+            if error.status in {404, 405} or "JSON input" in error.cause:
                 raise ServerError("this server has no dry run of a restore; nothing has changed") from error
             raise
 

@@ -13,7 +13,11 @@ POLL_SECONDS: Final = 1.0
 
 @contextmanager
 def showing_number(call: Call, path: str) -> Iterator[None]:
-    """Read a path in the background until the block ends, and print each new number; a failover causes a second push."""
+    """Poll `path` in the background until the block ends, and print each new number.
+
+    `path` is the login's `auth/MOUNT/verify/NONCE`, which needs no token. Polling goes on after the first number, because
+    a failover of the server causes a second push notification, with a number of its own.
+    """
     client = call.client.replaced(token="", wrap_ttl="")
     ended = threading.Event()
 

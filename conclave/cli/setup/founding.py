@@ -1,4 +1,7 @@
-"""Sets up a cluster's first node. Nobody can log in before the keys were shown; see docs/internals/adr/0053-setup.md."""
+"""Sets up a cluster's first node. Nobody can log in before the keys were shown; see docs/internals/adr/0053-setup.md.
+
+The *handover* (`keys.py`) gives the key shares to the operator. `procedure.py` explains the stages in `node.progress`.
+"""
 
 import time
 from http import HTTPStatus
@@ -25,6 +28,7 @@ def found(node: Node) -> None:
     """
     call = node.call
     progress = node.progress
+    # This runs only on a node without a cluster's data. `admission` means that a cluster has accepted its invitation.
     if progress.stage >= Stage.KEYS_SHOWN or progress.admission:
         raise CommandError(
             "This machine belongs to a cluster, but has none of its data. Use `conclave setup -join` to join it, or "
@@ -39,7 +43,7 @@ def found(node: Node) -> None:
     abandon(node)
     node.clear()
     node.install(files)
-    is_recovery = bool(node.status().get("recovery_seal"))
+    is_recovery = bool(node.status().get("recovery_seal"))  # With an automatic seal, the shares are recovery keys.
     root_token = _initialize(node, handover, is_recovery=is_recovery)
     _furnish(node, root_token)
     # With an output format such as JSON and no file for the keys, the report is printed together with the keys.
@@ -65,6 +69,7 @@ def abandon(node: Node) -> None:
 
 
 def _initialize(node: Node, handover: Handover, *, is_recovery: bool) -> str:
+    """Initialise and unseal the node, and keep the shares in `node.shares`. Return the root token."""
     if node.status()["initialized"]:
         raise CommandError("Somebody else has initialised this node. Its data is left as it is.")
     kind = "recovery" if is_recovery else "secret"
@@ -74,7 +79,8 @@ def _initialize(node: Node, handover: Handover, *, is_recovery: bool) -> str:
         body = {f"{kind}_shares": handover.count, f"{kind}_threshold": handover.threshold}
         created = node.client().fetch("PUT", "sys/init", body)
     except Rejected as error:
-        if error.status == HTTPStatus.BAD_REQUEST:  # Any data is somebody else's.
+        # The request has created nothing. So any data is somebody else's, and the next run must not `abandon` it.
+        if error.status == HTTPStatus.BAD_REQUEST:
             node.save(Stage.EMPTY)
         raise
     node.did("Initialised the cluster.")
@@ -122,11 +128,11 @@ def replace_root_token(node: Node, password: str = "") -> None:
         root.write(f"auth/userpass/users/{progress.admin}", secret | limits)
         node.did(f"Created the administrator {progress.admin}.")
         token = node.client().fetch("PUT", f"auth/userpass/login/{progress.admin}", secret)["auth"]["client_token"]
-        node.client(token).read("sys/audit")  # needs sudo
+        node.client(token).read("sys/audit")  # This path needs sudo, so the read proves the administrator's rights.
         server_name = node.register()
         store = TokenStore(call.environment, Settings(progress.address, server=server_name))
         NamedServers(call.environment).note_login(server_name, login_words("userpass", "userpass", progress.admin))
-        if store.file:  # A token helper may have room for only one login.
+        if store.file:  # Otherwise a token helper stores tokens. It may have room for only one, which must stay.
             store.write(token)
         node.did(f"Tested the login, which lasts {LOGIN_TTL}.")
         root.write("auth/token/revoke-self")

@@ -70,7 +70,7 @@ def _has_cluster(node: Node) -> bool:
     node.follow_address()
     if data.has_cluster(node.machine):
         return True
-    try:  # The newest data may be only in the log.
+    try:  # The newest data may be only in the log, so start the server, and ask it.
         node.start()
     except ServerError:
         if node.progress.stage is not Stage.EMPTY:
@@ -123,8 +123,10 @@ def _compare_key_flags(node: Node) -> None:
             call.warn(f"Warning: -{flag} has no effect now; see `conclave operator rekey -h`.")
     if flags.text("keys-file") and str(Path(flags.text("keys-file")).expanduser().resolve()) != node.progress.keys_file:
         call.warn("Warning: -keys-file is not written, because the keys are handed over only once.")
-    for flag in filter(flags.text, () if node.progress.root_token else ("password-file", "pgp-keys")):
-        call.warn(f"Skipped -{flag}, which only a new cluster uses.")
+    is_founding_unfinished = bool(node.progress.root_token)  # The administrator may still need the password.
+    if not is_founding_unfinished:
+        for flag in filter(flags.text, ("password-file", "pgp-keys")):
+            call.warn(f"Skipped -{flag}, which only a new cluster uses.")
 
 
 def _how_to_empty(node: Node) -> str:
@@ -151,6 +153,7 @@ def _finish(node: Node, invitation_file: str = "") -> None:
             raise CommandError(f"There is no administrator yet. Run `{unseal_command}`, and repeat this command.")
         founding.replace_root_token(node)
     elif is_unsealed and (progress.key_pem or progress.stage is not Stage.MEMBER):
+        # The node has joined, or got its data without setup. It counts as a member as soon as it knows a leader.
         node.wait("find its leader", lambda: node.client().fetch("GET", "sys/leader").get("leader_address"))
         progress.key_pem = progress.invitation = ""
         node.save(Stage.MEMBER)
@@ -158,6 +161,7 @@ def _finish(node: Node, invitation_file: str = "") -> None:
 
 
 def _start_empty(node: Node) -> None:
+    """Start a node without a cluster, for a restore, and forget any founding or join that an earlier run has begun."""
     machine = node.machine
     progress = node.progress
     answers.take_address(node.call, progress)
@@ -173,6 +177,7 @@ def _start_empty(node: Node) -> None:
 
 
 def _show_files(node: Node) -> None:
+    """Print the files that a run would write, for -dry-run."""
     call = node.call
     machine = node.machine
     progress = node.progress

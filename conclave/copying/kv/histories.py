@@ -1,7 +1,13 @@
 """Decides where a moved secret's versions go in the target's history, and whether they have arrived. Pure.
 
-They keep their numbers if the target is empty or has their beginning. Otherwise they follow the target's versions, so that
-neither secret loses one. This is for a server without `sys/move-secret`, and a source without deleted versions.
+A server without `sys/move-secret` cannot move a secret itself, so the client writes the versions one by one, and may be
+interrupted. This needs a source without deleted versions.
+
+The versions keep their numbers if the target is empty or has their beginning. Otherwise they follow the target's versions,
+so that neither secret loses one: if the target has two versions of its own, the source's 1 to 3 become 3 to 5.
+
+Here, `secret` is the source's secret, `found` is the target's, and `wanted` is the history that the target must have in the
+end. `comparison.py` explains the *mark* of an interrupted import, and the *placeholders* of versions without data.
 """
 
 from dataclasses import replace
@@ -12,13 +18,17 @@ from conclave.copying.kv.model import Metadata, Secret
 
 
 def marked(found: Secret, first: int) -> Secret:
-    """Return the target's secret as if an interrupted import had begun at a version; a `Writer` continues that."""
+    """Return `found` with the mark of an import that began at version `first`, so that a `Writer` continues its history."""
     return replace(found, metadata=Metadata(custom_metadata={MARK: str(first)}))
 
 
 def continued(secret: Secret, found: Secret) -> Secret | None:
-    """Return the history that the target must get, if it has the beginning or all of it already."""
-    starts = (first_marked_version(found), found.current_version + 1 - len(_carried(secret).versions))
+    """Return the wanted history, if the target already has its beginning or all of it; otherwise None."""
+    # An earlier run may have kept the numbers, or appended the versions. If it was interrupted, the mark tells where it
+    # began to append. If it has finished, they are the target's newest versions. A start below 1 rules its case out.
+    start_if_interrupted = first_marked_version(found)
+    start_if_finished = found.current_version + 1 - len(_carried(secret).versions)
+    starts = (start_if_interrupted, start_if_finished)
     candidates = (secret, *(appended(secret, found, start) for start in starts if start > 0))
     return next((each for each in candidates if _begins(each, found)), None)
 
@@ -26,7 +36,8 @@ def continued(secret: Secret, found: Secret) -> Secret | None:
 def appended(secret: Secret, found: Secret, start: int) -> Secret:
     """Return the target's versions below `start`, followed by the secret's."""
     added = [replace(each, version=number) for number, each in enumerate(_carried(secret).versions, start)]
-    # The writer leaves the target's own versions alone, and must not report the deleted ones as lost.
+    # The writer leaves the target's own versions alone. The deleted ones count as destroyed here, because the writer
+    # must not report them as lost.
     own = [replace(each, destroyed=not each.data) for each in found.versions if each.version < start]
     return replace(secret, versions=[*own, *added])
 
@@ -38,12 +49,17 @@ def is_complete(wanted: Secret, found: Secret) -> bool:
 
 
 def _carried(secret: Secret) -> Secret:
-    """Leave out destroyed older versions: applications that read the target would get their placeholders."""
-    return replace(secret, versions=[*(each for each in secret.versions[:-1] if each.data), *secret.versions[-1:]])
+    """Return the secret with the versions that are appended: the newest one, and the older ones that have data."""
+    # A destroyed older version would be written as a placeholder, which applications that read the target would get.
+    older = [each for each in secret.versions[:-1] if each.data]
+    return replace(secret, versions=[*older, *secret.versions[-1:]])
 
 
 def _begins(wanted: Secret, found: Secret) -> bool:
+    """Tell whether the target's versions are the beginning of the wanted history, or all of it, whatever its metadata."""
+    # A mark makes `relation` ignore the metadata. A new one points past the newest version, so none counts as a placeholder.
     first = first_marked_version(found) or found.current_version + 1
-    # Before all times of deletion, so that each version with data must have it on the target.
-    relation = comparison.relation(wanted, marked(found, first), float("-inf"), comparison.is_same_data)
+    # This time is before all times of deletion, so each wanted version with data must have that data on the target.
+    now_seconds = float("-inf")
+    relation = comparison.relation(wanted, marked(found, first), now_seconds, comparison.is_same_data)
     return relation is not Relation.DIFFERENT

@@ -1,5 +1,8 @@
 """The caches that derive from the mounts: routers, and the plans of requests.
 
+A *router* finds the mount of a path. A *plan* (`plans.py`) is a request's namespace, mount and operation. Both stay valid
+until the mounts change, whose records are one *area*: a directory of the core's records (`core/state/view.py`).
+
 Decoded records are cached by the barrier (`Records.recall`), and permissions by `core/state/derived.py`.
 """
 
@@ -18,6 +21,7 @@ from conclave.storage.barrier.cipher import CACHED_PATH_CHARACTERS_MAX, Barrier
 from conclave.storage.state.overlay import Overlay
 
 _PLAN_BYTES: Final = 800
+"""The estimated size of a cached plan without its paths, for the budget of all caches."""
 
 type PlanKey = tuple[str, Operation, str, bool]
 """A namespace's id, an operation, a path, and whether that is only the first segment of the planned path.
@@ -28,8 +32,8 @@ The plan under such a segment is a model for other paths with the same mount and
 
 class _KeptPlan(Struct, gc=False):
     plan: Plan
-    areas: tuple[bytes]  # that of the mounts
-    version: int  # of that area
+    areas: tuple[bytes]  # the id of the mounts' area, in the form that `Transaction.version_of` takes
+    version: int  # of that area, when the plan was made
     revision: int  # of the whole state, when the version was last compared
 
 
@@ -40,8 +44,9 @@ class Caches:
         self.plans: Cache[PlanKey, _KeptPlan] = Cache()
         self._routes = RouterCache()
         self._namespace_routes = NamespaceRouterCache()
-        self.reader: StateView | None = None  # see `Pipeline.committed`
-        self._overlay: Overlay | None = None
+        # `Pipeline.committed` keeps a view of the committed state here, whose transaction its later views share.
+        self.reader: StateView | None = None
+        self._overlay: Overlay | None = None  # None while the process is sealed
         self._unsubscribe: Callable[[], None] | None = None
 
     def attach(self, overlay: Overlay, barrier: Barrier) -> None:
@@ -100,7 +105,10 @@ class Caches:
         return known.plan
 
     def keep_plan(self, key: PlanKey, view: StateView, plan: Plan) -> None:
-        """Cache a plan, unless it lacks an engine, or its path must not outlast the seal of a namespace."""
+        """Cache a plan, unless it lacks an engine, or its path is too long.
+
+        Plans in or below a namespace with its own seal are not cached, because their paths must not outlast its sealing.
+        """
         length = len(plan.location.path)
         if (
             self._overlay is None
@@ -110,6 +118,8 @@ class Caches:
         ):
             return
         areas = (view.area(AREA_MOUNTS).directory.id,)
+        # The version is 0 if it cannot vouch for the mounts, as when the transaction may see uncommitted ones.
         if version := view.transaction.version_of(areas):
             kept = _KeptPlan(plan, areas, version, view.transaction.revision.number or -1)
-            self.plans.put(key, kept, _PLAN_BYTES + 3 * length + len(key[2]))
+            _, _, key_path, _ = key
+            self.plans.put(key, kept, _PLAN_BYTES + 3 * length + len(key_path))

@@ -3,10 +3,13 @@
 A standby sends each request with an id. If there is no response (the leader failed, the connection broke), the outcome is
 unknown, and the log decides. The next leader has applied every committed entry. Either it finds the id among the recent
 outcomes and returns the recorded response, or it reports that the request did not happen, and rejects this id from then
-on, so that a delayed copy cannot be executed. Only then is the request sent again. A leader may also reply that it
-does not know: if it does not remember outcomes that far back (after a restart or a snapshot), which it sees from the
-index in the RPC; if it is sealed and cannot read the outcome; or if it gave up waiting for the request's entry,
-which may still be committed.
+on, so that a delayed copy cannot be executed. Only then is the request sent again.
+
+A leader may also reply that it does not know the outcome:
+
+* It does not remember outcomes that far back, after a restart or a snapshot. It sees that from `RpcRequest.after_index`.
+* It is sealed, and cannot read the outcome.
+* It gave up waiting for the request's entry, which may still be committed.
 
 A frame contains the term of the intended leader (`Peers.call_leader`), so a deposed leader never processes it. See
 docs/internals/adr/0004-execution-on-the-leader.md.
@@ -54,19 +57,24 @@ UNKNOWN_OUTCOME: Final = (
 
 
 class RpcKind(IntEnum):
-    EXECUTE = 0
-    OUTCOME = 1
-    UPLOAD = 2  # see uploads.py
-    WRAP = 3
-    DEMAND = 4  # see event_demand.py
-    USES = 5  # see system/events/reports/recording.py
-    AUDIT_CHECKPOINTS = 6
-    PREPARED = 7  # see submissions.py; requires the same protocol, as does the next
-    BORROW = 8
-    MARK_TIME = 9  # see system/lifecycle/clocks/timekeeper.py
+    """What an RPC asks the leader to do."""
+
+    EXECUTE = 0  # execute a client's request
+    OUTCOME = 1  # tell what has become of an earlier RPC with the same id
+    UPLOAD = 2  # take a piece of a streamed body; see uploads.py
+    WRAP = 3  # put the sender's own response into a wrapping token
+    DEMAND = 4  # keep recording events, because the sender has subscribers; see event_demand.py
+    USES = 5  # store the times of reads; see system/events/reports/recording.py
+    AUDIT_CHECKPOINTS = 6  # store the checkpoints of the sender's audit chains
+    # The next two require the same protocol on both nodes; see submissions.py.
+    PREPARED = 7  # commit a batch of prepared writes
+    BORROW = 8  # return the copy of a resource that preparing needs, such as a provider's public keys
+    MARK_TIME = 9  # commit the cluster's time; see system/lifecycle/clocks/timekeeper.py
 
 
 class Reply(IntEnum):
+    """What the leader knows about a request. Only `RESPONSE` comes with an outcome."""
+
     RESPONSE = 0
     NOT_HAPPENED = 1
     UNKNOWN = 2
@@ -77,8 +85,8 @@ class RpcRequest(Struct, array_like=True, frozen=True):
 
     Attributes:
         after_index: the forwarding node's applied index before the first attempt; the request's entry can only be after it.
-        piece: of an upload, where an empty one is the end; the encoded response to wrap; a batch of prepared writes;
-            or the message of `submit` or `ask`.
+        piece: the payload, which depends on `kind`. For `UPLOAD`, it is a piece of the body, and an empty one is the end.
+            For `WRAP`, it is the encoded response, and for `PREPARED` the batch. `submit` and `ask` put their message here.
         is_aborted: the upload's client has failed.
     """
 
@@ -139,7 +147,7 @@ class Validator(Protocol):
         """Return the encrypted copy of a resource; empty if there is none."""
 
 
-class Takes(Protocol):
+class UploadReceiver(Protocol):
     """The interface for receiving uploads."""
 
     async def serve(self, rpc: RpcRequest, sender: str) -> LeaderReply:
@@ -149,11 +157,15 @@ class Takes(Protocol):
 class Forwarder:
     """Both sides of forwarding on one node.
 
+    Args:
+        store_fault: returns why the external store is failing; empty if it works, and with Raft.
+
     Attributes:
-        writers: by kind, what commits a message of `submit` on the leader, and tells whether that is done.
+        writers: for each kind that `submit` sends, the leader's function that commits the message, and tells whether it
+            has. `vault.py` sets these, `uploads` and `validator` after the construction.
     """
 
-    uploads: Takes
+    uploads: UploadReceiver
     validator: Validator
 
     def __init__(
@@ -205,10 +217,10 @@ class Forwarder:
         return await (exchange if self.observer is None else self.observer.forward(request, exchange))
 
     async def forward_batch(self, batch: bytes, *, retry_here: Callable[[], bool]) -> Outcome | None:
-        """Let the leader commit a batch of prepared writes; otherwise like `forward`."""
+        """Let the leader commit a batch of prepared writes, like `forward`. A batch that is too large gives None."""
         if len(batch) > FORWARDED_BYTES_MAX:
             return None
-        return await self._exchange(RpcKind.PREPARED, None, batch, retry_here, 0)
+        return await self._exchange(RpcKind.PREPARED, request=None, piece=batch, retry_here=retry_here, extra_seconds=0)
 
     async def _exchange(
         self,
@@ -240,14 +252,14 @@ class Forwarder:
         while self._now() < (store_deadline if self._store_fault() else deadline):
             leads = retry_here()
             if (leads or self._peers.redirect_address) and not is_uncertain:
-                return None
+                return None  # Nothing has happened yet, so the caller can serve or redirect the request itself.
             if is_uncertain:
-                rpc = RpcRequest(VERSION, RpcKind.OUTCOME, request_id, None, after_index)
+                rpc = RpcRequest(VERSION, RpcKind.OUTCOME, request_id, after_index=after_index)
             else:
                 rpc = RpcRequest(VERSION, kind, request_id, request, after_index, piece)
             began = self._now()
             try:
-                if leads:
+                if leads:  # This node has become the leader while the outcome is uncertain, so it asks itself.
                     reply = await self._find(rpc)
                 else:
                     seconds = min(RESPONSE_SECONDS_MAX, deadline - began) + spare_seconds
@@ -306,7 +318,7 @@ class Forwarder:
             response = LeaderReply(VERSION, Reply.RESPONSE, self.validator.lend(rpc.piece, rpc.request_id))
         elif rpc.kind is RpcKind.PREPARED or (rpc.kind in (RpcKind.EXECUTE, RpcKind.WRAP) and rpc.request is not None):
             response = await self._execute(rpc, sender)
-        else:
+        else:  # `OUTCOME`
             response = await self._find(rpc)
         return msgspec.msgpack.encode(response)
 
@@ -335,7 +347,7 @@ class Forwarder:
 
     def _start(self, rpc: RpcRequest, sender: str, done: Callable[[Outcome | Reply], None]) -> None:
         request = rpc.request
-        if request is None:
+        if request is None:  # `PREPARED`
             self.validator.commit_encoded(rpc.piece, rpc.request_id, done)
             return
         request.forwarded_by = sender
@@ -347,7 +359,7 @@ class Forwarder:
             self._executor.execute(request, rpc.request_id, done)
 
     async def _find(self, rpc: RpcRequest) -> LeaderReply:
-        """Report the outcome of a request. If it would be known but is not, it has not happened, and will not."""
+        """Report the outcome of a request. If it has certainly not happened, reject its id, so that it never will."""
         request_id = rpc.request_id
         if request_id in self._in_flight:
             return await self._wait(self._in_flight[request_id])
@@ -361,6 +373,7 @@ class Forwarder:
 
     @staticmethod
     async def _wait(future: Awaitable[Outcome | Reply]) -> LeaderReply:
+        # Several RPCs can wait for the same execution, so the cancellation of one must not cancel the future.
         outcome = await asyncio.shield(asyncio.ensure_future(future))
         if isinstance(outcome, Reply):
             return LeaderReply(VERSION, outcome)

@@ -51,7 +51,7 @@ class Validation(Validator):
         self._broker = broker
 
     def rules_id(self) -> bytes:
-        """Return the id of this node's rules; empty if it cannot serve."""
+        """Return the id of this node's rules; empty if it cannot serve. No write is valid under an empty id."""
         node = self._node
         devices = self._broker.devices
         if node.keys is None or devices is None:
@@ -62,16 +62,24 @@ class Validation(Validator):
     def commit_encoded(self, batch: bytes, request_id: bytes, done: Settled) -> None:
         try:
             writes = _decode_batch(batch)
-        except msgspec.DecodeError:  # from another version
+        except (
+            msgspec.DecodeError
+        ):  # The batch is from another version. Its sender takes no verdicts as `REDO` for all.
             writes = []
         self.commit(writes, request_id, done, "standby")
 
     def commit(self, writes: Sequence[PreparedWrite], request_id: bytes, done: Settled, origin: str) -> None:
-        """Propose the valid writes of a batch. Once they are committed, `done` gets `Verdicts` as a raw response."""
+        """Propose the valid writes of a batch. Once they are committed, `done` gets `Verdicts` as a raw response.
+
+        `origin` says what kind of process has prepared them, for the metrics.
+        """
         node = self._node
         if not node.leads:
             done(Reply.NOT_HAPPENED)
             return
+        # Prepared writes are accepted only while nothing holds or restricts writes (`core/state/gate.py`). The reasons
+        # include a pause of this process, which `notice_stall` detects, a step of the wall clock, and a restore
+        # (`is_frozen`). With any of them, `rules` is empty, so each write gets `REDO`.
         node.notice_stall()
         is_clock_in_doubt = node.store.clock_gate.holds()
         now_ns = node.store.now_ns()
@@ -83,7 +91,9 @@ class Validation(Validator):
         )
         rules = self.rules_id() if is_able else b""
         verdicts = Verdicts(now_ns, [self._verdict_on(each, batch, rules, now_ns) for each in writes])
-        if self._unrecorded(writes, verdicts, are_responses=False):  # The usual path has the right responses.
+        # This call writes the audit records of the requests. If one is not accepted, nothing is proposed, and the usual
+        # path finds the right responses.
+        if self._unrecorded(writes, verdicts, are_responses=False):
             verdicts = Verdicts(now_ns, [Verdict.REDO] * len(writes))
         response = _response_with(verdicts)
         settled = partial(self._settled, writes, verdicts, done, origin)
@@ -95,7 +105,7 @@ class Validation(Validator):
             settled(response)
 
     def _verdict_on(self, write: PreparedWrite, batch: Transaction, rules: bytes, now_ns: int) -> Verdict:
-        """Add a valid write to the batch."""
+        """Check a write, and add it to the batch if it is valid. Its `COMMITTED` holds only once the batch is committed."""
         try:
             if not (rules and write.rules_id == rules and 0 <= now_ns - write.time_ns <= AGE_NS_MAX):
                 return Verdict.REDO
@@ -120,7 +130,11 @@ class Validation(Validator):
         return counts is not None
 
     def _agrees_with_memory(self, write: PreparedWrite) -> bool:
-        """Check what only the leader knows: its resources, its plugins and the failed logins."""
+        """Check what only the leader knows: its resources, its plugins and the failed logins.
+
+        A *resource* is an object that a mount keeps in the leader's memory, such as an identity provider with its public
+        keys. Other processes *borrow* a copy of it to prepare a write, and that copy must still be the current version.
+        """
         pipeline = self._node.pipeline
         for mount_uuid, name, version in write.borrowed:
             copy = self._jobs.copy_of(mount_uuid, name)
@@ -135,6 +149,7 @@ class Validation(Validator):
     def _settled(
         self, writes: Sequence[PreparedWrite], verdicts: Verdicts, done: Settled, origin: str, outcome: Outcome | Reply
     ) -> None:
+        """Finish a batch whose outcome is known: audit the responses, count the writes, and pass on the final verdicts."""
         if isinstance(outcome, Reply):
             done(outcome)
             return
@@ -152,7 +167,7 @@ class Validation(Validator):
 
     def _unrecorded(self, writes: Sequence[PreparedWrite], verdicts: Verdicts, *, are_responses: bool) -> set[int]:
         """Write the audit records of the valid writes. Return the positions of those that no device has accepted."""
-        # `Verdict.REDO` is 0, so this skips the refused writes.
+        # `Verdict.REDO` is 0, so this skips the refused writes. `at` is a position in `writes`, and `number` in `records`.
         pairs = {at: each.records for at, each in enumerate(writes) if each.records and verdicts.verdicts[at]}
         records = [pair.response if are_responses else pair.request for pair in pairs.values()]
         rejected = self._broker.write_prepared(records, are_responses=are_responses)
@@ -161,7 +176,7 @@ class Validation(Validator):
     # -- copies of resources --
 
     def encoded_copy(self, mount_uuid: str, name: str) -> bytes:
-        """Return the substitute for an open resource; empty if it has none."""
+        """Return the copy of a resource that the mount has opened, for a process that borrows it; empty if there is none."""
         return encode_copy(self._jobs.copy_of(mount_uuid, name))
 
     @override

@@ -2,7 +2,8 @@
 
 A node serves all requests, and leads the cluster, on one event loop, so nothing may block it for long: a handler has 5 ms
 (`sdk/engine/`). All of the core's work for a request counts: planning, policies, the handler, the audit log, the
-response. A coroutine is measured from one `await` to the next.
+response. A *step* is work that runs without a pause; in a coroutine, it goes from one suspension to the next. A step of more
+than `STALL_SECONDS` is a *stall*. Requests are also logged for shorter steps, but jobs only for stalls.
 
 Every task that does not belong to a request is a job. Its name is that of the task, or else that of its coroutine. So the
 name of a task must not contain data of a client.
@@ -29,9 +30,10 @@ QUIET_SECONDS: Final = 60.0
 PLACES_MAX: Final = 1024
 """Limit of remembered patterns."""
 _UNNAMED_TASK: Final = "Task-"
+"""The start of asyncio's default names, such as "Task-7"."""
 
 Place = tuple[str, str, str]
-"""Mount, pattern and operation."""
+"""Where a request has run: its mount, the pattern of its route, and its operation."""
 
 
 class SlowLog:
@@ -39,7 +41,8 @@ class SlowLog:
 
     Args:
         place_of: describes a request without confidential data.
-        count: counts a stall by its mount, pattern, operation and job.
+        count: counts a stall by its mount, pattern, operation and job. The job is empty for a request, and the other three
+            are empty for a job.
     """
 
     __slots__ = ("_count", "_logged", "_place_of", "_stall_ended_seconds", "now")
@@ -53,7 +56,7 @@ class SlowLog:
         self.now = monotonic_seconds
         self._place_of = place_of
         self._count = count
-        self._logged: dict[Place, float] = {}
+        self._logged: dict[Place, float] = {}  # for each logged place, the end of its `QUIET_SECONDS`
         self._stall_ended_seconds = -math.inf
 
     def ended(self, request: Request, began_seconds: float) -> None:
@@ -89,7 +92,10 @@ class SlowLog:
         log.log(level, "a request held up the event loop", extra={**fields, "request_id": request.id})
 
     def _contains_stall(self, began_seconds: float) -> bool:
-        """Steps are nested, as when a web page calls a handler. Only the innermost cause of a stall is reported."""
+        """Tell whether a stall was already reported within the step that began at this time.
+
+        Steps are nested, as when a web page calls a handler. Only the innermost cause of a stall is reported.
+        """
         return self._stall_ended_seconds > began_seconds
 
     def watch[T](self, work: Coroutine[Any, Any, T], request: Request) -> Coroutine[Any, Any, T]:
@@ -109,7 +115,10 @@ def name_job(name: str) -> None:
 
 
 class _Watched[T](Coroutine[Any, Any, T]):
-    """A coroutine that passes each step on to another one. Stack dumps see the attributes of that one."""
+    """Wraps the coroutine `work`, and times each `send` and `throw`, which are its steps. Without a request, it is a job.
+
+    Other attributes are those of `work`, so that stack dumps show it.
+    """
 
     __slots__ = ("_request", "_slow_log", "_work")
 
@@ -123,7 +132,7 @@ class _Watched[T](Coroutine[Any, Any, T]):
         began = now()
         try:
             awaited = self._work.send(value)
-        except BaseException:  # also its return
+        except BaseException:  # This includes `StopIteration`, with which the coroutine returns.
             self._finished(began)
             raise
         if now() - began > BLOCKING_SECONDS_MAX:
@@ -155,11 +164,13 @@ class _Watched[T](Coroutine[Any, Any, T]):
         return getattr(self._work, name)
 
     def _finished(self, began_seconds: float) -> None:
+        """Record the coroutine's last step."""
         if self._slow_log.now() - began_seconds > BLOCKING_SECONDS_MAX:
             self._ended(began_seconds)
         self._request = None  # A finished task keeps its coroutine, but must not keep the client's secrets.
 
     def _ended(self, began_seconds: float) -> None:
+        """Record a step under the request, or under the job's name."""
         if self._request is not None:
             self._slow_log.ended(self._request, began_seconds)
             return

@@ -30,6 +30,7 @@ CANNOT_WRAP: Final = (
 )
 _SHORTENED: Final = f"the wrapping token lasts only {tickets.LIFETIME_SECONDS} seconds, because the login waits for MFA"
 _TICKET: Final = "mfa-wrapping"
+"""The kind of the ticket, a short-lived record (`core/login/tickets.py`), that holds a user's `_Wrapping`."""
 
 
 class _Wrapping(Struct, frozen=True, array_like=True):
@@ -39,17 +40,21 @@ class _Wrapping(Struct, frozen=True, array_like=True):
 
 
 def admit_wrapping(response: Response, plan: Plan, request: Request, view: StateView) -> None:
-    """Check that a client may have its response wrapped. Without authentication, that counts as a use of its token.
+    """Check that a client may have its response wrapped.
+
+    On a route without authentication, nothing has checked the token yet. Unless the response is a login, the client then
+    needs a valid token, and spends one of its uses here.
 
     Raises:
         PermissionDenied: it may not.
-        InvalidRequest: it has unwrapped an unfinished login.
+        InvalidRequest: the response is an unfinished login that the client has unwrapped, and wants wrapped again.
     """
     if wrapping.is_unfinished_login(response.auth or wrapping.auth_in_cubbyhole(response, plan.location.path)):
         raise InvalidRequest(wrapping.UNFINISHED_LOGIN)
     if plan.is_authenticated:
-        # A wrapping token that this request has spent is not found, so a new wrapping token may replace it.
-        # But one that holds a request for approval has no use limit, so it could create any number of wrapping tokens.
+        # An ordinary wrapping token has a single use, which this request has spent. So it is not found here, and a new
+        # wrapping token may replace it. But a wrapping token that holds a request for approval has no use limit, so it
+        # could create any number of wrapping tokens.
         record = find_token(view, request.token)
         if record is not None and is_wrapping_token(record):
             raise PermissionDenied(CANNOT_WRAP)
@@ -64,7 +69,7 @@ def admit_wrapping(response: Response, plan: Plan, request: Request, view: State
 def wrap_unfinished_login(
     view: StateView, response: Response, request: Request, mount: Mount, login: Login
 ) -> Response:
-    """Wrap the demand for a second factor, and revoke the wrapping token of the user's previous one."""
+    """Wrap a login's demand for a second factor, and revoke the wrapping token of the user's previous unfinished login."""
     user = f"{mount.accessor}/{login.alias_name.lower()}"
     before = tickets.redeem(view, _TICKET, user, _Wrapping)
     record = Tokens(view).find_to_revoke(before.accessor) if before else None
@@ -77,7 +82,7 @@ def wrap_unfinished_login(
 
 
 def check_step(plan: Plan, view: StateView, response: Response | None = None) -> None:
-    """Fail a step of a built-in operation without authentication that has changed the state without a declared bound.
+    """Assert the module's second rule after an atomic step of a handler. A violation is a bug in a built-in engine.
 
     Args:
         response: None unless this is the last step.
@@ -86,6 +91,7 @@ def check_step(plan: Plan, view: StateView, response: Response | None = None) ->
     engine = plan.engine
     if declared is None or engine is None or declared.authenticated or declared.storage_bound:
         return
+    # An engine from another package is a plugin, which the contract test checks instead.
     if not view.transaction.has_changes or not type(engine).__module__.startswith("conclave."):
         return
     if response is None:

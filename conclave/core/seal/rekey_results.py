@@ -1,11 +1,15 @@
 """The response to the last key share of a ceremony, kept briefly in case its sender did not get it.
 
-New key shares take effect with the commit of their entry, and are returned in a single response. If that is lost with the
-leader or a connection, nobody could unseal the cluster any more. So the sender can enter the same share again with the same
-nonce, at any node, and gets the same response. Other shares reveal nothing.
+In a rekeying *ceremony*, share holders enter their key shares one by one, under the ceremony's nonce. The new shares take
+effect with the commit of their entry, and are returned in a single response. If that response is lost with the leader or a
+connection, nobody could unseal the cluster any more. So the sender can enter the same share again with the same nonce, at any
+node, and gets the same response. Other shares reveal nothing.
 
-It is part of the state, and the leader deletes it after some minutes. Decrypting it takes both that share and the root key,
-because archives keep the record, secondaries have the keyring, and the share may have leaked.
+The stored response is part of the state, and the leader deletes it after some minutes. But archives keep the record,
+secondaries have the keyring, and the last share may have leaked. So the response is encrypted twice: with a key from that
+share, and by `store_secret` with the root key.
+
+The *join key* is derived from the unseal key (`join_proofs.py`), so it changes with each new unseal key.
 """
 
 import hmac
@@ -58,12 +62,13 @@ def stored_result(view: StateView, keys: Keys, nonce: str, share: bytes) -> dict
         return None
     if not hmac.compare_digest(kept.proof, _proof(view, keys, nonce, share, kept.join_key)):
         return None
+    # Only a record of an earlier release has plain JSON.
     text = kept.response if kept.response.startswith(b"{") else unwrap(_key(share), _PURPOSE, kept.response)
     return msgspec.json.decode(text, type=dict[str, Any])
 
 
 def carry_result(view: StateView, keys: Keys) -> None:
-    """Keep the response valid; call this before an automatic seal replaces its unseal key."""
+    """Save the join key in the record, so that its proof stays valid. Call this before an automatic seal replaces its key."""
     kept = _kept(view, keys)
     if kept is not None and not kept.join_key:
         kept = msgspec.structs.replace(kept, join_key=read_secret(view, keys, JOIN_KEY) or b"")
@@ -71,7 +76,7 @@ def carry_result(view: StateView, keys: Keys) -> None:
 
 
 def forget_result(view: StateView, keys: Keys) -> int:
-    """Delete an expired result; return whether there was one (0 or 1). A background step."""
+    """Delete an expired result, as a step of the leader's background job. Return the number of deleted records: 0 or 1."""
     kept = _kept(view, keys)
     if kept is None or view.now_ns < kept.until_ns:
         return 0
@@ -89,6 +94,6 @@ def _key(share: bytes) -> bytes:
 
 
 def _proof(view: StateView, keys: Keys, nonce: str, share: bytes, join_key: bytes = b"") -> bytes:
-    """Return a value that requires this share and nonce, and the current key shares."""
+    """Return a MAC of the nonce and the share. Its key is the join key, so a later change of the shares invalidates it."""
     current = join_key or read_secret(view, keys, JOIN_KEY) or b""
     return hmac.digest(current, b"conclave last answer v1\0" + nonce.encode() + b"\0" + share, "sha256")

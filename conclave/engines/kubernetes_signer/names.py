@@ -1,4 +1,8 @@
-"""The names of rules and external keys. Each kind is one record, so their listings do not come from storage. Pure."""
+"""Checks the names that clients give to the signer's rules (`rules.py`) and external keys (`external_keys.py`). Pure.
+
+All rules share one record, and so do all external keys. So these names are never paths in storage, and their listings do
+not come from there.
+"""
 
 import re
 from typing import Final

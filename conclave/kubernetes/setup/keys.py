@@ -1,4 +1,8 @@
-"""Reads a cluster's old public keys. A private key is never sent or shown."""
+"""Reads the *old* public keys of a Kubernetes cluster: those of the service account tokens that it has signed itself.
+
+When Conclave takes over the signing, it publishes these keys too, so that the earlier tokens stay valid. A private key is
+never sent or shown.
+"""
 
 from collections.abc import Sequence
 
@@ -26,12 +30,18 @@ def public_keys(content: bytes, source: str) -> list[str]:
 
 
 def algorithm_of(keys_pem: Sequence[str]) -> str:
-    """Return the algorithm of a cluster's old keys; empty without any. Among several, RS256 has the most verifiers."""
+    """Return the algorithm of a cluster's old keys, for its new signing key; empty without any old keys.
+
+    If any key is an RSA key, it is RS256, which the most verifiers support. Otherwise the first key's curve decides.
+    """
     keys = [load_pem_public_key(each.encode()) for each in keys_pem]
-    sizes = [key.key_size for key in keys if isinstance(key, ec.EllipticCurvePublicKey)]
-    if len(sizes) < len(keys):
+    if not keys:
+        return ""
+    curve_bits = [key.key_size for key in keys if isinstance(key, ec.EllipticCurvePublicKey)]
+    has_rsa_key = len(curve_bits) < len(keys)
+    if has_rsa_key:
         return "RS256"
-    return {384: "ES384", 521: "ES512"}.get(sizes[0], "ES256") if sizes else ""
+    return {384: "ES384", 521: "ES512"}.get(curve_bits[0], "ES256")
 
 
 def _canonical(label: str, block: bytes, source: str) -> str:

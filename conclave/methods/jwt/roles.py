@@ -1,5 +1,8 @@
 """Roles of the jwt method, and their validation.
 
+A role says which JWTs may log in, and what Conclave token they get. Its `bound_…` fields are conditions that a JWT must meet.
+With the type `oidc` (`BROWSER`), the user logs in through a browser. With `jwt` (`TOKEN`), the client sends a JWT itself.
+
 A write without `role_type` or `bound_claims_type` resets these two to their defaults, as in Vault. Other fields keep their
 values.
 """
@@ -48,8 +51,9 @@ class Role(Struct, frozen=True, array_like=True, dict=True):
     max_age_seconds: int = 0
     parameters: TokenParameters = TokenParameters()
     logs_claims: bool = False
-    shows_num_uses: bool = False  # `token_num_uses` was last written with its older name
-    # None in a role that is older than the field, or imported. It allows, like True.
+    shows_num_uses: bool = False  # `token_num_uses` was last written as `num_uses`, so a read shows that name too
+    # The next two switch off the checks of `addresses.py` and `public_issuers.py`. They are None in a role that is older
+    # than the field, or imported. None allows, like True; a new role starts with False.
     allows_unverified_email: bool | None = None
     allows_strangers: bool | None = None
 
@@ -177,9 +181,9 @@ def changed(role: Role | None, sent: WriteRole) -> Role:
         claim_mappings=_either(sent.claim_mappings, before.claim_mappings),
         groups_claim=_either(sent.groups_claim, before.groups_claim),
         leeways=Leeways(
-            _either(sent.clock_skew_leeway, before.leeways.clock),
-            _either(sent.expiration_leeway, before.leeways.expiration),
-            _either(sent.not_before_leeway, before.leeways.not_before),
+            clock=_either(sent.clock_skew_leeway, before.leeways.clock),
+            expiration=_either(sent.expiration_leeway, before.leeways.expiration),
+            not_before=_either(sent.not_before_leeway, before.leeways.not_before),
         ),
         allowed_redirect_uris=_either(sent.allowed_redirect_uris, before.allowed_redirect_uris),
         scopes=_either(sent.oidc_scopes, before.scopes),
@@ -204,7 +208,7 @@ def _check_size(values: list[Any], *, are_globs: bool) -> None:
 
 
 def check_usable(role: Role) -> None:
-    """Check that logins can use a role safely, whatever its size.
+    """Check that logins can use a role safely. The limits on its size are not checked here, but only in `changed`.
 
     Raises:
         InvalidRequest: a field is invalid.
@@ -236,7 +240,7 @@ def _either[T](sent: T | None, before: T) -> T:
 
 
 def described(role: Role) -> dict[str, Any]:
-    """Return the fields of a role for a response."""
+    """Return the fields of a role for a response. Empty lists and maps are shown as null."""
     shown = {
         "allowed_redirect_uris": role.allowed_redirect_uris or None,
         "bound_audiences": role.bound_audiences or None,

@@ -1,4 +1,4 @@
-"""An identity provider: its endpoints and its public keys.
+"""The client of an OpenID Connect or JWT identity provider: finds its endpoints, and verifies tokens with its public keys.
 
 Keys are cached, so logins with a known key work while the provider is slow or down. If no cached key fits a signature, the
 keys are fetched again. That happens at most once every `PAUSE_SECONDS`, and all waiting logins share the result. Keys that
@@ -29,6 +29,7 @@ from conclave.sdk.formats import shown_address
 from conclave.sdk.jwt import BadToken, Claims, PublicKey, SignedToken, read_key_set, verified_claims
 
 PAUSE_SECONDS: Final = 2.0
+"""The least time between the starts of two fetches of the keys."""
 KEYS_SECONDS_MAX: Final = 600.0
 """Age at which keys are refreshed."""
 FETCH_SECONDS_MAX: Final = 55.0
@@ -51,7 +52,7 @@ class ProviderSettings(Struct, frozen=True):
         authorities_pem: CA certificates for the provider; empty for those of the system.
         is_discovered: whether the address is the provider's, whose discovery document has the address of the key set.
         tolerated_extensions: OIDs of unknown critical extensions that its certificates may have.
-        number: its position among several key sets, from 1; otherwise 0.
+        number: its position, from 1, if the mount has several key sets; otherwise 0.
         has_other_issuer: whether the discovery document may name another issuer than the address, as Entra ID's does.
     """
 
@@ -85,7 +86,10 @@ class _KeySet(Struct):
 
 
 class PublishedKeys(Substitute):
-    """One version of a provider's keys; in a worker, the substitute for the provider."""
+    """One version of a provider's keys.
+
+    Only the leader has the `Provider`. A worker or a standby that prepares a login gets this in its place (`Provider.copy`).
+    """
 
     entries: list[dict[str, Any]]
 
@@ -103,17 +107,18 @@ class Provider(Copyable):
         self._clients = HttpClients(settings.authorities_pem, settings.tolerated_extensions)
         self._discovered: Discovered | None = None
         self._published = PublishedKeys([])
-        self._fetched_seconds = float("-inf")
+        self._fetched_seconds = float("-inf")  # when the last fetch began, even a failed one
         self._fetching: asyncio.Task[RequestError | None] | None = None
         self.status = "valid"
         """"valid", or the error of the last attempt to fetch the keys."""
         self.issuer = ""
-        """That of the last discovery document; it stays known while the provider is down."""
+        """The issuer in the last discovery document; it stays known while the provider is down."""
 
     @property
     def keys(self) -> list[PublicKey]:
         """The cached keys. Old ones are refreshed in the background."""
-        return self.copy()[1].keys
+        _version, published = self.copy()  # `copy` also starts the refresh.
+        return published.keys
 
     @override
     def copy(self) -> tuple[bytes, PublishedKeys]:
@@ -128,8 +133,10 @@ class Provider(Copyable):
             Unavailable: the provider cannot be reached, or its response is invalid.
         """
         fetching = self._start_fetch()
-        await asyncio.wait([fetching])
-        if fetching.cancelled():
+        await asyncio.wait(
+            [fetching]
+        )  # Unlike a plain `await`, this leaves the shared task running if we are cancelled.
+        if fetching.cancelled():  # by `aclose`
             raise Unavailable("the settings of the identity provider have just been changed; try again")
         error = fetching.result()
         if error is not None:
@@ -157,12 +164,14 @@ class Provider(Copyable):
 
     async def login_page(self) -> str:
         """Return the address of the authorization endpoint; errors as for `newest_keys`."""
+        # A cached discovery document says nothing about the provider's health, so only a real call is recorded.
         with self.watching(LOGIN_ENDPOINTS) if self._discovered is None else nullcontext():
             return (await self.endpoints()).authorization_endpoint
 
     async def call(self, method: str, address: str, **more: Any) -> Reply:
         """Send a request to one of the provider's endpoints; arguments as for `HttpClient.call`."""
-        is_read = method == "GET"  # A code can be exchanged only once.
+        # An authorization code can be exchanged only once, so other requests than GET are retried only after throttling.
+        is_read = method == "GET"
         return await with_retries(
             lambda: self._clients.call(method, address, **more),
             when=is_transient if is_read else is_throttled,
@@ -170,7 +179,7 @@ class Provider(Copyable):
         )
 
     def watching(self, part: str) -> AbstractContextManager[None]:
-        """Record a call in the mount's health; the trial of a new configuration has none."""
+        """Record the result of a call in the mount's health. A provider that only tries a new configuration records none."""
         return nullcontext() if self._health is None else self._health.watching(part)
 
     async def aclose(self) -> None:
@@ -202,7 +211,7 @@ class Provider(Copyable):
     async def _key_set(self) -> _KeySet:
         try:
             async with time_limit(FETCH_SECONDS_MAX):
-                if self._discovered and self.status != "valid":  # The key set may have moved.
+                if self._discovered and self.status != "valid":  # The last fetch failed: the key set may have moved.
                     with suppress(Unavailable):
                         await self._discover()
                 address = (await self.endpoints()).jwks_uri if self._settings.is_discovered else self._settings.address

@@ -1,4 +1,8 @@
-"""When a credential is rotated: that of a static role, or a mount's own. Pure."""
+"""When a credential is rotated: that of a static role, or a mount's own. Pure.
+
+Rotations follow either a *period*, counted from the last rotation, or a cron *schedule*. A schedule may have a *window*: how
+long after a scheduled time the rotation may still happen. A window of 0 has no end.
+"""
 
 from typing import Final
 
@@ -21,7 +25,7 @@ class Timing(Struct, frozen=True, array_like=True):
     window_seconds: int = 0
 
     def changed(self, period: int | None, schedule: str | None, window: int | None) -> Timing:
-        """Apply the fields of a write. None keeps a value, an empty one clears it, and each kind replaces the other.
+        """Apply the fields of a write. None keeps a value, and 0 or "" clears it. Period and schedule replace each other.
 
         Raises:
             InvalidRequest: they are invalid.
@@ -34,27 +38,29 @@ class Timing(Struct, frozen=True, array_like=True):
         if period and period < PERIOD_SECONDS_MIN:
             raise InvalidRequest(f"rotation_period must be {PERIOD_SECONDS_MIN} seconds or more")
         if schedule:
-            cron.next_ns(schedule, 0)
+            cron.next_ns(schedule, after_ns=0)  # only to raise for a schedule that is invalid, or never matches
         elif schedule is None and not period:
             schedule = self.schedule
         if schedule:
             if window and window < WINDOW_SECONDS_MIN:
                 raise InvalidRequest(f"rotation_window must be {WINDOW_SECONDS_MIN} seconds or more")
-            return Timing(0, schedule, self.window_seconds if window is None else window)
+            return Timing(schedule=schedule, window_seconds=self.window_seconds if window is None else window)
         period = self.period_seconds if period is None else period
         if window:
             reason = "with use of rotation_period" if period else "without rotation_schedule"
             raise InvalidRequest(f"rotation_window is invalid {reason}")
-        return Timing(period)
+        return Timing(period_seconds=period)
 
     def due_ns(self, times: Times, since_ns: int) -> int:
         """Return when the rotation after the one at `since_ns` is due."""
-        if self.schedule:
-            return times.from_wall(cron.next_ns(self.schedule, times.to_wall(since_ns, times.now_ns)))
+        if self.schedule:  # A schedule names dates, so it is evaluated by the wall clock.
+            since_date_ns = times.to_wall(since_ns, as_of_ns=times.now_ns)
+            return times.from_wall(cron.next_ns(self.schedule, since_date_ns))
         return since_ns + self.period_seconds * NANOSECONDS
 
     def next_ns(self, times: Times, since_ns: int) -> int:
-        """Return `due_ns`, or the start of the next window if that one was missed."""
+        """Return `due_ns`; if its window has already closed, the start of the first window that has not."""
         if self.window_seconds:
+            # Skip the scheduled times that are more than a window ago. The 1 keeps one whose window closes just now.
             since_ns = max(since_ns, times.now_ns - self.window_seconds * NANOSECONDS - 1)
         return self.due_ns(times, since_ns)

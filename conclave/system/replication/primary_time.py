@@ -2,10 +2,17 @@
 
 If the primary's machines are paused for an hour, its cluster time falls an hour behind, while the secondary's runs on.
 After a promotion, tokens would then expire an hour early. So the secondary *rewinds*: it sets its time back to the
-primary's. `core/state/clock.py` defines *offset* and *step*.
+primary's.
 
-But a stopped primary, a late segment and a slow wall clock all look like such a pause. So a secondary takes back only the
-difference of the two clusters' recorded offsets, and only if the primary's entries were that old when they arrived.
+But a stopped primary, a slow wall clock, and a late *segment* (a batch of the primary's entries in the archive) all look like
+such a pause. So a secondary rewinds only if two measures agree:
+
+* The *lead* is the difference of the two clusters' recorded offsets. An *offset* is a cluster's time minus its wall clock. A
+  pause lowers it, which that cluster records as a *step* in its record `ACCEPTED` (`core/state/clock.py`).
+* The *age* of an entry is this cluster's time at the entry's arrival, minus the time in the entry. It includes the delay of
+  the delivery, so the primary's time is behind by at most the least age.
+
+After the pause above, the lead is an hour, and each entry is at least an hour old. A late segment only has old entries.
 """
 
 from collections.abc import Mapping
@@ -43,8 +50,8 @@ class _Received(Struct, frozen=True, array_like=True):
 
     Attributes:
         offset: the primary's record `ACCEPTED`.
-        age_ns: of its last entry, when that arrived.
-        age_ns_min: the least of these ages, plus the primary's later steps.
+        age_ns: the age of the primary's last entry.
+        age_ns_min: how far the primary's time is behind at most: the least age so far, plus the primary's steps since then.
     """
 
     offset: bytes | None
@@ -53,7 +60,11 @@ class _Received(Struct, frozen=True, array_like=True):
 
 
 def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, bytes | None], time_ns: int) -> None:
-    """Note a time that the primary has reached, and its offset if the encrypted records include it. None is a deletion."""
+    """Note a time that the primary has reached, and its offset if `records` include it.
+
+    Args:
+        records: encrypted records of the primary, by their storage keys. None is a deleted record.
+    """
     store_fixed(view, RECEIVED_TIME_KEY, time_ns or None)
     old = read_fixed(view, OFFSET_KEY, _Received)
     key = cluster_key(barrier, ACCEPTED)
@@ -63,32 +74,38 @@ def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, byte
             offset = value_in(barrier.decrypt_record(key, offset))
     elif old is not None:
         offset = old.offset
-    else:
+    else:  # The primary's offset is still unknown.
         return
     age_ns = age_ns_min = max(0, view.now_ns - time_ns)
     if old is not None:
+        # A new step of the primary puts its time further behind, so the earlier bound grows by that step.
         step_ns = max(0, recorded_ahead_ns(old.offset) - recorded_ahead_ns(offset))
         age_ns_min = min(age_ns, old.age_ns_min + step_ns)
     store_fixed(view, OFFSET_KEY, _Received(offset, age_ns, age_ns_min))
-    align_steps(view, offset, max(view.now_ns, time_ns + 1), age_ns_min)
+    # All lifetimes that began up to the primary's time come from the primary, so its steps must apply to them.
+    align_steps(view, offset, received_ns=max(view.now_ns, time_ns + 1), age_ns=age_ns_min)
 
 
 def forget_earlier_ages(view: StateView) -> None:
-    """Judge by the last entry alone, because this cluster's time may have jumped forward since the others."""
+    """Keep only the age of the last entry, because this cluster's time may have jumped forward since the earlier ones."""
     if received := read_fixed(view, OFFSET_KEY, _Received):
-        store_fixed(view, OFFSET_KEY, _Received(received.offset, received.age_ns, received.age_ns))
+        store_fixed(view, OFFSET_KEY, _Received(received.offset, age_ns=received.age_ns, age_ns_min=received.age_ns))
 
 
 def leave_primary(view: StateView) -> None:
-    """Align the steps since the last segment, and forget the primary's time and offset."""
+    """Forget the primary's time and offset, at a promotion. First align this cluster's steps since the last segment."""
     store_fixed(view, RECEIVED_TIME_KEY, None)
     if received := read_fixed(view, OFFSET_KEY, _Received):
-        align_steps(view, received.offset, max(view.now_ns, read_progress(view).time_ns + 1), received.age_ns_min)
+        received_ns = max(view.now_ns, read_progress(view).time_ns + 1)
+        align_steps(view, received.offset, received_ns, age_ns=received.age_ns_min)
         store_fixed(view, OFFSET_KEY, None)
 
 
 def rewind_ns(view: StateView) -> int:
-    """Return how much time a rewind may take back; 0 for a difference that adjusts itself."""
+    """Return how much time a rewind may take back.
+
+    That is 0 if the ages do not confirm the lead, and for a difference up to `SLEWED_NS_MAX`, which adjusts itself.
+    """
     if (received := read_fixed(view, OFFSET_KEY, _Received)) is None:
         return 0
     lead_ns = recorded_lead_ns(view, received.offset)
@@ -100,25 +117,31 @@ def rewind_ns(view: StateView) -> int:
 
 
 def adopt_time(view: StateView, time_ns: int) -> bool:
-    """Take the primary's offset, if a start at this time would be far behind by the wall clock, too; return whether it is."""
+    """Prepare a rewind to the primary's `time_ns` by taking the primary's offset; return whether a rewind is needed.
+
+    It is needed if a cluster with that offset, which had stopped at `time_ns` and started now, would be far behind this one.
+    """
     received = read_fixed(view, OFFSET_KEY, _Received)
     if received is None or not adopt_offset(view, received.offset, time_ns):
         return False
     store_fixed(view, OFFSET_KEY, _Received(received.offset))
-    align_steps(view, received.offset, time_ns + 1, 0)
+    align_steps(view, received.offset, received_ns=time_ns + 1, age_ns=0)
     return True
 
 
 def early_expiry_seconds(view: StateView) -> int:
-    """Return `rewind_ns` in seconds, or a larger difference that only the wall clocks show.
-
-    A segment ends with a date and a cluster's time, which is at most `MARK_NS` older. So its age does not count.
-    """
+    """Return how much too early tokens would expire after a promotion: `rewind_ns`, or more if the wall clocks show more."""
     progress = read_progress(view)
     if not progress.time_ns or read_upstream(view) is None:
         return 0
-    dated_ns = min(progress.until_ns + view.ahead_ns, view.now_ns) - progress.time_ns  # That date can be wrong.
-    return max(rewind_ns(view), dated_ns if dated_ns > SLEWED_NS_MAX else 0) // NANOSECONDS
+    # The last segment ends with a date of the primary's wall clock, `until_ns`, and with the primary's cluster time, which
+    # was read at most `MARK_NS` earlier. Converted to this cluster's time, the date shows how far the primary was behind,
+    # however late the segment arrived. The date can be wrong, so it counts only up to the present.
+    segment_end_ns = min(progress.until_ns + view.ahead_ns, view.now_ns)
+    behind_ns = segment_end_ns - progress.time_ns
+    if behind_ns <= SLEWED_NS_MAX:
+        behind_ns = 0
+    return max(rewind_ns(view), behind_ns) // NANOSECONDS
 
 
 def expiry_warnings(view: StateView) -> list[str]:
@@ -128,5 +151,8 @@ def expiry_warnings(view: StateView) -> list[str]:
 
 
 def pause_warnings(view: StateView) -> list[str]:
-    """Ask for a decision, if tokens are rejected early without one. Clients without a token can read this."""
+    """Ask the operator whether a primary's step was a pause, if tokens are rejected early until that is decided.
+
+    Clients without a token can read this.
+    """
     return [UNDECIDED] if undecided_ns(view) else []

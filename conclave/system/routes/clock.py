@@ -1,4 +1,11 @@
-"""sys/clock: the cluster's time and the wall clock. Vault has no such paths; see docs/reference/clocks.md."""
+"""sys/clock: the cluster's time and the wall clock. Vault has no such paths; see docs/reference/clocks.md.
+
+The cluster's time ignores jumps of the wall clock, so the two can drift apart (`core/state/clock.py`). With a *reset*, an
+operator declares that the wall clocks are right, and so accepts their present offset from the cluster's time.
+
+A *step* is a recorded jump forward of the wall clock. Either the machines were paused, or their clocks were wrong. A promoted
+secondary cannot tell which of the two its former primary's steps were, so the operator decides that with `primary_paused`.
+"""
 
 from dataclasses import dataclass
 from typing import Annotated
@@ -59,7 +66,8 @@ class ClockOperations:
             raise InvalidRequest("the members' clocks differ; correct them first")
         if body.primary_paused is not None:
             self._decide(ctx, has_paused=body.primary_paused)
-        if body.primary_paused is None or body.revoke_expired:
+        only_decides = body.primary_paused is not None and not body.revoke_expired
+        if not only_decides:
             accept_clocks(ctx.view, revokes=body.revoke_expired)
             forget_earlier_ages(ctx.view)
         return Response()

@@ -2,7 +2,7 @@
 
 The log is a stream of lines at any level, even one that the node itself does not log. It ends when the client disconnects,
 its token loses access, or the node is sealed. A slow client loses lines instead of using up the server's memory, and
-gets their number.
+is told how many it has lost.
 
 Source: Vault's API pages "sys/monitor" and "sys/in-flight-req"; messages recorded from a real server.
 """
@@ -34,11 +34,17 @@ WATCHERS_MAX: Final = 16
 """Limit of simultaneous clients, because each line is formatted for each of them."""
 QUIET_SECONDS: Final = 1.0
 """How often a stream without lines checks that its client is still connected and authorized."""
-_LEVELS: Final = {"trace": "trace", "debug": "debug", "info": "info", "notice": "info", "warn": "warn"} | {
+_LEVELS: Final = {
+    "trace": "trace",
+    "debug": "debug",
+    "info": "info",
+    "notice": "info",
+    "warn": "warn",
     "warning": "warn",
     "err": "error",
     "error": "error",
 }
+"""The level for each name that a client may send."""
 _FORMATS: Final = frozenset({"standard", "json"})
 
 
@@ -53,7 +59,7 @@ class LogStream:
     """New lines of the log, until it is closed.
 
     Args:
-        watch: starts to deliver lines.
+        watch: starts to deliver lines to a callback, in the logging thread. It returns the function that stops that.
         level, form: the selected lines and their format.
         closed: called once at the end.
         authorize: raises if the client may no longer read the log.
@@ -65,10 +71,10 @@ class LogStream:
         self._authorize = authorize
         self._lines: deque[str] = deque()
         self._dropped = 0
-        self._closed: Callable[[], None] | None = closed
+        self._on_close: Callable[[], None] | None = closed  # None once the stream is closed
         self._arrived = asyncio.Event()
         self._loop = asyncio.get_running_loop()
-        self._end = watch(level, form, lambda line: self._loop.call_soon_threadsafe(self._take, line))
+        self._stop_watching = watch(level, form, lambda line: self._loop.call_soon_threadsafe(self._take, line))
 
     def _take(self, line: str) -> None:
         if len(self._lines) < LINES_MAX:
@@ -79,7 +85,7 @@ class LogStream:
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         """Yield new lines; without any, yield an empty piece once a second."""
-        while self._closed is not None:
+        while self._on_close is not None:
             self._arrived.clear()
             if not self._lines:
                 await self._wait()
@@ -105,11 +111,11 @@ class LogStream:
 
     def close(self) -> None:
         """Stop receiving lines."""
-        if self._closed is not None:
-            self._end()
-            del self._end  # It refers back to this object and its lines.
-            self._closed()
-            self._closed = None
+        if self._on_close is not None:
+            self._stop_watching()
+            del self._stop_watching  # That function refers back to this object, and would keep its lines in memory.
+            self._on_close()
+            self._on_close = None
 
 
 def _address(request: Request) -> str:
@@ -132,7 +138,7 @@ class MonitorOperations:
     async def in_flight_requests(self, ctx: RequestContext) -> Response:
         """List this node's requests in progress; clients are identified by a hash."""
         rules = self.http_rules
-        if rules.poll_workers is not None:
+        if rules.poll_workers is not None:  # This adds the workers' current requests to `rules.in_flight()`.
             await rules.poll_workers()
         shown = {
             each.request.id: {
@@ -163,7 +169,7 @@ class MonitorOperations:
 
     def _authorize(self, plan: Plan, request: Request) -> None:
         view = self.node.reading()
-        self.node.pipeline.authorizer.reauthorize(plan, request, view, None)
+        self.node.pipeline.authorizer.reauthorize(plan, request, view, authorized=None)
 
     def _left(self) -> None:
         self.watchers -= 1

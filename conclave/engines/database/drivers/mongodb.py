@@ -6,6 +6,9 @@ A role's statement names the database of its accounts, and their roles:
 
 Names and passwords are values of BSON commands, so they need no quoting.
 
+An account is identified by its name and its database. `Plugin` (`sdk/databases/`) calls that second part a *host*, as MySQL
+does, so `hosts` here are names of databases. pymongo, the *driver*, is an optional extra, so `driver()` imports it on use.
+
 Source: Vault's page "MongoDB database plugin HTTP API"; MongoDB's "User Management Commands".
 """
 
@@ -54,8 +57,9 @@ from conclave.sdk.databases.statements import expanded, placeholders_in
 from conclave.sdk.formats import client_tls, pem
 
 CLOSE_SECONDS_MAX: Final = 0.2
-"""The driver would wait for a primary, only to end sessions that expire anyway."""
+"""The time for closing a client. Without a limit, the driver would wait for a primary, to end sessions that expire anyway."""
 _UNCONFIRMED: Final = "the database did not confirm the command"
+# MongoDB's error codes. Those that are compared with `Rejected.code` are strings, like that attribute.
 _NOT_PRIMARY: Final = frozenset({10107, 13435, 13436})
 _AUTHENTICATION_FAILED: Final = 18
 _USER_NOT_FOUND: Final = "11"
@@ -98,15 +102,15 @@ class MongoDb(Plugin):
         "creation_statements": '{"db": "admin", "roles": [{"role": "read", "db": "app"}]}',
     }
     library = ("pymongo", "mongodb")
-    libraries = ("pymongo.asynchronous.auth", "_colorize")  # The driver formats a stack, which imports the second.
+    libraries = ("pymongo.asynchronous.auth", "_colorize")  # The driver formats a stack, which imports `_colorize`.
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._address = address_of(settings)
-        self._logins = list(self._address.logins)  # the last valid one comes first
+        self._logins = list(self._address.logins)  # in the order in which they are tried; the last accepted one first
         self._clients: dict[Login, _Client] = {}
         self._is_closed = False
-        self._running = 0  # The last running command closes the clients.
+        self._running = 0  # the number of running commands; after `aclose`, the last one closes the clients
 
     @override
     @classmethod
@@ -119,7 +123,10 @@ class MongoDb(Plugin):
     @override
     @classmethod
     def unfilled(cls, purpose: Purpose, statements: Sequence[str]) -> str:
-        """Only databases and roles are sent, and as they are. A revocation finds the account without its statement."""
+        """Return any placeholder in the database or the roles of a creation statement, because those are sent unchanged.
+
+        Other statements may have placeholders: a revocation finds the account without its statement.
+        """
         if purpose is not Purpose.CREATION:
             return ""
         try:
@@ -132,6 +139,7 @@ class MongoDb(Plugin):
     @classmethod
     def login_of(cls, settings: Settings) -> tuple[str, set[object]]:
         address = address_of(settings)
+        # Static roles name accounts in `address.database`. So they can mean the engine's own only if it is there, too.
         name = next(iter(address.logins)).username if address.login_database == address.database else None
         scheme, _, hosts, _ = address.url.split("/", 3)
         return name or "", {(scheme, host) for host in hosts.split(",")}
@@ -139,7 +147,8 @@ class MongoDb(Plugin):
     @override
     @classmethod
     def endpoints(cls, settings: Settings) -> set[tuple[str | None, int]]:
-        return {endpoint_of(host) for host in address_of(settings).url.split("/", 3)[2].split(",")}
+        hosts = address_of(settings).url.split("/", 3)[2]  # "a:1,b:2" in "mongodb://a:1,b:2/admin"
+        return {endpoint_of(host) for host in hosts.split(",")}
 
     @override
     @classmethod
@@ -155,7 +164,8 @@ class MongoDb(Plugin):
         """Use new connections, because open ones outlive their password."""
         fresh: dict[Login, _Client] = {}
         try:
-            return self._address.logins[await self._log_in(fresh)]
+            login = await self._log_in(fresh)
+            return self._address.logins[login]  # the stored password that this login comes from
         finally:
             await close_all(fresh.values())
 
@@ -168,7 +178,7 @@ class MongoDb(Plugin):
 
     @override
     async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
-        """The database has no expiry time of its own. A rejection has Vault's status."""
+        """Create an account, which has no expiry time in MongoDB. A rejection becomes an `InternalError`, as in Vault."""
         del expires_ns
         try:
             statement = _statement(expanded(statements)[0])
@@ -196,7 +206,8 @@ class MongoDb(Plugin):
         named = _statement(texts[0]).db if texts else ""
         if any(placeholders_in([named], None)):
             named = ""
-        # An imported lease may have the wrong database. Otherwise, a user in the named one is somebody else's.
+        # If the account was in its recorded database, a user of the same name in the statement's database is somebody
+        # else's. If it was not, the statement's database is tried, because an imported lease may record the wrong one.
         if any(dropped):
             return
         if named:
@@ -220,6 +231,7 @@ class MongoDb(Plugin):
             await close_all(clients.values())
 
     async def _drop(self, database: str, name: str) -> bool:
+        """Drop a user; return False if it does not exist."""
         try:
             await self._run(database, {"dropUser": name})
         except Rejected as error:
@@ -247,7 +259,7 @@ class MongoDb(Plugin):
                 if getattr(error, "code", None) != _AUTHENTICATION_FAILED:
                     raise NotAdmitted(failure) from None
             else:
-                self._logins = list(dict.fromkeys((login, *self._logins)))
+                self._logins = [login, *(other for other in self._logins if other != login)]
                 return login
         raise NotReached(failure)
 
@@ -283,6 +295,7 @@ class MongoDb(Plugin):
         return result
 
     def _message(self, error: Exception, new_password: str = "") -> str:
+        """Return the text of a driver's error, without the passwords and without its list of timeouts."""
         details = getattr(error, "details", None)
         if isinstance(details, dict) and "errmsg" in details:
             text = f"({details.get('codeName')}) {details['errmsg']}"
@@ -292,7 +305,7 @@ class MongoDb(Plugin):
 
 
 class _Client:
-    """The driver's client for one login, with the files in memory that it reads.
+    """The driver's client for one login. The driver reads certificates only from files, so this keeps such files in memory.
 
     Attributes:
         errors: what the driver raises, also for a response that makes no sense; empty until it is imported.
@@ -339,22 +352,27 @@ class _Client:
                     with driver("pymongo", "mongodb").timeout(CLOSE_SECONDS_MAX):
                         try:
                             await self._client.close()
-                        except self.errors:  # It failed to end its sessions, and does not try that again.
+                        except self.errors:  # Ending the sessions has failed. A second `close` skips that step.
                             await self._client.close()
 
 
 def _default_concern(client: Any) -> dict[str, Any]:
-    """Leave the write concern to a replica set. On a single server, a majority only makes a change survive a crash."""
+    """Return the write concern for a connection that sets none.
+
+    A replica set gets none, so that its own default applies. A single server gets "majority", whose only effect there is that
+    a change survives a crash.
+    """
     servers = client.topology_description.server_descriptions().values()
     return {"w": "majority"} if any(each.server_type_name == "Standalone" for each in servers) else {}
 
 
 def _is_broken(error: Exception) -> bool:
+    """Tell whether the driver has lost its connection for another reason than a timeout."""
     return isinstance(error, driver("pymongo", "mongodb").errors.AutoReconnect) and not getattr(error, "timeout", False)
 
 
 def _failure(error: Any, message: str) -> Exception:
-    """Return what the driver's error says about the effect of a command."""
+    """Convert a driver's error. After `NotReady` and `Rejected` the command had no effect; after the others it may have."""
     details = getattr(error, "details", None)
     if not isinstance(details, dict):
         details = {}
@@ -369,13 +387,17 @@ def _failure(error: Any, message: str) -> Exception:
 
 
 def _client_class() -> type:
-    """Return a client that looks up `mongodb+srv://` in a thread: the driver then imports modules and reads TLS files."""
+    """Return a subclass of the driver's client that looks up a `mongodb+srv://` address in a thread.
+
+    In that lookup, the driver imports modules and reads TLS files, which would block the event loop.
+    """
     client = driver("pymongo", "mongodb").AsyncMongoClient
     lookup: asyncio.Future[None] | None = None
 
     async def resolve(self: Any) -> None:
         nonlocal lookup
-        if lookup is None or (lookup.done() and lookup.exception()):  # One outlasts a caller whose time is over.
+        # A lookup goes on when its caller's time is over, and later callers share it. Only a failed one is repeated.
+        if lookup is None or (lookup.done() and lookup.exception()):
             lookup = asyncio.get_running_loop().run_in_executor(None, lambda: asyncio.run(client._resolve_srv(self)))  # noqa: SLF001
         await asyncio.shield(lookup)
 
@@ -383,13 +405,17 @@ def _client_class() -> type:
 
 
 def _pool_class(*, is_confined: bool) -> type:
-    """Return a pool that trusts intermediates. If confined, it opens no Unix socket, even if a replica set names one."""
+    """Return a subclass of the driver's connection pool that accepts an intermediate CA as a trust anchor, as Go does.
+
+    A mount in a namespace is *confined*: it must not use the node's sockets. Its pool opens no Unix socket, even if a replica
+    set names one as a member.
+    """
     pool = driver("pymongo.asynchronous.pool", "mongodb").Pool
 
     async def connect(self: Any, *more: Any, **named: Any) -> Any:
         if is_confined and self.address[0].endswith(SOCKET_SUFFIX):
             raise ConnectionRefusedError("in a namespace, a member cannot be a Unix socket")
-        if context := self.opts._ssl_context:  # noqa: SLF001  # The driver takes no context.
+        if context := self.opts._ssl_context:  # noqa: SLF001  # The driver has no option for a TLS context of ours.
             client_tls.verify_like_go(context)
         return await pool.connect(self, *more, **named)
 

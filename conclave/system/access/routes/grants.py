@@ -1,6 +1,10 @@
-"""sys/access/grant and its relatives (`system/access/grants/`). Vault and OpenBao lack them.
+"""The routes of `sys/access/` that give, list and remove grants, and change a group's members. Vault and OpenBao lack them.
 
-They need no rule of their own, because they need the rights to write and assign a policy.
+A *grant* gives a *subject*, such as a person, an application or a group, one level of access at one path, beside its
+policies. The logic is in `system/access/grants/`, whose modules each handler first imports in a thread (`load_modules`).
+
+A client needs no policy rule for these routes themselves (`is_granted`). Instead, each handler uses `held.py` to require the
+rights for the same change by hand: for a grant, those to write a policy and to assign it.
 """
 
 from collections.abc import Callable
@@ -75,6 +79,7 @@ class AddMember(RemoveMember):
 
 
 def _changing[Handler: Callable[..., Any]](path: str, fields: type[Struct]) -> Callable[[Handler], Handler]:
+    """Declare one of the routes that change access."""
     return operation(path, update=fields, is_granted=True, audited_in_clear=("summary",), works=Works.IN_NAMESPACES)
 
 
@@ -94,8 +99,15 @@ class GrantOperations:
         if ctx.request.parameters().get("approval") is not None and not body.approval.strip():
             raise InvalidRequest("approval must not be empty; name a group, or leave the field out")
         _check_fields(ctx, body)
-        wish = granting.Wish(body.level, checked_path(body.path), body.approval.strip(), body.ttl or 0, body.replace)
-        giving = await granting.Giving.open(*await self._grantee(ctx, body, may_be_new=True), wish)
+        wish = granting.Wish(
+            level=body.level,
+            path=checked_path(body.path),
+            approval=body.approval.strip(),
+            ttl_seconds=body.ttl or 0,
+            replaces=body.replace,
+        )
+        reader, grantee = await self._grantee(ctx, body, may_be_new=True)
+        giving = await granting.Giving.open(reader, grantee, wish)
         return _response(ctx, await giving.run(self.node, ctx, is_dry=body.dry_run), is_dry=body.dry_run)
 
     @_changing("access/remove", RemoveGrant)
@@ -105,7 +117,8 @@ class GrantOperations:
         held.require_deleting(ctx)
         _check_fields(ctx, body)
         path = checked_path(body.path)
-        removal = Removal(*await self._grantee(ctx, body, may_be_new=False), path)
+        reader, grantee = await self._grantee(ctx, body, may_be_new=False)
+        removal = Removal(reader, grantee, path)
         return _response(ctx, await removal.run(ctx, is_dry=body.dry_run), is_dry=body.dry_run)
 
     @operation("access/grants", read=ListGrants, is_granted=True, works=Works.IN_NAMESPACES)
@@ -132,7 +145,12 @@ class GrantOperations:
         return _response(ctx, data, is_dry=body.dry_run)
 
     async def _grantee(self, ctx: RequestContext, body: RemoveGrant, *, may_be_new: bool) -> tuple[Reader, Grantee]:
-        """Find the subject. The preview must see every rule, so the client first needs the right to change its grants."""
+        """Find the subject, and require the right to change its grants. Return it with a reader of all records.
+
+        The response tells who gains or loses what, which depends on every rule. So the reader ignores the client's policies,
+        and is returned only after that check. The search for the subject precedes the check, so it sees only the records
+        that the client may read, unless the client may assign policies to anybody.
+        """
         unrestricted = await self._reader(ctx, Unrestricted)
         reader = unrestricted if held.may_assign(ctx) else await self._reader(ctx, Reader)
         grantee = await find_grantee(reader, body.name, body.group, may_be_new=may_be_new)
@@ -140,7 +158,7 @@ class GrantOperations:
         return unrestricted, grantee
 
     async def _reader(self, ctx: RequestContext, kind: type[Reader]) -> Reader:
-        """Return a reader of the committed state. The transaction of a write ends before its coroutine does."""
+        """Return a reader of the committed state, because the request's own transaction ends before its coroutine does."""
         return await (await kind.open(ctx)).at(self.node.reading().above(ctx.view.namespace.id))
 
 
@@ -158,7 +176,7 @@ def _check_fields(ctx: RequestContext, body: Struct) -> None:
 
 
 def _response(ctx: RequestContext, data: dict[str, Any], *, is_dry: bool) -> Response:
-    ctx.keep_response_out_of_log()  # It can be larger than an entry.
+    ctx.keep_response_out_of_log()  # The response can be larger than an entry of the Raft log.
     summary = data["summary"]
     if is_dry:
         summary = f"Dry run: {summary}"

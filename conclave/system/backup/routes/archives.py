@@ -1,5 +1,10 @@
 """sys/storage/raft/snapshot-auto: the settings and the status of archives. `system/backup/archiving/` writes them.
 
+An *archive* is a continuous backup in a *place*: a directory or a bucket. It consists of *bases*, which are full snapshots,
+and of *segments* with the writes between them. Only one cluster may write to it. Another cluster can *take it over*, with a
+segment that is called a *claim*. DR secondaries follow their primary through one archive, which `role.archive` names, and
+*pairings* are the primary's records of these secondaries.
+
 Source: Vault's API page "sys/storage/raft/snapshot-auto". `sync_interval` and `take_over` are additions.
 
 A write has two parts. `prepare` tries the bucket or directory, which takes time. Then one step stores the settings, unless
@@ -217,10 +222,13 @@ class ArchiveOperations:
         vault = self.vault
         store = await self.prepare(ctx, name, body)
         response = await ctx.conclude(lambda step: store(core_context(step)))
+        # A primary whose segments have vanished from its archive suspects that a secondary was promoted (`EMPTIED`, in
+        # `core/standing.py`). With a take-over, the operator declares that none was.
         if body.take_over and name == vault.role.archive and vault.role_gate.doubt == EMPTIED:
             vault.role_gate.confirm(vault.role_gate.standing.check_count)
         if self.archives.archiver is not None:
-            await self.archives.archiver.status(name)  # So a small state is archived when the client continues.
+            # This waits briefly for the archive's new writer, so that a small state is archived when the client continues.
+            await self.archives.archiver.status(name)
         return response
 
     async def prepare(self, ctx: RequestContext, name: str, body: ArchiveWrite) -> Callable[[RequestContext], Response]:
@@ -239,6 +247,8 @@ class ArchiveOperations:
         revoked = set[str]()
         try:
             settings = await self._checked(requested, body, trial)
+            # A cluster *is behind* while the archive has writes that its state lacks. Those may have revoked secondaries.
+            # So when this change ends that condition, the secondaries that the archive no longer lists are revoked.
             has_caught_up = before is not None and before.is_behind and not settings.is_behind
             if pairings and has_caught_up:
                 revoked = await revoked_pairings(await open_archive(settings, self.archives.allowed_paths), pairings)
@@ -259,7 +269,7 @@ class ArchiveOperations:
         return partial(self._store, change)
 
     def _current(self, ctx: RequestContext, name: str) -> ArchiveSettings | None:
-        """Return the stored settings, with a finding that the writer may not have stored yet."""
+        """Return the stored settings, with `is_behind` if the writer has found that out, but not stored it yet."""
         settings = read_archives(ctx.view).get(name)
         archiver = self.archives.archiver
         if settings and archiver and archiver.is_behind(name):
@@ -275,11 +285,14 @@ class ArchiveOperations:
             takes_over=body.take_over,
             is_forced=body.force,
             keeps_bases=_keeps_bases(body, requested),
-            may_begin_again=not body.take_over or body.path_prefix is not None,  # A take-over gives no backup up.
+            # A place that lacks the newest backups may count as a new one, which gives those backups up. A take-over
+            # does that only if it also names the path.
+            may_begin_again=not body.take_over or body.path_prefix is not None,
             try_place=trial.run,
         )
 
     def _store(self, change: _Change, ctx: RequestContext) -> Response:
+        """Store a checked change, in one atomic step."""
         others = read_archives(ctx.view)
         stored = others.pop(change.name, None)
         _require_unchanged(stored, change.before)
@@ -288,6 +301,7 @@ class ArchiveOperations:
         store_archives(ctx.view, others | {change.name: change.settings})
         if change.takes_over:
             store_loss(ctx.view, read_loss(ctx.view).without(change.name))
+        # This check comes last, because the take-over may just have ended the stop. Its error undoes the writes above.
         if not change.only_renews_access:
             require_no_stop(ctx.view)
         if change.revoked:
@@ -328,7 +342,7 @@ class ArchiveOperations:
         status = await self.archives.archiver.status(name) if self.archives.archiver else None
         if status is None:
             raise Unavailable(NO_LEADER)
-        status.is_requested = True
+        status.is_requested = True  # A client is watching, so the writer speeds up its listings of the archive.
         return Response(status.document(self.vault.store.monotonic_seconds()))
 
 
@@ -341,6 +355,7 @@ def _requested(ctx: RequestContext, before: ArchiveSettings | None, body: Archiv
     if not body.take_over and not _only_renews_access(before, requested):
         require_no_stop(ctx.view)
     if _kept_seconds(requested) < _kept_seconds(before):
+        # The client shortens the retention on purpose, so that of the archive's previous owner must not raise it again.
         return structs.replace(requested, inherits_retention=False)
     return requested
 
@@ -361,8 +376,10 @@ def _explain_adjustments(
     settings: ArchiveSettings,
 ) -> None:
     """Tell the client where the checked settings differ from its request."""
-    has_given_up = settings.mark != requested.mark or (settings.may_be_empty and not requested.may_be_empty)
-    if has_given_up and settings.location == requested.location:
+    # `mark` names a segment that the archive must have, and `may_be_empty` means that it has none. The checks change these
+    # if the place lacks the newest backups.
+    has_given_up_backups = settings.mark != requested.mark or (settings.may_be_empty and not requested.may_be_empty)
+    if has_given_up_backups and settings.location == requested.location:
         ctx.warn(BEGINS_AGAIN)
     is_raised = (settings.interval_seconds, settings.retain) != (requested.interval_seconds, requested.retain)
     has_new_interval = before is not None and settings.interval_seconds != before.interval_seconds
@@ -445,7 +462,7 @@ def _implied_retain(before: ArchiveSettings, settings: ArchiveSettings) -> int:
 
 
 def _sync_seconds(text: str) -> float:
-    """Keep the fraction, without which "500ms" would turn the segments off."""
+    """Parse a duration, and keep fractions of a second: "500ms" must not become 0, which turns the segments off."""
     try:
         return float(text) if text[-1].isdigit() else parse_duration_ns(text) / NANOSECONDS
     except ValueError:
@@ -453,7 +470,8 @@ def _sync_seconds(text: str) -> float:
 
 
 def _changed_aws(before: ArchiveSettings, body: ArchiveWrite) -> dict[str, str | bool]:
-    aws = structs.asdict(S3Settings(aws_s3_bucket=""))
+    """Return the `aws_` settings after a request."""
+    aws = structs.asdict(S3Settings(aws_s3_bucket=""))  # every setting, with its default
     sent = {}
     for name in aws:
         value = getattr(body, name)
@@ -526,6 +544,7 @@ def _warn_of_effects(ctx: RequestContext, change: _Change) -> None:
         ctx.warn(
             "secondaries get these settings from the archive; keep the old credentials valid until they have caught up"
         )
+    # Each claim raises the archive's generation (`archiving/claims.py`). Generation 1 is the first owner's, and no claim.
     is_claim = settings.generation > max(before.generation if before else 0, 1)
     if is_claim and not settings.is_append_only:  # The previous owner's `retain` may be higher.
         ctx.warn(f"after the next interval, retain={settings.retain} also deletes the previous owner's base snapshots")

@@ -1,4 +1,4 @@
-"""The URL of a receiver, and the check of its host against the server's configuration. Pure.
+"""The URL to which a webhook sends events, and the check of its host against the server's configuration. Pure.
 
 The URL is parsed once, here. The request is built from the parts, so that no other parser can find another host in it.
 """
@@ -18,6 +18,7 @@ URL_CHARACTERS_MAX: Final = 2048
 _PORTS: Final = {"http": 80, "https": 443}
 _FORBIDDEN: Final = re.compile(r"[\s\x00-\x1f\x7f\\#]")
 _UNCHANGED: Final = "%/?:@!$&'()*+,;=[]"
+"""Characters of a path or a query that are not percent-encoded. "%" is among them, so nothing is encoded twice."""
 _INVALID: Final = (
     "url must be like https://host:port/path, without spaces or a fragment; "
     "percent-encode special characters in a password"
@@ -29,7 +30,7 @@ class Url(Struct, frozen=True):
 
     Attributes:
         host: in ASCII and lower case, without brackets or a final dot.
-        address: the host, if that is not a name.
+        address: the host as an IP address; None if it is a name.
         path, query: percent-encoded.
     """
 
@@ -56,6 +57,7 @@ class Url(Struct, frozen=True):
             query = quote(parts.query, _UNCHANGED)
         except ValueError, KeyError:
             raise InvalidRequest(_INVALID) from None
+        # A "%" in the host starts the zone of an IPv6 address, as in "fe80::1%eth0", which `ip_address` accepts.
         if parts.scheme not in _PORTS or not port or "%" in host or _FORBIDDEN.search(text):
             raise InvalidRequest(_INVALID)
         username = unquote(parts.username or "")
@@ -80,7 +82,11 @@ class Url(Struct, frozen=True):
         return f"{self.scheme}://{login}{self.authority}{self.path}{query}"
 
     def check(self, rules: AddressRules) -> None:
-        """Raise `InvalidRequest` if the rules forbid the host, whatever its name resolves to."""
+        """Raise `InvalidRequest` if the rules forbid the host.
+
+        A name is not resolved here. It passes if the rules could allow any address for it, so its addresses must still be
+        checked before a connection.
+        """
         if self.address is None:
             is_allowed = rules.may_allow(self.host, self.port)
         else:

@@ -1,8 +1,20 @@
 """sys/rotate/root, rotate/recovery, rekey and rekey-recovery-key: a new root key, new key shares, new recovery keys.
 
+New shares need a *ceremony* (`Rekey` in `lifecycle/unseal/ceremonies.py`), which lives in the leader's memory. That is why
+even the reads here declare `writes=True`.
+
+    init     starts it, and returns its nonce
+    update   takes one current share; the response to the last share of a quorum has the new shares
+    verify   only if `init` has asked for it: takes one new share; the new shares take effect only after a quorum of them
+
+The last response is also stored, so that its client can fetch it again if it is lost (`core/seal/rekey_results.py`).
+
+Each ceremony has two families of paths: OpenBao's `rotate/…` respond with the envelope, and Vault's `rekey…` without it
+(`is_bare`); see `lifecycle/routes/ceremonies.py`.
+
 `sys/rotate/root` itself needs no quorum: it keeps the current shares. With an automatic seal, the recovery keys form the
-quorum, and the ceremony for the root key returns no shares. `lifecycle/routes/ceremonies.py` explains the two families of
-paths. In a namespace with its own seal, the ceremony of `sys/rotate/root/` changes the shares of that namespace.
+quorum, and the ceremony for the root key returns no shares. In a namespace with its own seal, the ceremony of
+`sys/rotate/root/` changes the shares of that namespace.
 """
 
 import hmac
@@ -40,8 +52,9 @@ NEEDS_QUORUM: Final = (
 )
 _SENDER: Final = "sender"
 _QUORUM: Final = "quorum"
+"""Two extra fields of a stored response, which say who may fetch it: a client's id, and a digest of the entered shares."""
 _EVEN_SEALED: Final = Works.IN_NAMESPACES | Works.IN_SEALED_NAMESPACES
-"""The crash that loses a response can also seal the namespace."""
+"""For routes that a client needs after a lost response, because the same crash can also have sealed the namespace."""
 
 
 class StartRekey(Struct):
@@ -105,7 +118,8 @@ class RekeyOperations(QuorumOperations):
     @operation("rotate/recovery/init", update=StartRekey)
     def start_recovery_rotation(self, ctx: RequestContext, body: StartRekey) -> Started:
         """Start to replace the recovery keys of an automatic seal. A cluster that has none gets new ones at once."""
-        return self.start_rotation(ctx, body) if self._required else self._first_recovery_keys(ctx, body)
+        has_shares = self._required > 0  # `_required` is the threshold of the current shares.
+        return self.start_rotation(ctx, body) if has_shares else self._first_recovery_keys(ctx, body)
 
     @operation("rotate/root/init", delete=True, works=Works.IN_NAMESPACES)
     @operation("rotate/recovery/init", delete=True)
@@ -241,6 +255,7 @@ class RekeyOperations(QuorumOperations):
             self.lifecycle.seal_manager.verify(key)
 
     def _start_rekey(self, ctx: RequestContext, body: StartRekey, respond: Callable[[], Response]) -> Started:
+        """Start a ceremony. With PGP keys, the new shares are created and encrypted first, and a later step starts it."""
         if not ctx.view.namespace.id:
             self._require_shares()
         numbers = self._checked_numbers(ctx, body)
@@ -253,9 +268,10 @@ class RekeyOperations(QuorumOperations):
             prepared = await _prepared(ctx, body, numbers)
             return lambda _: start(prepared)
 
-        return start_with_pgp() if body.pgp_keys else start(None)
+        return start_with_pgp() if body.pgp_keys else start(prepared=None)
 
     def _start_now(self, ctx: RequestContext, body: StartRekey, prepared: NewShares | None) -> None:
+        # The numbers are checked again, because other requests may have run during the encryption with PGP.
         self._rekey(ctx).start(
             self._checked_numbers(ctx, body),
             ctx.random,
@@ -276,18 +292,21 @@ class RekeyOperations(QuorumOperations):
         else:
             self.lifecycle.seal_manager.require_no_migration()
         numbers = SealConfig(body.secret_shares, body.secret_threshold)
+        # With an automatic seal, the ceremony for the cluster's root key creates no shares.
         if self._seal_config.is_automatic and not (_is_recovery(ctx) or ctx.view.namespace.id):
             if body.require_verification or body.pgp_keys:
                 what = "PGP key encryption" if body.pgp_keys else "requiring verification"
                 raise InvalidRequest(f"{what} not supported when rotating the barrier key with recovery keys")
-            numbers = SealConfig(0, 0, self._seal_config.type)
+            numbers = SealConfig(secret_shares=0, secret_threshold=0, type=self._seal_config.type)
         self._rekey(ctx).check(numbers)
         require_one_each("pgp_keys", body.pgp_keys, numbers.secret_shares)
         return numbers
 
     async def _first_recovery_keys(self, ctx: RequestContext, body: StartRekey) -> Response:
+        """Run a whole ceremony in one request, for a cluster without recovery keys, which cannot form a quorum."""
         prepared = await _prepared(ctx, body, self._checked_numbers(ctx, body))
-        self.lifecycle.seal_manager.verify(NO_KEY)  # the number of shares is stored in clear, and proves nothing
+        # The number of shares is stored in clear, so a forged 0 could have led here. This proves that there is no key.
+        self.lifecycle.seal_manager.verify(NO_KEY)
         self._start_now(ctx, body, prepared)
         rekey = self._rekey(ctx)
         nonce = rekey.nonce
@@ -296,7 +315,7 @@ class RekeyOperations(QuorumOperations):
         if rekey.needs_verification:
             return complete
         try:
-            return await self._put_into_effect(ctx, created, "", nonce, complete)
+            return await self._put_into_effect(ctx, created, key="", nonce=nonce, complete=complete)
         finally:
             rekey.finish(nonce)
 
@@ -308,6 +327,7 @@ class RekeyOperations(QuorumOperations):
         *,
         is_bare: bool,
     ) -> Response | Later:
+        """Enter one of the current shares. Until a quorum is complete, the response is the `status`."""
         nonce = self._check_share(body)
         response = _respond_again(ctx, self.lifecycle.vault.serving_keys(), body.key, nonce, body.other_keys)
         if response is not None:
@@ -344,11 +364,14 @@ class RekeyOperations(QuorumOperations):
     async def _put_into_effect(
         self, ctx: RequestContext, created: NewShares, key: str, nonce: str, complete: Response
     ) -> Response:
-        """Put the new shares into effect, and store the response for the client that entered the last share."""
+        """Put the new shares into effect, and store the response `complete` for the client that entered the last share.
+
+        `key` is that share, and `nonce` is the one that came with it. Without a `key`, no response is stored.
+        """
         sender = _sender(ctx, self._rekey(ctx))
         if ctx.view.namespace.id:
             return await self.namespaces.change(ctx, created, parse_share(key), nonce, complete, sender)
-        ceremony = self._rekey(ctx).nonce
+        ceremony = self._rekey(ctx).nonce  # This differs from `nonce` in a verification, which has a nonce of its own.
         write = await self._writer(created)
 
         def step(inner: RequestContext, root_key: bytes) -> Response:
@@ -358,7 +381,8 @@ class RekeyOperations(QuorumOperations):
             if self._rekey(ctx).has_backup:
                 _backups(inner).put(Backup(ceremony, created.encrypted))
             if _is_recovery(ctx):
-                self.lifecycle.ceremonies.rekey.cancel()  # the old recovery keys may have authorised it
+                # The old recovery keys may have been entered in a running ceremony for the root key, so that one ends.
+                self.lifecycle.ceremonies.rekey.cancel()
             if self._rekey(ctx).ends_batch_tokens:
                 revoke_batch_tokens(inner.view, inner.view.barrier.keyring.active)
             complete.data = {**(complete.data or {}), EXPIRY_FIELD: old_keys_expiry(self.lifecycle.vault, inner.view)}
@@ -372,6 +396,7 @@ class RekeyOperations(QuorumOperations):
         return response
 
     async def _writer(self, created: NewShares) -> RootKeyWriter:
+        """Return the function that stores a new root key under the new seal. An automatic seal calls its service first."""
         if self._seal_config.is_automatic:
             return await self.lifecycle.seal_manager.prepare(
                 Recovery.of(created.key, created.config) if created.shares else None
@@ -451,7 +476,7 @@ class RekeyOperations(QuorumOperations):
 
 
 def _revocation(rekey: Rekey) -> dict[str, bool]:
-    """Show the holders of shares what they agree to."""
+    """Return the status field that tells share holders that the ceremony also revokes batch tokens, if it does."""
     return {"revoke_batch_tokens": True} if rekey.ends_batch_tokens else {}
 
 
@@ -472,17 +497,20 @@ async def _prepared(ctx: RequestContext, body: StartRekey, numbers: SealConfig) 
 
 
 def _sender(ctx: RequestContext, rekey: Rekey) -> dict[str, str]:
-    """Return the fields that keep stored shares for this client, because the last share may be a leaked one.
+    """Return the fields that reserve a stored response for this client; `_respond_again` checks them.
 
-    The whole quorum can fetch them, too: the token may end, or be lost together with the response.
+    The last share alone must not fetch the new shares, because it may be a leaked one. All entered shares together can fetch
+    them too, because the client's token may end, or be lost together with the response.
     """
-    if not rekey.quorum:
+    if (
+        not rekey.quorum
+    ):  # After a verification, the response has no shares. For the first recovery keys, none is stored.
         return {}
     return {_SENDER: _client_id(ctx), _QUORUM: rekey.quorum}
 
 
 def _client_id(ctx: RequestContext) -> str:
-    """Identify a client by its token; an open listener takes any text as one.
+    """Identify a client by its token. Where these paths are open to clients without a token, any text serves as one.
 
     A client without a token has the empty id. Its address would not do, because clients can share an address.
     """

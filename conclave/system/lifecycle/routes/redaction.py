@@ -1,5 +1,7 @@
 """Hides fields of the responses that need no token, for listeners with `redact_…`. A client with a valid token sees them.
 
+Each of those options selects one group of fields below, and the listener puts their names into `Request.redacted`.
+
 Source: Vault's page "TCP listener"; responses measured on a real server.
 """
 
@@ -15,6 +17,7 @@ ADDRESSES: Final = ("leader_address", "leader_cluster_address")
 CLUSTER_NAME: Final = ("cluster_name",)
 VERSION: Final = ("version", "build_date", "commit_date")
 _WITHOUT_ADDRESSES: Final = {Check.JOIN.label: {"message": "this node cannot join; its log has the reason"}}
+"""A response's `conditions` are the node's faults. This replaces the message of each one that can contain addresses."""
 
 
 def redacted(data: dict[str, Any], request: Request, node: LocalNode) -> dict[str, Any]:
@@ -22,7 +25,7 @@ def redacted(data: dict[str, Any], request: Request, node: LocalNode) -> dict[st
     hidden = request.redacted
     if not hidden or _has_valid_token(request, node):
         return data
-    hides_addresses = ADDRESSES[0] in hidden  # They are hidden together.
+    hides_addresses = ADDRESSES[0] in hidden  # The fields of a group are hidden together, so one stands for all.
     if hides_addresses and "conditions" in data:
         data = data | {"conditions": [each | _WITHOUT_ADDRESSES.get(each["name"], {}) for each in data["conditions"]]}
     shown: dict[str, Any] = {}

@@ -1,4 +1,7 @@
-"""Counts what a mount holds, for the question before it is disabled. The work is bounded, so a count may be a minimum."""
+"""Counts what a mount holds, for the confirmation that a person must give before the mount is disabled.
+
+The work is bounded, so a count may be only a minimum.
+"""
 
 from typing import Final
 
@@ -9,8 +12,9 @@ from conclave.ui.pages.declared.outline import outline_of
 
 NAMES_MAX: Final = 20_000
 LISTS_MAX: Final = 100
-"""For one count; each is a request in the audit log."""
+"""The limits of one count: the names that it reads, and its list requests, each of which appears in the audit log."""
 _KV_AREAS: Final = {"kv": "", "kv-v2": "metadata/"}
+"""For each version of kv, the path below the mount at which its secrets are listed."""
 
 
 async def contents_of(ctx: PageContext, mount: Mount) -> list[str]:
@@ -19,6 +23,7 @@ async def contents_of(ctx: PageContext, mount: Mount) -> list[str]:
     permissions = await ctx.api.permissions(nouns)
     phrases = []
     for folder, (singular, plural) in nouns.items():
+        # A scan lists all subfolders in one request. It needs `is_known`, because unknown permissions allow everything.
         may_scan = mount.kind in _KV_AREAS and permissions.is_known and permissions.allows(folder, "scan")
         if not may_scan and not permissions.allows(folder, "list"):
             continue
@@ -36,6 +41,8 @@ async def _nouns_by_folder(mount: Mount) -> dict[str, tuple[str, str]]:
     if mount.kind in _KV_AREAS:
         return {mount.path + _KV_AREAS[mount.kind]: ("secret", "secrets")}
     await mount.load_engine()
+    # A collection is one kind of the engine's objects, such as its roles. Only those count that the web interface offers,
+    # and that a list request returns. With `hints.lists`, the names come from a read instead.
     collections = outline_of(mount.engine).collections if mount.engine else ()
     nouns = {}
     for each in collections:
@@ -62,6 +69,6 @@ async def _count(ctx: PageContext, method: str, top: str) -> tuple[int, bool]:
                 is_exact = False
             continue
         waiting += [folder + name for name in names if name.endswith("/")]
-        count += sum(not name.endswith("/") for name in names)
+        count += sum(1 for name in names if not name.endswith("/"))
         names_left -= len(names)
     return count, is_exact and not waiting and names_left > 0

@@ -1,4 +1,9 @@
-"""The pages of a loaded snapshot: its mounts, folders and secrets. Today's policies decide what they show."""
+"""The pages of a loaded snapshot: its mounts, folders and secrets. Today's policies decide what they show.
+
+A snapshot is *loaded* beside the live state, so that people can read it, and recover single secrets or mounts from it. `past`
+is that snapshot (`past.py`), and *today* is the live state. A page's `path` is that of the command line, such as
+`secret/team/db`: it is empty for the list of mounts, and ends with a slash for a mount or a folder.
+"""
 
 from contextlib import suppress
 from typing import Any, Final
@@ -33,13 +38,13 @@ async def browse(ctx: PageContext, snapshot_id: str, path: str) -> Response:
     mount = past.mount_of(path)
     is_kv = mount.kind in KV_KINDS
     if path != mount.path and not (is_kv and path.startswith(mount.path)):
-        return ctx.redirect(past.url(mount.path))
+        return ctx.redirect(past.url(mount.path))  # Only a kv mount has pages below its own.
     source = api_path_of(mount, path)
     route = mount_route(mount.path)
     permissions = await ctx.api.permissions([source, route])
     values |= {
         "mount": mount,
-        "source": source,
+        "source": source,  # the API path of the secret or folder
         "change": (await _changes_of(ctx, [mount]))[mount],
         "is_mounted": await ctx.mounts.at(path) is not None,
         "may_recover": is_kv and permissions.allows(source, "recover"),
@@ -121,7 +126,7 @@ async def _secret_page(past: Past, path: str, values: dict[str, Any], *, may_rea
 
 @action(PAST, "reveal")
 async def reveal(ctx: PageContext, snapshot_id: str, path: str) -> Response:
-    """Respond with one value. A snapshot never changes, so the key's number identifies it."""
+    """Respond with one value of a secret. The form names its key by position, which is safe: a snapshot never changes."""
     data = await (await open_past(ctx, snapshot_id)).secret(path) or {}
     for number, value in enumerate(data.values()):
         if str(number) == ctx.form.get("number"):
@@ -140,7 +145,7 @@ async def progress(ctx: PageContext, snapshot_id: str, path: str) -> Response:
 
 @page(PAST, view="go")
 async def go_to(ctx: PageContext, snapshot_id: str, path: str) -> Response:
-    """Lead to a typed secret or folder, also by its API path or without its last slash."""
+    """Redirect to the secret or folder whose path a person has typed. It may be an API path, or lack its last slash."""
     del path
     past = await open_past(ctx, snapshot_id)
     typed = clean_value(ctx.query.get("path", "")).lstrip("/")
@@ -149,10 +154,12 @@ async def go_to(ctx: PageContext, snapshot_id: str, path: str) -> Response:
     if mount is None or mount.kind not in KV_KINDS or not whole.startswith(mount.path):
         return ctx.redirect(past.url(whole))
     area, _, name = whole.removeprefix(mount.path).partition("/")
-    readings = [whole]
+    # "secret/data/db" may mean a secret in the folder "data/", or be the API path of "secret/db". The first candidate
+    # that exists in the snapshot wins, as a secret or else as a folder.
+    candidates = [whole]
     if mount.kind == "kv-v2" and area in ("data", "metadata"):
-        readings.append(mount.path + name)
-    for each in readings:
+        candidates.append(mount.path + name)
+    for each in candidates:
         folder = each.removesuffix("/") + "/"
         with suppress(PermissionDenied):
             if each != folder and await past.secret(each) is not None:
@@ -160,4 +167,4 @@ async def go_to(ctx: PageContext, snapshot_id: str, path: str) -> Response:
         listing = await past.listing(api_path_of(mount, folder, "metadata"))
         if listing and listing.names:
             return ctx.redirect(past.url(folder))
-    return ctx.redirect(past.url(readings[-1]))
+    return ctx.redirect(past.url(candidates[-1]))

@@ -1,6 +1,9 @@
 """Compares the secrets of a loaded snapshot with today's, as far as the token may list and read both.
 
-Values decide, so a recovered secret is equal again. These reads count as no use, and ask for no approval.
+*Today* is the live state. Only the values are compared, not the versions, so a recovered secret is equal again.
+
+The person has not asked for these reads, and does not see their values. So reports do not count them as uses of the secrets,
+and the page does not offer to request an approval for one that needs it (`_quiet`).
 """
 
 from collections.abc import Mapping
@@ -15,7 +18,10 @@ from conclave.ui.pages.recovery.past import KV_KINDS, Past, api_path_of, read_se
 
 
 class Today(NamedTuple):
-    """The present place of an earlier secret or folder. Without a kv mount, it has nothing."""
+    """Where a secret or folder of the snapshot is today. `mount` is None if no kv mount is there; all results are then empty.
+
+    For a folder, `name` selects one of its entries.
+    """
 
     api: ApiClient
     mount: Mount | None
@@ -32,7 +38,7 @@ class Today(NamedTuple):
 
 
 async def today_of(past: Past, path: str) -> Today:
-    """Return the same path, unless its mount has moved."""
+    """Return where a path of the snapshot is today: at the same path, unless its mount has moved."""
     earlier = past.mount_of(path)
     mounts = past.ctx.mounts
     mount = next((each for each in await mounts.all("secret") if each.accessor == earlier.accessor), None)
@@ -54,11 +60,15 @@ def change_between(before: Mapping[str, Any] | None, now: Mapping[str, Any] | No
 
 
 async def compared_folder(past: Past, folder: str, earlier: Listing) -> Listing:
-    """Add today's names to a page of a folder. `info` has each change; it is empty for a folder of both times."""
+    """Add today's names to one page of a folder's listing in the snapshot.
+
+    The result's `info` has the change of each name, as in `change_between`. It is "unknown" if the secret cannot be read, and
+    empty for a subfolder that was neither added nor removed.
+    """
     today = await today_of(past, folder)
     mount = past.mount_of(folder)
     api = _quiet(past.api)
-    present = None
+    present = None  # stays None if the token may not list today's folder
     with suppress(PermissionDenied):
         present = await today.listing(past.ctx.query.get("after", ""))
     names = sorted({*earlier.names, *(present.names if present else ())})
@@ -82,11 +92,13 @@ async def compared_folder(past: Past, folder: str, earlier: Listing) -> Listing:
         return "unknown"
 
     changes = {name: await change_of(name) for name in paths}
-    return Listing(list(changes), changes, max(changes) if has_more else "")
+    return Listing(names=list(changes), info=changes, next_after=max(changes) if has_more else "")
 
 
 def _quiet(api: ApiClient) -> ApiClient:
-    """Return a client whose reads count as no use, and whose guarded reads the page does not offer for approval."""
+    """Return a client whose reads count as no use, and are never offered for approval."""
     client = api.masked()
+    # `withheld` collects the reads that need an approval, which the page then offers. Clients share it, so this one gets
+    # a dictionary of its own.
     client.withheld = {}
     return client

@@ -37,7 +37,7 @@ class InUse(StorageError):
 
 
 class NotCreated(StorageError):
-    """A guest has opened a directory whose owner has not finished creating it. It holds no data."""
+    """A process that only reads another's directory has opened it before the owner finished creating it. It holds no data."""
 
 
 class Compacted(StorageError):
@@ -65,7 +65,7 @@ class WrongKey(StorageError):
 
 
 class KeyExhausted(StorageError):
-    """The key term has reached its limit of records; rotate the keyring first."""
+    """The keyring's active key has encrypted its limit of records; rotate the keyring first."""
 
 
 class InvalidShares(StorageError):

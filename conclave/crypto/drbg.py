@@ -12,18 +12,21 @@ _BLOCK_BYTES: Final = 32
 
 def hmac_drbg(seed: bytes, length: int) -> bytes:
     """Return `length` bytes from a generator that is instantiated with `seed`."""
-    key, value = _update(bytes(_BLOCK_BYTES), b"\x01" * _BLOCK_BYTES, seed)
+    # The state is the standard's `Key` and `V`. Their initial values are those of section 10.1.2.3.
+    key, value = _update(key=bytes(_BLOCK_BYTES), value=b"\x01" * _BLOCK_BYTES, data=seed)
     output = bytearray()
     while len(output) < length:
         value = _mac(key, value)
         output += value
-        if len(output) % GENERATE_BYTES_MAX == 0:
-            key, value = _update(key, value, b"")
+        if len(output) % GENERATE_BYTES_MAX == 0:  # A generate call ends with an update (section 10.1.2.5).
+            key, value = _update(key, value, data=b"")
     return bytes(output[:length])
 
 
 def _update(key: bytes, value: bytes, data: bytes) -> tuple[bytes, bytes]:
-    for separator in (b"\x00", b"\x01") if data else (b"\x00",):
+    # HMAC_DRBG_Update (section 10.1.2.2), which has a second round only if there is data.
+    separators = (b"\x00", b"\x01") if data else (b"\x00",)
+    for separator in separators:
         key = _mac(key, value + separator + data)
         value = _mac(key, value)
     return key, value

@@ -23,7 +23,7 @@ from conclave.system.lifecycle.info import NodeInfo
 from conclave.system.lifecycle.provided import Diagnostics
 
 SETUP_STATE: Final = "setup.state"
-"""The record of `conclave setup`, beside the configuration."""
+"""The file in which `conclave setup` records its progress, beside the configuration (`setup/progress.py`)."""
 
 
 def node_settings(config: ServerConfig) -> NodeSettings:
@@ -34,13 +34,13 @@ def node_settings(config: ServerConfig) -> NodeSettings:
 
 
 def snapshot_schedule(config: ServerConfig) -> Schedule | None:
-    """Return the schedule of snapshots; None for none."""
+    """Return the schedule of snapshots; None if no directory for them is configured."""
     wanted = config.snapshots
     return Schedule(Path(wanted.path), wanted.interval_seconds, wanted.retain) if wanted.path else None
 
 
 def declared_devices(config: ServerConfig) -> list[AuditDevice]:
-    """Return the audit devices of a configuration, without keys."""
+    """Return the audit devices of a configuration. They have no `key` for hashing yet."""
     return [
         AuditDevice(
             path=device.path.strip("/") + "/",
@@ -58,14 +58,15 @@ def declared_devices(config: ServerConfig) -> list[AuditDevice]:
 def is_invited(config_paths: Iterable[str]) -> bool:
     """Tell whether `setup -join` has written this configuration, so that its `retry_join` names the inviting cluster.
 
-    An unreadable record, as under systemd, counts as an invitation, because `setup` writes `retry_join` only for one.
+    An invited node joins no other cluster. The evidence is an `admission` in the file `SETUP_STATE`. If that file exists but
+    cannot be read, as under systemd, the node counts as invited, because `setup` writes `retry_join` only for an invitation.
     """
     for path in map(Path, config_paths):
         file = (path if is_directory(path) else path.parent) / SETUP_STATE
         with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
             if not os.access(file, os.F_OK) or json.loads(file.read_bytes())["admission"] is None:
                 continue
-        return True
+        return True  # The file has an admission, or reading it has failed.
     return False
 
 

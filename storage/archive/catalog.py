@@ -1,5 +1,9 @@
 """The objects of one archive: their names, and which of them a date needs.
 
+An archive is a backup in a directory or a bucket. It has *bases*, which are snapshot files, and numbered *segments*, each
+with the log entries since the previous one. A *replay* restores the state of a *date*, a time of the wall clock, by applying
+segments to a base. `segment.py` explains these, and the fields of a segment's `Header`.
+
     PREFIX-NUMBER-RANDOM.snap    a base; its replay begins at about segment NUMBER
     PREFIX.segments/NUMBER.seg   a segment
 
@@ -10,6 +14,10 @@ the search reads 600 next. Once a period covers the wanted date, the search bise
 The search passes over damaged segments, which matter only if a replay needs them. A base that no segment names is ignored. If
 the search meets a fault or a jump of the wall clock, a *survey* decides (`survey.py`). A survey lists all objects, and so can
 name the nearest dates that work.
+
+The *head* is the segment with the highest number. The *owner* is the cluster that writes the archive. Another cluster takes
+it over with a segment called a *claim*, which raises the *generation*. A segment is *linked* if it has the checksum of the
+previous one, and a *chain* is a run of linked segments.
 """
 
 import asyncio
@@ -34,11 +42,15 @@ OWNER_UNKNOWN: Final = (
     "if its KMS key is gone for good, choose another path_prefix"
 )
 PASSES_MAX: Final = 4
-"""Of a single survey. An archive that was copied in any order would otherwise be downloaded in full."""
+"""The passes of one survey, each with a budget of reads. A survey reads the segments that were not stored in order, so
+without this limit, it would download all of an archive that was copied in any order."""
 
 
 class Plan(NamedTuple):
-    """What a replay needs: the base, and the segments up to `last`. It stops before the first later date or index."""
+    """What a replay needs: the base, and the segments up to `last`.
+
+    The replay stops before the first entry that is later than `date_ns`, or has a higher index than `last_index`.
+    """
 
     last: Header
     date_ns: int
@@ -99,6 +111,7 @@ class Archive(Objects):
         name = self.segment_name(segment.header.number)
         if is_conditional and await self.store.create(name, segment.encoded, segment.sha256):
             return True
+        # An existing object with the same bytes is this segment, from an attempt whose response was lost.
         if (stored := await self.store.read(name)) is not None:
             return stored == segment.encoded
         if is_conditional:
@@ -146,7 +159,11 @@ class Archive(Objects):
         return segment
 
     async def head(self, on_reached: Callable[[], None] = lambda: None) -> Segment | None:
-        """Return the last segment, or None if there is none; raises `Corrupt`. `on_reached` follows the first response."""
+        """Return the last segment, or None if there is none; raises `Corrupt`.
+
+        Args:
+            on_reached: is called as soon as the store has responded for the first time.
+        """
         number = await self.last_number(on_reached)
         try:
             return await self.require(number) if number else None
@@ -154,11 +171,13 @@ class Archive(Objects):
             raise ReadDenied(f"{error}; {OWNER_UNKNOWN}") from error
 
     async def newest(self, head: Header) -> Header:
-        """Return the last segment, unless one of a later generation or time lies before it.
+        """Return the end of the archive's newest history. That is `head`, unless a lower segment is of a later history.
 
-        An emptied archive starts again at 1. If its old objects are copied back, the newer history has the lowest numbers.
+        An emptied archive starts again at 1. If its old objects are then copied back, the newer history has the lowest
+        numbers, and the head belongs to the older one. A few samples tell whether that has happened; only then are all
+        objects surveyed.
         """
-        if not head.stored_generation:
+        if not head.stored_generation:  # a segment of release 0.3.0
             return head
         samples = await self._samples_of_rivals(head)
         if _newest(head, samples) is head:
@@ -166,7 +185,7 @@ class Archive(Objects):
         survey = Survey(self)
         await survey.list_segments()
         await survey.find_periods()
-        if survey.denials:  # The newer history may end with a claim.
+        if survey.denials:  # An unreadable segment may be a claim that ends the newer history.
             raise ReadDenied(f"{survey.denials[min(survey.denials)]}; {OWNER_UNKNOWN}")
         return _newest(head, samples + survey.ends)
 
@@ -178,7 +197,10 @@ class Archive(Objects):
         numbers = [1, *before_gaps][:READS_AT_ONCE]
         try:
             found = await self.intact(numbers)
-        except ObjectStoreError:  # An old object can be in cold storage, or need a retired key. An outage fails again.
+        except ObjectStoreError:
+            # An old object can be in cold storage, or need a retired KMS key; such a sample is left out. To tell that from
+            # an outage of the store, the head is read, too, and its error is raised. So is the error of a sample that was
+            # stored after the head's date, because that sample may belong to a newer history.
             outcomes = await asyncio.gather(*map(self.segment, numbers), return_exceptions=True)
             found = [*(it for it in outcomes if isinstance(it, Segment)), await self.segment(head.number)]
             for number, outcome in zip(numbers, outcomes, strict=True):
@@ -191,7 +213,7 @@ class Archive(Objects):
         """Return the number of the last segment, or 0. Usually, this lists only the segments since the newest base."""
         newest = max(map(base_number, await self.bases()), default=0)
         on_reached()
-        # A base can be stored before the segment with its number, so the listing includes the previous segment.
+        # A base can be stored before the segment with its number, so the listing starts at the segment `newest - 1`.
         recent = await self.numbers(after=max(0, newest - 2))
         return max(recent or await self.numbers(), default=0)
 
@@ -237,7 +259,12 @@ class Archive(Objects):
         return survey.restorable(survey.periods)
 
     async def survey(self, failed: Header | None = None, *, tries_bases: bool = False) -> Survey:
-        """Survey all objects. `failed` is the last segment of a replay that has failed."""
+        """Survey all objects.
+
+        Args:
+            failed: the last segment of a replay that has failed. The objects of that replay are read again.
+            tries_bases: whether to check that each base is readable, even if the store has denied no other read.
+        """
         survey = Survey(self)
         if failed:
             survey.doubt(failed)
@@ -260,7 +287,8 @@ class Archive(Objects):
             try:
                 await self.store.check_readable(period.base.name)
             except ObjectStoreError as error:  # also a file without read permission, or a base that has become cold
-                await self.segment(survey.ends[-1].number)  # An outage fails again.
+                # This segment was readable. If it fails now, the store has an outage, and the base is not to blame.
+                await self.segment(survey.ends[-1].number)
                 survey.periods.remove(period)
                 survey.denials[period.last.number] = str(error)
 
@@ -321,7 +349,14 @@ class Archive(Objects):
         """Return the segment with a date, also if the clock has jumped. The last segment's clock counts as right.
 
         A jump from 10:00 to 12:00 makes a period cover 11:00 with the state of 10:00. That is right after a pause. It is
-        wrong if the clock was set back afterwards, or if an earlier period has seen 11:00.
+        wrong if the clock was set back afterwards, or if an earlier period has seen 11:00. So the periods are tried from the
+        newest down, and a segment that has only jumped over the date is the last resort.
+
+        Args:
+            ends: the last segment of each chain, oldest first.
+
+        Raises:
+            NotArchived: the date is only covered by a clock that was corrected later.
         """
         setbacks = [
             _Setback(earlier, later.base.since_ns) for earlier, later in pairwise(ends) if goes_back(earlier, later)
@@ -336,6 +371,7 @@ class Archive(Objects):
                 if from_after_date:
                     correction = from_after_date[0]
                 continue
+            # The period has seen the date. But its clock was wrong if it ran ahead, and was later set back before the date.
             to_before_date = [it for it in setbacks if it.end.number >= found.number and it.to_ns <= date_ns]
             was_clock_wrong = bool(to_before_date) and is_ahead(found, ends[-1])
             if not was_clock_wrong:
@@ -349,7 +385,11 @@ class Archive(Objects):
         return skipping
 
     async def _skips(self, header: Header, date_ns: int) -> bool:
-        """Tell whether the wall clock has jumped over a date of a segment."""
+        """Tell whether the wall clock has jumped over a date within a segment.
+
+        The date must lie in a long interval without entries. An idle cluster has those, too, so the wall clock must also have
+        gained on the cluster's time since the previous segment.
+        """
         if header.until_ns - header.since_ns <= JUMP_NS_MIN:
             return False
         previous = await self._header(header.number - 1)
@@ -366,7 +406,8 @@ class Archive(Objects):
         newest: Header | None = None  # the end of the newest period, once the search has passed it
         async with contextlib.aclosing(self._period_ends(last_number)) as ends:
             async for end in ends:
-                # The first date of a regular base also ends the period before it, and either may be lost.
+                # Unless a base is a reset, its first date is also the last date of the previous period. The objects of
+                # either period may be lost, so a survey chooses.
                 if date_ns == end.base.since_ns and not end.base.is_reset:
                     return None
                 if Period(end.base, end).covers(date_ns):
@@ -382,11 +423,16 @@ class Archive(Objects):
         return None
 
     async def _check_end(self, last: Header) -> None:
-        """Raise `Corrupt` if a replay has a bad base or end. Near a fault, another chain can have the same date."""
+        """Raise `Corrupt` if the base of a replay is missing or has the wrong size, or if its last segments are not linked.
+
+        Near such a fault, another chain can have the same date, and the survey that follows the error finds it.
+        """
         base = last.base
         numbers = range(base.first_segment, last.number + 1)[-READS_AT_ONCE:]
         found = zip(numbers, await self.intact(numbers), strict=True)
-        for previous, segment in pairwise([each or await self.require(number) for number, each in found]):
+        # `intact` gives None for a bad segment. `require` reads that one again, to raise an error that says what is wrong.
+        segments = [each or await self.require(number) for number, each in found]
+        for previous, segment in pairwise(segments):
             segment.check_link(previous)
         if (size_bytes := (await self.bases()).get(base.name)) is None:
             raise Corrupt(
@@ -422,7 +468,7 @@ class Archive(Objects):
             header = await self._header(middle)
             if header and header.base == end.base and not is_far_enough(header):
                 low = middle + 1
-            else:  # No replay gets beyond a bad segment.
+            else:  # It is far enough, or it is bad. No replay gets beyond a bad segment, so only lower ones can serve.
                 high = middle
         found = await self.require(low)
         if found.header.base != end.base:

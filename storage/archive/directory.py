@@ -1,7 +1,8 @@
 """A directory as an object store, usually on a network file system.
 
 * A file has mode 0600, and is synced before it gets its name. A hard link gives it that name only if the name is free.
-* Only `upload` creates the directory. If it vanishes with its bases, further segments must fail.
+* Only `upload`, which stores the archive's snapshots, creates the directory. If the directory vanishes with these snapshots,
+  `create` must fail, because further segments of the log would be useless without them.
 * Each call runs in a daemon thread, so a hanging file system blocks neither other work nor the end of the process.
 """
 
@@ -34,7 +35,9 @@ ABANDONED_SECONDS: Final = 3600
 _BAD_LINK: Final = frozenset({errno.ELOOP, errno.EACCES, errno.ENOTDIR, errno.ENAMETOOLONG})
 """Why the target of a foreign symbolic link cannot be examined."""
 _NO_LINKS: Final = frozenset({errno.EPERM, errno.ENOTSUP, errno.ENOSYS, errno.EMLINK})
+"""The errors of a file system without hard links."""
 _INCOMPLETE: Final = ".upload-{}.incomplete"
+"""The name of a file until `_publish` gives it its own."""
 
 
 class DirectoryStore(ObjectStore):
@@ -69,7 +72,7 @@ class DirectoryStore(ObjectStore):
                 await self._run("write", name, partial(_append, fresh, piece), len(piece))
             await self._run("write", name, partial(self._publish, fresh, name, os.replace), size_bytes)
         except BaseException:
-            self._start(fresh.unlink)
+            self._start(fresh.unlink)  # It is not awaited, because the file system may hang.
             raise
 
     @override
@@ -78,6 +81,7 @@ class DirectoryStore(ObjectStore):
         return await self._run("use", "", partial(mount_warnings, self._path))
 
     def _prepare(self) -> None:
+        """Create the directory, and delete the incomplete files that crashes have left."""
         for directory in (*reversed(self._path.parents), self._path):
             _make_directory(directory)
         for file in self._path.glob(_INCOMPLETE.format("*")):
@@ -91,6 +95,7 @@ class DirectoryStore(ObjectStore):
         return fresh
 
     def _publish(self, fresh: Path, name: str, give_name: Callable[[Path, Path], None]) -> bool:
+        """Make a complete file durable under its name. Return False if `give_name` has found that name taken."""
         target = self._path / name
         with fresh.open("r+b") as file:
             sync_file(file.fileno())
@@ -99,7 +104,7 @@ class DirectoryStore(ObjectStore):
             give_name(fresh, target)
         except FileExistsError:
             return False
-        finally:  # An existing name may be that of an earlier attempt, which failed before this step.
+        finally:  # Even a taken name is synced: an earlier attempt may have created it, and then failed before this sync.
             sync_directory(target.parent)
         return True
 
@@ -140,6 +145,7 @@ class DirectoryStore(ObjectStore):
             yield page
 
     def _stamps(self, directory: str, after: str, before: str) -> Iterator[tuple[str, Stamp]]:
+        """Yield the files between two names, in order. This touches the disk only in the thread that iterates."""
         # The names are sorted in short runs and then merged, because one long sort would keep the GIL from the event loop.
         runs = []
         with contextlib.suppress(FileNotFoundError), os.scandir(self._path / directory) as files:
@@ -166,6 +172,7 @@ class DirectoryStore(ObjectStore):
             await self._run("delete in", "", partial(unlink, start))
 
     async def _run[T](self, verb: str, name: str, work: Callable[[], T], size_bytes: int = 0) -> T:
+        """Run work in a thread, with a deadline that grows with `size_bytes`. `verb` and `name` are for the error message."""
         failure = f"cannot {verb} {self._path / name}"
         try:
             async with deadline(failure, size_bytes):
@@ -175,7 +182,7 @@ class DirectoryStore(ObjectStore):
 
     def _start[T](self, work: Callable[[], T]) -> Future[T]:
         future: Future[T] = Future()
-        future.set_running_or_notify_cancel()
+        future.set_running_or_notify_cancel()  # A deadline cannot cancel it now, so the thread can always set its result.
 
         def run() -> None:
             try:

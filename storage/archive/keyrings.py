@@ -1,5 +1,9 @@
 """The keyring in a segment's header, encrypted for each paired secondary.
 
+A DR secondary follows its primary by reading the *segments* of an archive (`segment.py`), and needs the primary's keyring to
+decrypt them. A *pairing* links the two clusters: the secondary has a private key, the primary its public key, and both share
+a secret.
+
 * Only a secondary's private key opens its copy. Older keyrings do not help, so a revoked secondary learns no later key term.
 * Making a copy takes the pairing's secret. So the public key and access to the archive are not enough to forge one.
 """
@@ -23,10 +27,12 @@ def encrypt_keyrings(keyring: Keyring, pairings: Iterable[tuple[bytes, bytes]]) 
 
 
 def keyring_in(header: Header, private_key: bytes, secret: bytes) -> Keyring | None:
-    """Return a header's keyring for one pairing, if it has one. The caller must check the segment's tag with it.
+    """Return a header's keyring for one pairing, if it has one.
+
+    This does not authenticate the segment. The caller must check the segment's *tag*, its MAC, with the returned keyring.
 
     Raises:
-        WrongKey, Corrupt: it is forged, or a newer version wrote it.
+        WrongKey, Corrupt: the keyring is forged, or a newer version wrote it.
     """
     wrapped = (header.keyrings or {}).get(_label(secret))
     if wrapped is None:
@@ -40,4 +46,5 @@ def has_keyring(header: Header, secret: bytes) -> bool:
 
 
 def _label(secret: bytes) -> bytes:
+    # Names a pairing's copy in `Header.keyrings`. The header is not encrypted, so the name must not reveal the secret.
     return blake2b(key=secret, digest_size=16, person=b"conclave.pairing").digest()

@@ -1,5 +1,9 @@
 """Finds out from its objects which periods an archive can restore. It needs no keys.
 
+`segment.py` explains the objects: *bases*, which are snapshots, and numbered *segments* of the log, which a *replay* applies
+to a base. A *claim* is a segment by which a cluster took the archive over. A *reset* is a segment whose new base does not
+follow from the earlier entries. *Retention* is the deletion of old objects.
+
 A *period* is a base snapshot with the segments that name it. A segment is *linked* if it has the checksum of the previous
 one, and a *chain* is a run of linked segments. A period is *whole* if its base exists, and a chain leads from the base to its
 end. A *pass* (`find_periods`) checks the periods from the newest down, with a budget of `READS_MAX` reads.
@@ -18,8 +22,9 @@ Damage that changes no stamp is found only by a replay, which then calls `doubt`
 Objects in cold storage are not read. Their period stays whole, but is not *restorable*. A period whose segments are
 all cold is unknown.
 
-A period with a denied object, as after the loss of a KMS key, is not whole. Each pass tries it again. If the newest segment
-is denied, too, the pass fails: that may be an outage, or hide a claim.
+An object is *denied* if the bucket has it but refuses to return it, as after the loss of a KMS key. Its period is not whole,
+and each pass tries it again. If the newest segment is denied, too, the pass fails: the bucket may have an outage, or that
+segment may be another cluster's claim.
 """
 
 import asyncio
@@ -97,7 +102,7 @@ class Survey:
         periods: the whole ones at the last pass, in the order of their segments.
         ends: the last segment of each chain, whole or not, in the same order.
         lost_since_ns: the start of lost periods before the first whole one, if segments of them are left; otherwise 0.
-        denials: the errors of the last pass, by the last segment that each has cost.
+        denials: the errors of the denied reads in the last pass, each by the last segment of the period that it has spoilt.
     """
 
     def __init__(self, objects: Objects) -> None:
@@ -108,11 +113,11 @@ class Survey:
         self.denials: dict[int, str] = {}
         self._objects = objects
         self._bases: dict[str, Stamp] = {}
-        self._base_numbers: list[int] = []
+        self._base_numbers: list[int] = []  # the numbers in their names, sorted
         self._read_bases: dict[str, _BaseCheck] = {}  # by name
         self._known: dict[int, _Read] = {}  # the ends of chains, and the bad segments after them
         self._doubted: list[Header] = []
-        self._reads_left = 0
+        self._reads_left = 0  # the budget of the current pass
 
     async def list_segments(self, after: int = 0, pages_max: float = math.inf) -> int:
         """List the segments after a number; return the number after which to continue, or 0 at the end."""
@@ -145,7 +150,8 @@ class Survey:
         """Make a pass through the listed segments, from the newest down; return the restorable periods."""
         await self._begin_pass()
         chains = await self._find_chains()
-        if self.denials:  # An outage may have begun since the newest segment was read.
+        # The denials may come from an outage that began after the newest segment was read. Reading it again then raises.
+        if self.denials:
             await self._objects.intact([chains[0].end.number])
         self.periods = [Period(chain.end.base, chain.end) for chain in reversed(chains) if chain.is_whole]
         self.ends = [chain.end for chain in reversed(chains)]
@@ -158,7 +164,8 @@ class Survey:
         chains: list[_Chain] = []
         number = self.listing.before(NUMBER_MAX)
         while number:
-            await asyncio.sleep(0)  # Most periods need no request.
+            # Most periods need no request to the store, so nothing else would yield the event loop.
+            await asyncio.sleep(0)
             is_claim = bool(chains) and number in chains[0].end.claims
             if is_claim and precedes_bases(number, self._bases):
                 number = self.listing.before(number)
@@ -172,8 +179,10 @@ class Survey:
                 period_start = max((it for it in self._base_numbers if it <= number), default=0)
                 number = self.listing.before(period_start)
                 continue
-            if end is None:  # The segment is bad. Without further reads, its whole run is passed over.
-                number = self.listing.before(number if self._reads_left > 0 else self.listing.run_start(number))
+            if end is None:  # The segment is missing or damaged.
+                if self._reads_left <= 0:  # Without a budget, skip all segments down to the next gap in the numbers.
+                    number = self.listing.run_start(number)
+                number = self.listing.before(number)
                 continue
             later = chains[-1].end.base if chains and chains[-1].reaches_base else None
             chain = await self._check_chain(end, later)
@@ -204,7 +213,7 @@ class Survey:
 
     @property
     def warnings(self) -> list[str]:
-        """About the last pass. A cold claim before the first base costs no time."""
+        """The warnings about the last pass. A cold claim before the first base causes none, because no replay needs it."""
         first = min(self._base_numbers, default=NUMBER_MAX)
         warnings = []
         if self.cold_bases or self.listing.has_cold(first, NUMBER_MAX):
@@ -221,7 +230,11 @@ class Survey:
         return next(map(DENIED.format, self.denials.values()), "")
 
     def has_younger_denial(self, first: int) -> bool:
-        """Tell whether a denied segment lies before this one, but was stored later. A loss can cause that order."""
+        """Tell whether a denied segment has a lower number than `first`, but was stored later.
+
+        Retention asks this before it deletes the segments below `first`. If the archive was emptied and its old objects were
+        copied back, such a segment may belong to the newer history, which must stay.
+        """
         kept = self.listing.stamp(first)
         if kept is None:
             return False
@@ -264,6 +277,8 @@ class Survey:
         listing = self.listing
         start = max(end.base.first_segment, listing.run_start(end.number))
         is_trusted = self._was_replayed(end, later) or listing.has_cold(start, end.number)
+        # Walk down from the end. Each round moves `start` up to the highest broken link, finds the highest link that is not
+        # checked yet, and reads a few segments below it. `last_with` returns 0 if no segment of a range has such a link.
         unchecked = end.number  # All links above this number are good; 0 once all links of the chain are.
         while True:
             start = listing.last_with(start + 1, unchecked, Link.BROKEN) or start
@@ -271,10 +286,15 @@ class Survey:
             if is_trusted or not unchecked or self._reads_left <= 0:
                 return start
             checked = listing.last_with(start, unchecked, Link.GOOD)
-            await self._read_links(range(max(start, checked, unchecked + 1 - READS_AT_ONCE), unchecked + 1))
+            lowest = max(start, checked, unchecked + 1 - READS_AT_ONCE)
+            await self._read_links(range(lowest, unchecked + 1))
 
     def _was_replayed(self, end: Header, later: Base | None) -> bool:
-        """Tell whether the base `later` proves the period that ends at `end`, by the first rule of this module."""
+        """Tell whether the writer of the base `later` has replayed the period that ends at `end`.
+
+        The period then need not be read. That base must directly follow the period and be no reset, and the period's objects
+        must not have changed since.
+        """
         if later is None or later.is_reset or (later.segment, later.since_ns) != (end.number + 1, end.until_ns):
             return False
         first = end.base.first_segment
@@ -313,7 +333,7 @@ class Survey:
 
     async def _has_base(self, base: Base) -> bool:
         stamp = self._bases.get(base.name)
-        naming = self.listing.stamp(base.segment)
+        naming = self.listing.stamp(base.segment)  # of the first segment that names the base
         if stamp is None or naming is None or stamp.size_bytes != base.size_bytes:
             return False
         if stamp.is_cold:

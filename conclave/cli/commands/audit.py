@@ -18,6 +18,7 @@ REQUESTS_SHOWN: Final = 1000
 _TIME_LENGTH: Final = len("2027-03-01T14:30:00")
 """The table shows times without fractions of a second."""
 _IN_TABLE: Final = ("time", "who", "operation", "path", "outcome", "remote_address")
+_ADDED_IN_CSV: Final = ("version", "node", "entity_id", "request_id", "detail")
 
 
 @command(
@@ -73,17 +74,17 @@ def list_devices(call: Call) -> int:
         call.out("No audit devices are enabled.")
         return EXIT_SERVER
     titles = ["Path", "Type", "Description"]
-    rows = [
-        [path, str(device.get("type")), str(device.get("description") or "")]
-        for path, device in sorted(devices.items())
-    ]
-    if call.flags.boolean("detailed"):
+    is_detailed = call.flags.boolean("detailed")
+    if is_detailed:
         titles += ["Replication", "Options"]
-        for row in rows:
-            device = devices[row[0]]
+    rows = []
+    for path, device in sorted(devices.items()):
+        row = [path, str(device.get("type")), str(device.get("description") or "")]
+        if is_detailed:
             options = device.get("options") or {}
             shown = " ".join(f"{name}={options[name]}" for name in sorted(options))
             row += ["local" if device.get("local") else "replicated", shown]
+        rows.append(row)
     call.out(table(titles, rows))
     return EXIT_OK
 
@@ -139,12 +140,13 @@ def search(call: Call) -> int:
     fields: dict[str, Any] = {name: flags.text(name) for name in ("path", "since", "operation")}
     fields |= {name: flags.boolean(name) for name in ("denied", "summary")}
     fields |= {"limit": flags.integer("limit") or REQUESTS_SHOWN}
+    has_files = bool(call.arguments)
     # A search of files needs no server, so it does not ask for the client's settings.
-    namespace = flags.text("namespace") if call.arguments else call.client.settings.namespace
+    namespace = flags.text("namespace") if has_files else call.client.settings.namespace
     namespace = namespace.strip("/ ")
     if namespace:
         raise UsageError(f'The audit log belongs to the root namespace. Use -namespace=/ -path="{namespace}/...".')
-    if call.arguments:
+    if has_files:
         answer = search_files(call, fields, who)
     else:
         given = {name: str(value) for name, value in (fields | {"who": who}).items() if value}
@@ -154,7 +156,8 @@ def search(call: Call) -> int:
     columns: tuple[str, ...] = _IN_TABLE
     if fields["summary"]:
         columns += ("count",)
-    if not show_answer(call, answer, (*columns, "version", "node", "entity_id", "request_id", "detail"), rows):
+    is_printed = show_answer(call, answer, (*columns, *_ADDED_IN_CSV), rows)  # as JSON, YAML or CSV
+    if not is_printed:
         if any(row.get("detail") for row in rows):
             columns += ("detail",)
         short = [row | {"time": row["time"][:_TIME_LENGTH] + "Z"} for row in rows]

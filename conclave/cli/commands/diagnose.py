@@ -11,6 +11,7 @@ from conclave.formats.text import clean_value
 lazy from conclave.server.diagnose import checks
 
 EXIT_USAGE: Final = 3
+"""The exit codes 1 and 2 report the results of the checks."""
 
 
 @command(
@@ -36,12 +37,16 @@ def diagnose(call: Call) -> int:
     is_debugging = call.flags.boolean("debug")
     if not paths:
         raise UsageError("Must specify a configuration file using -config.")
+    skipped = []
     for name in names:
-        if name and checks.check_named(name) is None:
+        if check := checks.check_named(name):
+            skipped.append(check)
+        elif name:
             call.warn(f"-skip: there is no check named {name!r}")
-    report = checks.diagnose(paths, call.environment, list(filter(None, map(checks.check_named, names))))
+    report = checks.diagnose(paths, call.environment, skipped)
     if is_debugging:
         call.warn(checks.effective_configuration(paths, call.environment))
-    if not show_document(call, report.document()):
+    is_printed = show_document(call, report.document())  # as JSON or YAML
+    if not is_printed:
         call.out("\n".join(["Results:", *report.lines()]))
     return checks.exit_code(report)

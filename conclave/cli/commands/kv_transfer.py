@@ -43,16 +43,22 @@ def export(call: Call) -> int:
     report = Report()
     with doing("Error exporting"), closing(Remote(settings, is_read_only=True)) as remote:
         folder = kv_folder(call)
+        # "secret/shop" also means the secret with that very path; "secret/shop/" means only the secrets below it.
         with_itself = bool(folder.key) and not call.argument(0).endswith("/")
         secrets = _counted(read_tree(remote, folder, report, with_itself=with_itself), report)
         with _output(call, call.argument(1)) as file:
             pieces = export_file.encode(secrets, report)
-            file.writelines(
-                (for_terminal(each.decode(), is_json=True).encode() for each in pieces) if file.isatty() else pieces
-            )
+            if file.isatty():  # A stored text must not be able to control the terminal.
+                file.writelines(for_terminal(each.decode(), is_json=True).encode() for each in pieces)
+            else:
+                file.writelines(pieces)
+            # The secrets are read while they are written, so only now is their number known. An error within this block
+            # keeps an empty export from replacing FILE.
             if not report.counts["secrets"]:
                 list_findings(call, report)
-                raise ServerError("no secret could be read") if report.skipped else nothing_at(folder.shown(""))
+                if report.skipped:
+                    raise ServerError("no secret could be read")
+                raise nothing_at(folder.shown(""))
     list_findings(call, report)
     if count := report.counts["deleted"]:
         call.warn(f"Deleted versions, whose data the API does not return: {count}. Undelete them to export it.")
@@ -63,7 +69,8 @@ def export(call: Call) -> int:
 
 def _counted(secrets: Iterator[Secret], report: Report) -> Iterator[Secret]:
     for secret in secrets:
-        report.counts.update(secrets=1, deleted=sum(not (each.data or each.destroyed) for each in secret.versions))
+        deleted_versions = [each for each in secret.versions if each.is_deleted]
+        report.counts.update(secrets=1, deleted=len(deleted_versions))  # A `Counter` adds these.
         yield secret
 
 
@@ -111,10 +118,10 @@ def import_secrets(call: Call) -> int:
     """
     flags = call.flags
     report = Report()
-    is_dry_run, is_current_only, by_namespace = map(flags.boolean, ("dry-run", "current-only", "by-namespace"))
-    asked = [each for each in (Existing.OVERWRITE, Existing.REPLACE) if flags.boolean(each.name.lower())]
-    if len(asked) > 1:
-        raise UsageError("-overwrite and -replace exclude each other")
+    is_dry_run = flags.boolean("dry-run")
+    is_current_only = flags.boolean("current-only")
+    by_namespace = flags.boolean("by-namespace")
+    existing = _treatment_of_existing(call)
     if flags.text("type") not in ("", *_FILE_TYPES):
         raise UsageError(f"-type must be one of {', '.join(_FILE_TYPES)}")
     with (
@@ -124,17 +131,27 @@ def import_secrets(call: Call) -> int:
     ):
         folder = kv_folder(call, is_change=True)
         with _input(call, call.argument(1)) as (file, source):
-            spool = Spool(scratch, source)
+            spool = Spool(scratch, source)  # It holds the secrets back until the whole input has proved valid.
             for line, secret in read_secrets(file, source, flags.text("type"), report, by_namespace=by_namespace):
                 if not (secret.path or folder.key):
                     raise UsageError(f"{source} has a secret without a name; give it one, as in {folder.mount}/NAME")
                 spool.add(line, secret.without_history() if is_current_only else secret)
-        writer = Writer(remote, folder, _CONFLICT_REMEDY, asked[0] if asked else Existing.KEEP, is_dry_run)
+        writer = Writer(remote, folder, _CONFLICT_REMEDY, existing=existing, is_dry_run=is_dry_run)
         writer.read_config()
         writer.write_all(spool, report)
     done = "Dry run: nothing is changed." if is_dry_run else "Written versions have new creation times and authors."
     show_report(call, report.describe(), f"Import into {printable(folder.shown(''))}. {done}")
     return EXIT_SERVER if report.skipped else EXIT_OK
+
+
+def _treatment_of_existing(call: Call) -> Existing:
+    overwrites = call.flags.boolean("overwrite")
+    replaces = call.flags.boolean("replace")
+    if overwrites and replaces:
+        raise UsageError("-overwrite and -replace exclude each other")
+    if overwrites:
+        return Existing.OVERWRITE
+    return Existing.REPLACE if replaces else Existing.KEEP
 
 
 @contextmanager

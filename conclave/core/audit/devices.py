@@ -3,7 +3,7 @@
 from typing import Protocol
 
 type Tail = tuple[int, bytes]
-"""The number and the MAC of the last record of a run."""
+"""The number and the MAC of the last record of a run; `Chain` explains runs."""
 
 
 class DeviceFailed(Exception):
@@ -11,7 +11,7 @@ class DeviceFailed(Exception):
 
 
 class LineTorn(DeviceFailed):
-    """A part of the record stays in the log."""
+    """The write has failed midway, so a part of the record stays in the log."""
 
 
 class DeviceBusy(DeviceFailed):
@@ -19,25 +19,28 @@ class DeviceBusy(DeviceFailed):
 
 
 class WriteTimedOut(DeviceBusy):
-    """The record may still reach the log."""
+    """The write has not finished in time. The record may still reach the log."""
 
 
 class Device(Protocol):
     """Receives records, one line each."""
 
     def write(self, line: bytes) -> None:
-        """Write a line; a regular file also takes several from `joined`.
+        """Write one record with its line break. A regular file also takes several at once, as `joined` returns them.
 
         Raises:
             DeviceFailed: the line may not have been written completely.
         """
 
     def check(self, *, has_failed: bool) -> None:
-        """Check that a record could be written, without writing one. After a failure, the check may be stricter.
+        """Check that a record could be written, without writing one.
+
+        Args:
+            has_failed: whether the device is currently failing. The check may then be stricter.
 
         Raises:
             DeviceBusy: the result is not known yet.
-            DeviceFailed: it could not.
+            DeviceFailed: a record could not be written.
         """
 
     def close(self) -> None:
@@ -64,7 +67,8 @@ class Chain(Protocol):
     def position(self) -> tuple[str, bytes, Tail] | None:
         """Return the epoch, the label and the tail of the present run, for a worker that continues it.
 
-        The label names the run in its records, as `<log>.<node>.<run>`. The result is None between two runs.
+        The epoch identifies the key of the run's MACs (`storage/barrier/derived_keys.py`). The label names the run in its
+        records, as `<log>.<node>.<run>`. The result is None between two runs.
         """
 
     def advance(self, tail: Tail) -> None:
@@ -80,5 +84,8 @@ class Chain(Protocol):
 
 
 def joined(lines: list[bytes], prefix: bytes) -> bytes:
-    """Return records with their line breaks, for a device that puts its prefix before the first."""
+    """Return records as one text, each with its line break.
+
+    A device puts its configured `prefix` only before the start of a write. So the text has it before each later record.
+    """
     return (b"\n" + prefix).join(lines) + b"\n"

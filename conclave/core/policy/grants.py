@@ -1,5 +1,10 @@
 """What a token's grants add to its written policies, and which approvals they demand (ADR 0058). Pure.
 
+A *grant* is a record that gives its *holders* one level, such as `read` or `manage`, at one path. It is compiled into rules
+(`Granted` in `rules.py`). A *written* rule is one in the text of a policy. A *guard* is a written rule that restricts: it
+denies, demands an approval, or has a condition on parameters or wrapping. A kv secret has several routes, and its *data* is
+the path of its value: `kv/data/app/x` for `kv/destroy/app/x`. `Covering` is a rule that matches a request (`covering.py`).
+
 Written policies decide among themselves as if there were no grants. Each grant is then judged alone against them. So the
 result depends neither on the order of grants, nor on the other grants that somebody holds.
 
@@ -120,7 +125,11 @@ class GrantRules:
         return RuleSet(rules.settle())
 
     def effect(self, path: str | Target) -> Effect:
-        """Return the effect at a path. The rest is only a faster way to `_effect`, for the data of secrets."""
+        """Return the effect at a path.
+
+        `_effect` computes it. For a plain path that is no folder, the result is remembered for all paths that match the same
+        rules. That is impossible at a route such as `kv/destroy/app/x`, where the rules for another path, its data, count.
+        """
         if not isinstance(path, str) or path.endswith("/"):
             return self._effect(as_target(path))
         matching = tuple(self.all_rules.index.matches(path))
@@ -145,12 +154,13 @@ class GrantRules:
 
     def _judge_each(self, target: Target) -> tuple[list[Covering], list[Covering], list[tuple[Covering, Covering]]]:
         """Return the `rules`, `guards` and `stopped` of an effect."""
+        # `folds` normalise the segments that have several spellings. `GUESSED` stands in for those of a missing plugin.
         if GUESSED in target.folds.values():
             if not self.all_rules.covering(target):
                 return [], [], []  # Without its plugin, this node cannot tell which written rules cover the path.
             target = structs.replace(target, folds={})  # No rule in another spelling says anything else.
         written = self._written.all_matches(target)
-        rival = self._most_specific(target)
+        rival = self._most_specific(target)  # It stops each rule of a grant that is less specific.
         is_folder = target.path.endswith("/")
         rules = []
         stopped = []
@@ -195,13 +205,18 @@ class GrantRules:
         return [] if data is None else _guards_among(self._written.matches(data.path, data.folds))
 
     def data_target(self, rule: Covering, target: Target) -> Target | None:
-        """Return the data of the secret that a grant's rule covers at a target; None if that is the target itself."""
+        """Return the data of the secret that a grant's rule covers at a target.
+
+        The rule `kv/destroy/app/*` and the target `kv/destroy/app/x` give `kv/data/app/x`. The result is None if the target
+        is itself the data, or if the grant is for a role or a key.
+        """
         data_rule = self._grant_of(rule).data_rule
         if not data_rule or data_rule in rule.written:
             return None
         start = rule.path.removesuffix("*")
         data_start = data_rule.removesuffix("*")
         rest = target.path[len(start) :] if is_pattern(rule.path) else ""
+        # `folds` is keyed by the index of a segment, which changes if the two routes differ in depth.
         shift = data_start.count("/") - start.count("/")
         return Target(data_start + rest, {index + shift: fold for index, fold in target.folds.items()})
 
@@ -209,7 +224,7 @@ class GrantRules:
         return bool(self._grant_of(rule).data_rule)
 
     def _grant_of(self, rule: Covering) -> Granted:
-        """Return a grant with this rule. All of them are about the same object."""
+        """Return a grant with this rule. If several have it, any will do, because all are about the same object."""
         return self.held[min(rule.permissions.policies)]
 
     def approval_at(self, target: Target) -> Covering | None:
@@ -223,14 +238,15 @@ class GrantRules:
     def guards_at(self, route: Target) -> Iterator[Covering]:
         """Yield the written guards at another route of a request, each as it judges what the grants add.
 
-        A listing has another route if it shows more than names, so the denials inside its folder count, too.
+        A listing has another route only if it shows more than names. So if the route is a folder, the denials inside that
+        folder count, too.
         """
         if route.path.endswith("/"):
             yield from self._denials_inside(route)
         for guard in _guards_among(self._written.all_matches(route)):
             if is_denial(guard.permissions):
                 yield guard
-            else:
+            else:  # With a `twin`, a read does the same as another operation, so it is not exempt from approvals.
                 permissions = _guarded(_ANYTHING, guard.permissions, spares_reading=route.twin is None)
                 yield structs.replace(guard, permissions=permissions)
 
@@ -248,7 +264,7 @@ class GrantRules:
         return found
 
     def reaches(self, folder: str) -> bool:
-        """Tell whether they add anything at or below a folder ("secret/")."""
+        """Tell whether the grants add anything at or below a folder ("secret/")."""
         following = islice(self._paths, bisect_left(self._paths, folder), None)
         below = takewhile(lambda path: path.startswith(folder), following)
         return self._adds_within(folder + "*") or any(map(self._adds_within, below))
@@ -267,7 +283,8 @@ class GrantRules:
 
 
 def _merged_rules(policies: Sequence[Policy]) -> Merged:
-    """Grants have no templates. Braces in the path of a mount are ordinary characters."""
+    """Merge the rules of grants. These have no templates: braces in the path of a mount are ordinary characters."""
+    # So `str` fills each path by leaving it as it is. The zeros are `now_ns` and `ahead_ns`; [0] has the ordinary rules.
     return current_rules(policies, str, 0, 0)[0]
 
 
@@ -281,11 +298,14 @@ def is_denial(rule: Permissions) -> bool:
 
 
 def _guarded(added: Permissions, guard: Permissions, *, spares_reading: bool) -> Permissions:
-    """Return added permissions with the approvals and conditions of a written rule."""
+    """Return added permissions with the approvals and conditions of a written rule.
+
+    With `spares_reading`, reads and listings need no approval unless the written rule demands one for them.
+    """
     group = guard.control_group
     capabilities = added.capabilities
     if group is not None:
-        if group.guards_events:
+        if group.guards_events:  # A subscription cannot wait for an approval.
             capabilities -= {SUBSCRIBE}
         group = _for_all_changes(group, spares_reading=spares_reading)
     terms = structs.replace(guard, capabilities=capabilities, event_types=added.event_types, control_group=group)
@@ -295,8 +315,9 @@ def _guarded(added: Permissions, guard: Permissions, *, spares_reading: bool) ->
 def _for_all_changes(group: ControlGroup, *, spares_reading: bool) -> ControlGroup:
     """Extend an approval for some operations to the others.
 
-    Its author listed the operations that their own rule permits. A grant can add one with the same effect, such as `patch`
-    beside `update`, or `scan` beside `list`. Only reads and listings of secrets stay free if the approval leaves them out.
+    The author of the written rule listed only the operations that this rule permits. A grant can add another with the same
+    effect, such as `patch` beside `update`, or `scan` beside `list`, which would avoid the approval. Only reads and listings
+    of secrets stay free if the approval leaves them out.
     """
     others = [each.value for each in Operation if not (spares_reading and each in READING)]
     return structs.replace(group, factors=tuple(_extended(each, others) for each in group.factors))

@@ -23,10 +23,11 @@ from conclave.sdk.errors import InvalidRequest
 
 LENGTH_MIN: Final = 4
 LENGTH_MAX: Final = 512
-"""The work grows with the square of the length, and one step may generate 32 values for kv."""
+"""The work grows with the square of the length, and kv may generate 32 passwords without yielding the event loop."""
 CHARSET_CHARACTERS_MAX: Final = 10_000
 """Limit of the characters in all rules of one policy."""
 _SPARE_BYTES: Final = 8
+"""`_below` draws this many bytes more than its bound needs, so that it almost never has to draw again."""
 
 
 DIRECTORY: Final = "password-policy"
@@ -61,7 +62,7 @@ class PasswordPolicy(Struct, frozen=True, dict=True):
 
     @cached_property
     def charsets(self) -> list[str]:
-        """The character set of each character, before the shuffle."""
+        """For each character of a password, before the shuffle, the set from which it is chosen."""
         everything = "".join(sorted({character for rule in self.rules for character in rule.charset}))
         required = [rule.charset for rule in self.rules for _ in range(rule.count_min)]
         return required + [everything] * (self.length - len(required))
@@ -120,11 +121,14 @@ def generate_password(policy: PasswordPolicy, random: Callable[[int], bytes]) ->
         policy: from `parse_password_policy`.
         random: returns this many random bytes.
     """
-    # One random number holds all choices, because each call of `random` is a system call.
+    # One random number holds all choices, because each call of `random` is a system call. Each round divides one choice off
+    # that number: a character of its set, and a place among the characters so far. With a set of 10 and two characters so
+    # far, there are 10 * 3 choices, and choice 27 inserts the character with index 7 at place 2.
     choices = _below(policy.choice_count, random)
     characters: list[str] = []
     for charset in policy.charsets:
-        choices, choice = divmod(choices, len(charset) * (len(characters) + 1))
+        place_count = len(characters) + 1
+        choices, choice = divmod(choices, len(charset) * place_count)
         place, chosen = divmod(choice, len(charset))
         characters.insert(place, charset[chosen])  # inserting at random places gives a uniform shuffle
     return "".join(characters)
@@ -133,7 +137,7 @@ def generate_password(policy: PasswordPolicy, random: Callable[[int], bytes]) ->
 def _below(bound: int, random: Callable[[int], bytes]) -> int:
     """Return a random integer from 0 to `bound` - 1, uniformly distributed."""
     length = bound.bit_length() // 8 + _SPARE_BYTES
-    limit = (1 << 8 * length) // bound * bound
+    limit = (1 << 8 * length) // bound * bound  # the range of `length` bytes, rounded down to a multiple of `bound`
     while True:
         number = int.from_bytes(random(length), "big")
         if number < limit:  # larger values would make small results more likely
@@ -184,4 +188,5 @@ def _reject(problem: str) -> None:
 
 
 def _one_error(text: str) -> str:
+    # Vault's format for a list of errors. Its messages nest such lists, so `_reject` applies this twice.
     return f"1 error occurred:\n\t* {text}\n\n"

@@ -1,9 +1,14 @@
 """Finds the namespace of a request, and rejects requests that a namespace cannot serve.
 
-The namespace is that of the header, followed by the leading segments of the path. Two kinds of requests then move on:
+A client names the namespace in a header, in the leading segments of the path, or in both: the header "team/" and the path
+"app/kv/a" mean "kv/a" in the namespace "team/app/". Two kinds of requests then *move* to another namespace:
 
 * Operations of a token on itself run in the token's namespace.
 * Operations on a token or a lease from a namespace further down run there, and need permission there.
+
+Tokens, accessors and lease ids end in the id of their namespace. The root namespace has the empty id, and no such suffix.
+A namespace is *open* unless it or an ancestor is locked, sealed or being deleted. Each route of `sys/` declares with `Works`
+flags where it is served, and `Places` looks these flags up.
 """
 
 import re
@@ -29,6 +34,8 @@ ONLY_IN_ROOT: Final = "operation only available in root namespace"
 UNWRAPPING_PATHS: Final = frozenset({"sys/wrapping/rewrap", "sys/wrapping/unwrap"})
 
 _OWN_PATHS: Final = UNWRAPPING_PATHS | {f"auth/token/{verb}-self" for verb in ("lookup", "renew", "revoke")}
+"""The operations of a token on itself."""
+# The operations on another token or on a lease, each with the field that names that object.
 _OBJECT_FIELDS: Final = {
     **{f"auth/token/{verb}": "token" for verb in ("lookup", "renew", "revoke", "revoke-orphan")},
     **{f"auth/token/{verb}-accessor": "accessor" for verb in ("lookup", "renew", "revoke")},
@@ -36,11 +43,12 @@ _OBJECT_FIELDS: Final = {
     **{f"sys/{verb}": "lease_id" for verb in ("renew", "revoke")},
 }
 _LEASE_PREFIXES: Final = ("sys/leases/renew/", "sys/leases/revoke/", "sys/renew/", "sys/revoke/")
+"""The operations that have the lease id in the rest of their path."""
 _OBJECT_BYTES_MAX: Final = 32_768  # twice the longest token
 _SUFFIX: Final = re.compile(rb"\.[A-Za-z0-9]{6}\b")
 """The id of a namespace at the end of a token, accessor or lease id. A body without one need not be parsed."""
 _PROFILES: Final = "sys/pprof/"
-"""OpenBao rejects the header here, too. This server has no route that could declare it."""
+"""OpenBao rejects a namespace header here, too. This server has no such route, which could declare `REJECTING_HEADER`."""
 
 
 def may_move(path: str) -> bool:
@@ -63,10 +71,11 @@ def locate(request: Request, root: StateView, places: Places) -> tuple[Request, 
         segment = path[: path.find("/") + 1]
         key = header, segment
         namespace, rest = _SELECTED.get(root, key) if len(segment) <= NAME_CHARACTERS_MAX else _select(root, key)
-        if rest or not segment:
+        if rest or not segment:  # The segment names no namespace, or the path has no further slash.
             break
         header = namespace.path
         path = path[len(segment) :]
+    # `target` is the namespace to which the request may move; None if it stays.
     wanted_id = target_id(request, path) if may_move(path) else namespace.id
     target = None if wanted_id == namespace.id else root.namespaces.get(wanted_id)
     if (
@@ -74,16 +83,19 @@ def locate(request: Request, root: StateView, places: Places) -> tuple[Request, 
         and target.is_deleting
         and Works.IN_DELETED_NAMESPACES not in places.of(path, request.operation)
     ):
-        target = None  # its tokens are revoked, but its leases may remain
+        target = None  # Its tokens are revoked. Its leases may remain, so only the routes for those move there.
     if target is not None and (path in _OWN_PATHS or target.is_within(namespace.id)):
-        if not target.is_within(namespace.id):
+        if not target.is_within(namespace.id):  # Later checks cover only the target and its ancestors.
             check_open(root.within(namespace))
         namespace = target
     return structs.replace(request, path=path, namespace=namespace.path), root.within(namespace)
 
 
 def _select(root: StateView, key: tuple[str, str]) -> tuple[Namespace, str]:
-    """Follow a header, and then one segment of a path; return that segment, too, unless it names a namespace."""
+    """Follow a header, and then one segment of a path.
+
+    Return the namespace that is reached, and the rest: "" if the segment names a namespace, and otherwise the segment.
+    """
     header, segment = key
     table = root.namespaces
     namespace, unknown = table.descend(ROOT_NAMESPACE, header)
@@ -93,10 +105,14 @@ def _select(root: StateView, key: tuple[str, str]) -> tuple[Namespace, str]:
 
 
 _SELECTED: Final = Derived(_select, (), lambda found: len(found[0].path) + len(found[1]))
+"""The cached results of `_select`. The lambda estimates the size of one."""
 
 
 def target_id(request: Request, path: str) -> str:
-    """Return the namespace id of the token or lease that a request is about; `path` is one that `may_move`."""
+    """Return the namespace id of the token or lease that a request is about; `path` is one that `may_move`.
+
+    The result is "" for the root namespace, and also if the request names no such object.
+    """
     if path in _OWN_PATHS:
         return namespace_id_in(clean_value(request.token))
     field = _OBJECT_FIELDS.get(path)
@@ -168,7 +184,7 @@ def selected(header: str, path: str, operation: Operation, places: Places) -> st
     """Return the namespace that a header selects for a path ("team/app/"); empty for the root namespace.
 
     Raises:
-        InvalidRequest: the path concerns the nodes.
+        InvalidRequest: the header names a namespace, but the path is about the nodes, which belong to none.
     """
     name = clean_value(header).strip("/")
     if name in ("", ROOT_NAMESPACE.shown_id):

@@ -1,7 +1,10 @@
 """Rolesets and static accounts as they are stored, at `roleset/<name>` and `static-account/<name>`.
 
-Several static accounts can name one service account. `holder/<email>/<name>` finds them, so that none loses a role that
-another gives up.
+Both give IAM roles, their *bindings*, to a service account at Google, and issue its access tokens or keys. The engine creates
+the service account of a *roleset*. A *static account* names one that exists already.
+
+Several static accounts can name the same service account. If one of them gives up a role, the service account must keep that
+role as long as another still wants it. So the index `holder/<email>/<name>` lists them by service account.
 """
 
 from typing import Final
@@ -23,6 +26,7 @@ STATIC: Final = "static-account"
 TOKENS: Final = "access_token"
 KEYS: Final = "service_account_key"
 REPORTED: Final = {kind: roles_in(f"{kind}/") for kind in (ROLESET, STATIC)}
+"""Declares both kinds of records as roles, for the reports of unused ones."""
 
 
 class TokenKey(Struct, frozen=True, array_like=True):
@@ -36,7 +40,8 @@ class Account(Struct, frozen=True, array_like=True):
     """A roleset or a static account. New fields go last, with defaults.
 
     Attributes:
-        unique_id: empty if it was imported.
+        secret_type: what it issues: `TOKENS` or `KEYS`.
+        unique_id: Google's id of the service account; empty if the record was imported.
     """
 
     secret_type: str
@@ -54,7 +59,7 @@ class Account(Struct, frozen=True, array_like=True):
 
     @property
     def version(self) -> str:
-        """What a lease is renewed for: the same account with the same bindings."""
+        """A hash of the service account and its bindings. A lease stores it, and is renewed only while it is the same."""
         return hash_text(msgspec.json.encode((self.email, self.bindings), order="sorted").decode(), "gcp account")
 
 

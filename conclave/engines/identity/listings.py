@@ -1,7 +1,8 @@
 """The entities or groups of a listing: in the order of their ids or names, or those that a search finds.
 
-Only the records of the requested page are read. The order of names is that of their index, which ignores case. A search
-examines the names in that index, and no records except a bounded number of aliases.
+Only the records of the requested page are read. The index of names makes that possible: it maps the *key* of each name to the
+record's id. A key is the name in lower case and percent-encoded (`name_key`), so the order of names ignores case. A search
+examines these keys, and no records except a bounded number of aliases.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterable
@@ -70,10 +71,10 @@ class Listing[Record: (Entity, Group)]:
 
     def of_names(self, page: NamePage) -> AsyncIterator[Record]:
         """Iterate over the records of a page. Aliases are not searched, because the client may only know names."""
-        return self._page(self._ids_by_name(page.after, page.search, set()), page.limit)
+        return self._page(self._ids_by_name(page.after, page.search, found_keys=set()), page.limit)
 
     def of_ids(self, page: IdPage, mount_accessors: Iterable[str]) -> AsyncIterator[Record]:
-        """Iterate over the records of a page."""
+        """Iterate over the records of a page. A search for a whole alias tries the auth mounts with these accessors."""
         if page.ids:
             if page.search or page.after:
                 raise InvalidRequest("ids cannot be combined with search or after")
@@ -81,7 +82,7 @@ class Listing[Record: (Entity, Group)]:
         if page.search:
             return self._page(self._search(page, mount_accessors), page.limit)
         if page.by_name:
-            return self._page(self._ids_by_name(page.after, "", set()), page.limit)
+            return self._page(self._ids_by_name(page.after, text="", found_keys=set()), page.limit)
         return self._page(names_in(self._storage, self._records_path, after=page.after), page.limit)
 
     async def _page(self, ids: AsyncIterator[str], limit: int) -> AsyncIterator[Record]:
@@ -95,7 +96,7 @@ class Listing[Record: (Entity, Group)]:
                     return
 
     async def _ids_by_name(self, after: str, text: str, found_keys: set[str]) -> AsyncIterator[str]:
-        """Iterate over the ids of the records that have a text in their names, or are found already."""
+        """Iterate over the ids of the records whose name contains `text`, or whose key is in `found_keys`."""
         text = text.casefold()
         async for key in names_in(self._storage, self._names_path, after=name_key(after)):
             if key in found_keys or text in unquote(key).casefold():
@@ -114,6 +115,7 @@ class Listing[Record: (Entity, Group)]:
             async for record_id in self._ids_by_name(page.after, page.search, keys):
                 yield record_id
             return
+        # The text may also be a whole name. If no record has it, `_id_at` returns "", which `_page` skips.
         async for key in cooperatively(sorted({*keys, name_key(page.search)}), _LOOKUPS_AT_ONCE):
             if key > name_key(page.after):
                 yield self._id_at(key)

@@ -1,4 +1,7 @@
-"""The configuration, roles and tokens of a gcp auth mount of Vault or OpenBao."""
+"""Imports the configuration, roles and tokens of a gcp auth mount of Vault or OpenBao.
+
+If a block of `ctx.item` rejects its record, the report names that object, and the import goes on with the next.
+"""
 
 from typing import Final, override
 
@@ -12,6 +15,7 @@ from conclave.sdk.crypto import new_uuid
 from conclave.sdk.importing import ImportContext, ImportedLogin, Importer, Record, SourceLogin, token_parameters
 
 _OLDER_FIELDS: Final = {name: name for name in ("policies", "ttl", "max_ttl", "period")}
+"""The predecessors of a role's `token_…` fields: the name of each in the API, and its stored name, which is the same."""
 
 
 class GcpImporter(Importer):
@@ -20,7 +24,7 @@ class GcpImporter(Importer):
     @override
     def import_records(self, ctx: ImportContext) -> None:
         if record := ctx.source.record("config"):
-            with ctx.item("config", "", record):
+            with ctx.item("config", "", record):  # Without a kind, the report does not count it.
                 _import_config(ctx, record)
         for name, record in ctx.source.records("role/"):
             with ctx.item(f"role/{name}", "gcp_auth_roles", record):
@@ -28,7 +32,10 @@ class GcpImporter(Importer):
 
     @override
     def import_login(self, ctx: ImportContext, login: SourceLogin) -> ImportedLogin:
-        """Take the proof from the metadata, as Vault's renewal does; without it, the token is not renewed."""
+        """Rebuild from a token's metadata what its login has proven: the role, the service account and the instance.
+
+        A renewal checks this `Proof` again; Vault's reads the metadata instead. Without a proof, the token is not renewed.
+        """
         del ctx
         metadata = login.metadata
         try:

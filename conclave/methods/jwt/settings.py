@@ -44,15 +44,18 @@ _NO_SOURCE: Final = (
 
 
 class Config(Struct, frozen=True, array_like=True, dict=True):
-    """The configuration as it is stored. New fields come last, with defaults."""
+    """The configuration as it is stored. New fields come last, with defaults.
+
+    The keys that verify tokens have exactly one source: `public_keys`, `key_set_address`, `key_sets` or `address`.
+    """
 
     bound_issuer: str = ""
     default_role: str = ""
     public_keys: list[str] = []
-    key_set_address: str = ""
+    key_set_address: str = ""  # `jwks_url`
     key_set_authorities_pem: str = ""
-    address: str = ""
-    authorities_pem: str = ""
+    address: str = ""  # `oidc_discovery_url`
+    authorities_pem: str = ""  # `oidc_discovery_ca_pem`
     client_id: str = ""
     client_secret: str = ""
     algorithms: list[str] = []
@@ -62,9 +65,10 @@ class Config(Struct, frozen=True, array_like=True, dict=True):
     response_types: list[str] = []
     provider_config: dict[str, Any] = {}  # as it was written
     has_namespace_in_state: bool = True
-    tolerated_extensions: list[str] = []
+    tolerated_extensions: list[str] = []  # `unsupported_critical_cert_extensions`
 
     def __repr__(self) -> str:
+        # The default would show the secrets.
         return f"Config({self.client_id!r})"
 
     @cached_property
@@ -87,7 +91,7 @@ class Config(Struct, frozen=True, array_like=True, dict=True):
 
     @property
     def is_implicit(self) -> bool:
-        """Whether the browser brings the ID token itself, and no code."""
+        """Whether logins use OpenID's implicit flow: the browser brings the ID token itself, and no code to exchange."""
         return "id_token" in self.response_types
 
 
@@ -169,13 +173,14 @@ def checked(sent: WriteConfig, before: Config, *, is_confined: bool) -> Config:
 
     Args:
         before: the stored configuration, or a new one with a `state_key` of 32 bytes.
-        is_confined: whether the mount is in a namespace.
+        is_confined: whether the mount is in a namespace, where it may not use the node's files and Google credentials.
 
     Raises:
         InvalidRequest: a field is invalid.
     """
     sent = with_stored(sent, sent.keep_stored, _keepable(sent, before))
-    if sum(map(bool, (sent.jwt_validation_pubkeys, sent.jwks_url, sent.jwks_pairs, sent.oidc_discovery_url))) != 1:
+    key_sources = (sent.jwt_validation_pubkeys, sent.jwks_url, sent.jwks_pairs, sent.oidc_discovery_url)
+    if len([each for each in key_sources if each]) != 1:
         raise InvalidRequest(_NO_SOURCE)
     _check_browser_fields(sent)
     _check_key_sets(sent)
@@ -190,6 +195,9 @@ def checked(sent: WriteConfig, before: Config, *, is_confined: bool) -> Config:
     for name in sent.jwt_supported_algs:
         if name not in ALGORITHMS:
             raise InvalidRequest(f'invalid jwt_supported_algs: unsupported signing algorithm "{name[:20]}"')
+    has_namespace_in_state = sent.namespace_in_state
+    if has_namespace_in_state is None:
+        has_namespace_in_state = before.has_namespace_in_state
     return Config(
         bound_issuer=sent.bound_issuer,
         default_role=sent.default_role.lower(),
@@ -206,9 +214,7 @@ def checked(sent: WriteConfig, before: Config, *, is_confined: bool) -> Config:
         response_mode=sent.oidc_response_mode,
         response_types=sent.oidc_response_types,
         provider_config=sent.provider_config,
-        has_namespace_in_state=before.has_namespace_in_state
-        if sent.namespace_in_state is None
-        else sent.namespace_in_state,
+        has_namespace_in_state=has_namespace_in_state,
         tolerated_extensions=oids,
     )
 
@@ -282,7 +288,7 @@ def _checked_keys(texts: list[str]) -> list[str]:
 
 
 def _checked_address(text: str, what: str) -> str:
-    """Return a valid address unchanged, since a trailing slash can matter."""
+    """Return a valid address without white space around it. A trailing slash stays, since it can matter."""
     if text:
         try:
             check_address(text, "it")

@@ -1,4 +1,8 @@
-"""The policies of a directory's users and groups, at `users/` and `groups/`. A user can also get additional groups."""
+"""The policies of a directory's users and groups, at `users/` and `groups/`. A user can also get additional groups.
+
+Each is stored as a `Grant`, at `user/<name>` or `group/<name>`. One account of the directory can have several names that log
+in, such as its `uid` and its mail address (`names.py`). A login gets the policies of only one of these names.
+"""
 
 from collections.abc import Callable, Sequence
 from typing import Annotated, Final, override
@@ -47,7 +51,9 @@ class WriteUser(Struct):
 
 
 def _normalization(storage: Storage) -> Callable[[str], str]:
-    return str.strip if (storage.recall("config", Config) or Config()).case_sensitive_names else _without_case
+    # Policies must judge a path with the name that the handlers store, so this does the same as `Config.canonical`.
+    config = storage.recall("config", Config) or Config()
+    return str.strip if config.case_sensitive_names else _without_case
 
 
 def _without_case(name: str) -> str:
@@ -87,7 +93,7 @@ class MappingOperations(Mappings):
     @operation("users/{name...}", delete=Deletion)
     def delete_user(self, ctx: MountContext, name: str, body: Deletion) -> Response:
         """Delete the policies and additional groups of a user, and revoke their tokens. They can still log in."""
-        delete_with_tokens(ctx, body, _path(ctx, "user", name), "username", _checked(ctx, name))
+        delete_with_tokens(ctx, body, _path(ctx, "user", name), key="username", name=_checked(ctx, name))
         ctx.advise(STILL_LOGS_IN)
         return Response()
 
@@ -103,7 +109,8 @@ def groups_and_policies(
 ) -> tuple[list[str], set[str]]:
     """Return all groups of a user, and the policies of the user and of these groups.
 
-    The groups of the account's other names give no policies here, but its entity must stay in them.
+    `other_names` are the other names of the same account. Their groups in `users/` are returned, too, because the account's
+    entity must stay in those groups. But they add nothing to the returned policies.
     """
 
     def grant(kind: str, holder: str) -> Grant:
@@ -123,15 +130,19 @@ def groups_and_policies(
 
 
 async def of_other_names(storage: Storage, config: Config, names: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Return the groups and policies in `users/` of an account's names, in any spelling that the directory accepts."""
-    if config.case_sensitive_names:
+    """Return the groups and policies in `users/` of an account's names, in any spelling that the directory accepts.
+
+    They become `Login.possible_groups` and `possible_policies`, so that a user cannot avoid a restriction, such as a `deny`,
+    by logging in with another name.
+    """
+    if config.case_sensitive_names:  # Each spelling can have its own record, so all stored names are compared.
         wanted = set(map(folded, names))
         stored = cooperatively(all_paths(storage, "user"), _COMPARED_AT_ONCE)
         names = [each async for each in stored if folded(each) in wanted]
     all_groups: set[str] = set()
     all_policies: set[str] = set()
     for name in names:
-        groups, policies = groups_and_policies(storage, config, name, ())
+        groups, policies = groups_and_policies(storage, config, name, directory_groups=())
         all_groups.update(groups)
         all_policies.update(policies)
     return sorted(all_groups), sorted(all_policies)
@@ -142,7 +153,8 @@ def _path(ctx: Context, kind: str, name: str) -> str:
 
 
 def _checked(ctx: Context, name: str) -> str:
-    return checked_name((ctx.storage.recall("config", Config) or Config()).canonical(name))
+    config = ctx.storage.recall("config", Config) or Config()
+    return checked_name(config.canonical(name))
 
 
 def checked_name(name: str) -> str:
@@ -157,4 +169,6 @@ def checked_name(name: str) -> str:
 
 
 def _is_storable(name: str) -> bool:
-    return len(name) <= NAME_CHARACTERS_MAX and name.count("/") <= SLASHES_MAX and all(name.split("/"))
+    if len(name) > NAME_CHARACTERS_MAX or name.count("/") > SLASHES_MAX:
+        return False
+    return all(name.split("/"))  # No segment of a storage path may be empty.

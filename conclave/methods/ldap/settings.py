@@ -73,8 +73,9 @@ class Config(DirectoryConfig, frozen=True, array_like=True):
     schema: str = "openldap"
     rotation_url: str = ""
     disable_automated_rotation: bool = False
-    next_password: str = ""
-    last_password: str = ""
+    # The rest is no setting, but the state of the rotation of `bindpass` (`providers/ldap/rotation.py`).
+    next_password: str = ""  # stored before the directory gets it; empty between rotations
+    last_password: str = ""  # the one before the last rotation
     rotated_ns: int = 0
 
     @property
@@ -195,7 +196,8 @@ def changed(before: Config, sent: WriteConfig) -> Config:
     Raises:
         InvalidRequest: a field is invalid, or the library is not installed.
     """
-    config = overwritten(before, sent).replacing(before)
+    config = overwritten(before, sent)
+    config = config.replacing(before)  # Another account or password discards the state of a rotation.
     for field, value in structs.asdict(config).items():
         if isinstance(value, str) and field not in _PEM_FIELDS and len(value) > TEXT_CHARACTERS_MAX:
             raise InvalidRequest(f"'{field}' has at most {TEXT_CHARACTERS_MAX} characters")
@@ -239,9 +241,10 @@ def advice_about(config: Config) -> list[str]:
 
 
 def _check_filter(field: str, render: Callable[[], str]) -> None:
+    # Encoding a search makes the LDAP library parse its filter. Nothing is sent, so the other values do not matter.
     codec = Codec()
     try:
-        codec.search(1, Search("", render(), "cn"))
+        codec.search(message_id=1, search=Search(base="", filter=render(), attribute="cn"))
     except InvalidRequest as error:
         raise InvalidRequest(f"invalid {field}: {error}") from None
 
@@ -263,6 +266,7 @@ _template: Final = lru_cache(maxsize=128)(Template.parse)
 
 
 def _rendered(template: str, **values: str) -> str:
+    # `filter_value` escapes each value, so that a typed name cannot change the structure of the filter.
     try:
         return _template(template).render(Record({name: filter_value(text) for name, text in values.items()})).strip()
     except TemplateError as error:

@@ -1,4 +1,8 @@
-"""What the importers of the azure method and engine share: the account, with an unfinished rotation."""
+"""Imports the `config` of an azure mount of Vault or OpenBao, for both the auth method and the secrets engine.
+
+That record has the *account*: the application with which the mount itself calls Azure. If the old server was rotating the
+application's password, the record also has the new password, and `rotation.py` finishes that rotation.
+"""
 
 from conclave.providers.azure.account import ACCOUNT_PATH, Account, checked
 from conclave.providers.azure.rotation import ROOT_SECRET, Rotation, plan_rotation
@@ -18,13 +22,18 @@ def import_account(ctx: ImportContext, config: Record) -> None:
     account = checked(account)
     ctx.storage.put(ACCOUNT_PATH, account)
     import_root_schedule(ctx, ROOT_SECRET, config)
+    # These are dropped on purpose. The report would name each field that has a value and was not read.
     config.ignore("client_secret_key_id", "new_client_secret_created", "identity_token_ttl")
     if config.text("identity_token_audience"):
         ctx.note("config", "Conclave issues no identity tokens for its own mounts", "set client_secret")
     elif not account.client_secret:
         remedy = "give Conclave's nodes the same, or set client_secret"
         ctx.note("config", "it relies on the server's AZURE_… variables or its managed identity", remedy)
+    # The fields `new_client_secret…` describe the new password of an unfinished rotation.
     expires_ns = config.time_ns("new_client_secret_expiration_date")
     key_id = config.text("new_client_secret_key_id")
     if secret := config.text("new_client_secret"):
-        plan_rotation(ctx, Rotation("imported", ctx.now_ns, account, expires_ns, key_id=key_id, secret=secret))
+        rotation = Rotation(
+            name="imported", began_ns=ctx.now_ns, account=account, expires_ns=expires_ns, key_id=key_id, secret=secret
+        )
+        plan_rotation(ctx, rotation)

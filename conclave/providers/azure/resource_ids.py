@@ -1,6 +1,8 @@
-"""The ids of Resource Manager, and the names in them. Pure.
+"""Checks and compares the ids of Azure's resources, and the names in them. Pure.
 
-Azure compares them without regard to case. Text from users becomes part of an address only after a check in this module.
+An id is a path in the API of Azure Resource Manager, such as `/subscriptions/ID/resourceGroups/NAME`. Azure compares ids
+without regard to case. Text from users becomes part of a URL only after a check in this module, so that it cannot lead a
+request to another path.
 
 Source: Azure Resource Manager, "Naming rules and restrictions for Azure resources".
 """
@@ -16,9 +18,10 @@ from conclave.sdk.formats import clean_value
 ID_CHARACTERS_MAX: Final = 2048
 _GUID: Final = "[0-9A-Fa-f]{8}(?:-[0-9A-Fa-f]{4}){3}-[0-9A-Fa-f]{12}"
 _SEGMENT: Final = re.compile(r"(?!\.+\Z)[^/\\?#%\x00-\x1f\x7f]{1,260}")
+"""A name that is not only dots, and has no control character, and none that ends a segment or starts an escape."""
 
 type Guid = Annotated[str, Meta(pattern=rf"^{_GUID}\Z")]
-"""An id in a response, which later requests have in their paths."""
+"""The type of a GUID in Azure's responses. Decoding checks it, because later requests have it in their paths."""
 
 
 def is_guid(text: str) -> bool:
@@ -26,7 +29,7 @@ def is_guid(text: str) -> bool:
 
 
 def check_guid(text: str, field: str) -> str:
-    """Return a clean GUID, or an empty string.
+    """Return a GUID without white space around it. An empty text is accepted, too.
 
     Raises:
         InvalidRequest: the text is something else.
@@ -50,7 +53,8 @@ def check_id(text: str, field: str) -> str:
     """
     text = clean_value(text)
     inner = text.strip("/")
-    if text != "/" and (len(text) > ID_CHARACTERS_MAX or not all(map(is_segment, inner.split("/")))):
+    is_valid = len(text) <= ID_CHARACTERS_MAX and all(map(is_segment, inner.split("/")))
+    if not is_valid and text != "/":
         raise InvalidRequest(f"{field} must be an id of Azure, such as /subscriptions/ID/resourceGroups/NAME")
     return f"/{inner}"
 

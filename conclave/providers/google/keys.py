@@ -1,4 +1,7 @@
-"""New keys of service accounts. Each has a record that removes it before Google knows it.
+"""Creates and removes keys of service accounts, so that a failed request or a crash leaves no key behind at Google.
+
+The *removal* of a key is a stored record with a scheduled task. It is committed before Google gets the key, and is cancelled
+once the key has an owner.
 
 Only Google's response has the id of a key. If Google generated the pair and that response were lost, the key could not be
 told from one that somebody else created at the same time. So the pair is generated here, and its public half is uploaded:
@@ -8,7 +11,7 @@ told from one that somebody else created at the same time. So the pair is genera
     adopted    the step that stores the key with its owner, or leases it, drops the record and the task
     retired    the step that takes it from its owner writes both again
 
-Google may not show a new key at once. So a removal that finds none is repeated when the key would be visible.
+Google may not show a new key at once. So a removal that finds none is repeated `SETTLE_SECONDS` after the key's creation.
 
 If an organization policy forbids uploads, Google generates the key, and it is recorded afterwards. A lost response then
 leaves a key whose private half nobody has.
@@ -60,9 +63,10 @@ log = logging.getLogger(__name__)
 KEY_TASK: Final = "key/"
 """The start of a removal's task, and of the path of its record."""
 ABANDONED_SECONDS: Final = 30
-"""This long after its deadline or failure, a request cannot finish what it has begun."""
+"""The removal of a new key is due this long after the deadline or failure of its request. `adopt` fails from then on."""
 BRIEF_LAG_SECONDS: Final = 5
-"""As `LAG_SECONDS`, for an account that Google has shown before. A missing permission is the more likely cause."""
+"""How long a call is repeated after a 403 or 404, for an account that Google has shown before. That is shorter than the
+`LAG_SECONDS` of a new account, because a missing permission is a more likely cause than Google's delay."""
 LISTED_KEYS_MAX: Final = 100
 """Google allows 10 keys for an account."""
 _LEFT_BEHIND: Final = "a service account may have a new key that nobody can use"
@@ -127,12 +131,15 @@ class _List(Struct):
 async def create_key(
     ctx: MountContext, google: Google, account: ServiceAccount, bits: int = 2048, *, is_new: bool = False
 ) -> NewKey:
-    """Give a service account a new key; the caller's step must `adopt` it. An account that `is_new` is awaited.
+    """Give a service account a new key; the caller's step must `adopt` it.
+
+    Args:
+        is_new: whether the account was just created. The call then waits longer for Google to show it.
 
     Raises:
         RequestError: Google rejects it, or cannot be reached.
     """
-    await google.token()  # Without one, nothing needs to be recorded.
+    await google.token()  # If the mount gets no access token, this raises before a removal is recorded.
     name = account_name(account.project_id, account.email)
     private_key = await ctx.in_thread(lambda: _generate(bits))
     certificate = await ctx.in_thread(lambda: _certificate(private_key, ctx.wall_ns))
@@ -153,7 +160,7 @@ async def _upload(
 ) -> Key | None:
     """Return the uploaded key; None if an organization policy may forbid it."""
     ctx = google.ctx
-    key = await _record(ctx, Key(account, "", _fingerprint(certificate)), seconds_left())
+    key = await _record(ctx, Key(account, fingerprint=_fingerprint(certificate)), seconds_left())
     try:
         reply = await google.call(
             "POST",
@@ -170,6 +177,7 @@ async def _upload(
     except Unavailable:
         await _record(ctx, key, request_seconds=0)  # Google may have the key, and this request ends now.
         raise
+    # Google has rejected the upload, so there is no key to remove.
     await ctx.atomically(lambda step: _forget(step, key))
     if not _forbids_upload(reply):
         result(reply, dict, is_late=reply.status == HTTPStatus.NOT_FOUND)  # For a rejection, this always raises.
@@ -195,7 +203,8 @@ async def _generate_at_google(
 
     def read() -> Any:
         pem = read_credentials(created.private_key_data.decode(errors="replace")).private_key
-        return load_pem_private_key(pem.encode(), None, unsafe_skip_rsa_key_validation=True)  # It was just checked.
+        # `read_credentials` has just checked the key.
+        return load_pem_private_key(pem.encode(), None, unsafe_skip_rsa_key_validation=True)
 
     return key, await google.ctx.in_thread(read)
 
@@ -238,6 +247,9 @@ def removals_of(credentials: Credentials) -> list[str]:
 async def remove_key(ctx: MountContext, google: Google, key: Key, *, is_account_deleted: bool = False) -> Step:
     """Delete a key, and return the step that records the result.
 
+    Args:
+        is_account_deleted: whether the mount has itself deleted the key's service account.
+
     Raises:
         RequestError: Google rejects that, or cannot be reached.
     """
@@ -248,11 +260,14 @@ async def remove_key(ctx: MountContext, google: Google, key: Key, *, is_account_
     except Rejected as error:
         if error.status != HTTPStatus.FORBIDDEN:
             raise
+        # A 403 can mean that the key or its account is gone, or that a permission is missing. So for a key with an id, it
+        # ends the removal only with other evidence that the key is gone.
         if is_account_deleted:
             return lambda step: _forget(step, key)
         if key.id and not await _is_gone(google, key):
             raise
-        # Nobody has the private half of a key without an id, so the permissions for the search are optional.
+        # A key without an id was never adopted, so nobody has its private half. A mount need not have the permissions to
+        # search for such a key: the removal gives up with a warning.
         if not key.id and ctx.now_ns >= visible_ns:
             log.warning(_LEFT_BEHIND, extra={"account": key.account})
         deleted = []
@@ -279,8 +294,10 @@ async def _is_gone(google: Google, key: Key) -> bool:
 async def _search(google: Google, key: Key) -> list[Key]:
     """Return the keys of the account that have the recorded public half."""
     listed = await _unless_missing(google, f"v1/{key.account}/keys", _List, {"keyTypes": "USER_MANAGED"})
+    if listed is None:
+        return []
     found = []
-    for each in listed.keys[:LISTED_KEYS_MAX] if listed else ():
+    for each in listed.keys[:LISTED_KEYS_MAX]:
         if each.key_origin != "GOOGLE_PROVIDED":
             candidate = structs.replace(key, id=each.id)
             shown = await _unless_missing(google, candidate.path, _Listed, {"publicKeyType": "TYPE_X509_PEM_FILE"})

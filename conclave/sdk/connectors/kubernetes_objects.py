@@ -38,7 +38,8 @@ class Requirement(Struct, frozen=True, rename="camel"):
 
     def holds(self, labels: dict[str, str]) -> bool:
         """Tell whether these labels meet the requirement."""
-        is_found = labels.get(self.key) in self.values if self.values else self.key in labels
+        # Only "In" and "NotIn" have values; `read_selector` checks that. "NotIn" and "DoesNotExist" negate the test.
+        is_found = (labels.get(self.key) in self.values) if self.values else (self.key in labels)
         return is_found == (self.operator in {"In", "Exists"})
 
 
@@ -72,7 +73,10 @@ class Rules(Struct, frozen=True):
 
 
 def read_selector(text: str) -> Selector:
-    """Parse a label selector. An empty one selects everything; `matchLabels:` without a value is usually a mistake.
+    """Parse a label selector.
+
+    An empty selector, `{}`, selects everything. `matchLabels:` without a value would do the same, but is usually a mistake,
+    and so is rejected.
 
     Raises:
         ValueError: it is invalid; the message says why.
@@ -81,7 +85,8 @@ def read_selector(text: str) -> Selector:
     if parsed == Selector() and None in read_yaml(text).values():
         raise ValueError("it has no label and no expression; write {} to select every namespace")
     for each in parsed.match_expressions:
-        if bool(each.values) != (each.operator in {"In", "NotIn"}):
+        needs_values = each.operator in {"In", "NotIn"}
+        if bool(each.values) != needs_values:
             raise ValueError(f"the operator {each.operator} {'takes no' if each.values else 'needs'} values")
         if not (_LABEL_KEY.fullmatch(each.key) and all(map(_LABEL_VALUE.fullmatch, each.values))):
             raise ValueError(f"the expression for {each.key[:64]!r} has an invalid label name or value")
@@ -115,7 +120,7 @@ async def stored_selector(ctx: Context, text: str) -> Selector:
 
 
 def checked_selector(text: str) -> Selector:
-    """Return the result of `stored_selector`, in the caller's thread."""
+    """Do the same as `stored_selector`, for a caller that already runs in a thread."""
     selector = _selector_or_fault(text)
     if isinstance(selector, str):
         raise InvalidRequest(f"the role's namespace selector is invalid: {selector}")
@@ -124,6 +129,7 @@ def checked_selector(text: str) -> Selector:
 
 @functools.lru_cache(CACHED_TEXTS_MAX)
 def _selector_or_fault(text: str) -> Selector | str:
+    # The error is returned as a text, because `lru_cache` does not remember exceptions.
     try:
         return read_selector(text)
     except ValueError as error:
@@ -140,7 +146,11 @@ def _parsed[T: Struct](text: str, as_type: type[T], *, ignores_other_keys: bool 
 
 
 def _respelled(value: Any, kind: Type) -> Any:
-    """Return a value with the keys of its type, without null fields, and with strings for booleans and integers."""
+    """Prepare parsed YAML for the strict conversion to its type.
+
+    Keys get the case of the type's fields, and null fields are dropped. Where the type has a string, a boolean or an integer
+    becomes one: `{MatchLabels: {tier: 1, live: true}}` gives `{"matchLabels": {"tier": "1", "live": "true"}}`.
+    """
     match kind, value:
         case StructType(), dict():
             return _respelled_fields(value, kind)
@@ -148,7 +158,7 @@ def _respelled(value: Any, kind: Type) -> Any:
             return [_respelled(each, kind.item_type) for each in value]
         case DictType(), dict():
             return {_respelled(key, kind.key_type): _respelled(each, kind.value_type) for key, each in value.items()}
-        case StrType(), int():
+        case StrType(), int():  # A `bool` is an `int`, too.
             return str(value).lower()
     return value
 

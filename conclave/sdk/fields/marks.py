@@ -1,4 +1,6 @@
-"""Marks in the declaration of a request's field. Pure.
+"""Marks: what the declaration of a request's field says beyond its type. Pure.
+
+Each mark is a `msgspec.Meta` with an entry in `extra`, where the core, the policies and the web interface look it up.
 
     excluded_ranges: Annotated[list[str] | None, needs(Feature.EXCLUDED_RANGES)] = None
     local: Annotated[bool, ignored("there is no performance replication")] = False
@@ -6,13 +8,16 @@
 A mark goes into the field's `Annotated`, after its `Meta`. In a union, a constraint belongs to one type, and marks stay
 outside: `Annotated[Annotated[str, Meta(max_length=64)] | None, confidential()]`.
 
-An older leader would ignore the stored value of a new field, so a request that sets one is rejected during an upgrade. If
-the field restricts nothing, `ignored_until` drops it instead, as the older release does.
-A request that sets an ignored field gets a warning. `tests/repo/test_no_ignored_fields.py` checks that every field is either
-used or marked.
+Some marks are for upgrades, during which a member with the older release may become the leader. It would ignore the stored
+value of a new field. So `needs` rejects a request that sets such a field until all members are upgraded. If the field
+restricts nothing, `ignored_until` drops it instead, as the older release does.
 
-Policies judge a field as its handler takes it. So a field says what its type does not: with `normalized`, `older_name_of`,
-`in_path` and `implied_by`. White space around a value needs no mark.
+`ignored` marks a field that never has an effect, and a request that sets it gets a warning.
+`tests/repo/test_no_ignored_fields.py` checks that every field is either used or marked.
+
+Some marks are for policies, whose *rules* can allow and deny the values of a field. If a handler takes "Admin" for "admin", a
+rule that denies one must deny both. `normalized`, `older_name_of`, `in_path` and `implied_by` declare such other ways to send
+the same value. White space around a value needs no mark.
 
 The other marks only shape the forms of the web interface and the descriptions, and change nothing in the API:
 
@@ -76,7 +81,10 @@ def seconds_in(text: str) -> int | str:
 
 
 def null_means(empty: list[str] | dict[str, str]) -> Meta:
-    """Mark a list or map that null empties, because Terraform's provider sends an empty one so. Elsewhere, null keeps it."""
+    """Mark a list or map for which null means `empty`, because Terraform's provider sends null for an empty one.
+
+    Without this mark, null keeps the stored value.
+    """
     return Meta(extra={NULL_MEANS: empty})
 
 
@@ -116,16 +124,17 @@ def normalized(normalize: Callable[[str], Any], *, only_denies: bool = False) ->
     The function returns that value, or a list of values; it may raise `ValueError`. Only policies use it: the handler still
     gets what was sent. It also gets the values of rules, so it should return a glob as a glob.
 
-    Set `only_denies` if the spellings are one value only in some cases, as a common name ignores case only if it is a host's.
-    They are then denied together, but each must be allowed by itself.
+    Set `only_denies` if the spellings are one value only in some cases. For example, the common name of a certificate ignores
+    case only if it is a host name. A rule that denies one spelling then denies all, but each must be allowed by itself.
     """
     return Meta(extra={DENIED_AS if only_denies else NORMALIZED: normalize})
 
 
 def implied_by(values_of: Callable[[Mapping[str, Any]], list[Any]], *, only_denies: bool = False) -> Meta:
-    """Mark a field that a request can give values in another way. The function returns these, from the fields as sent.
+    """Mark a field that can also get values from other fields of the request.
 
-    Rules for the field judge them, too. With `only_denies`, they are other spellings of its value, and need not be allowed.
+    `values_of` gets all fields as they were sent, and returns these implied values. Rules for the marked field judge them,
+    too. With `only_denies`, they are other spellings of the field's value: a rule can deny them, but need not allow them.
     """
     return Meta(extra={IMPLIED_BY: (values_of, only_denies)})
 
@@ -161,9 +170,11 @@ def ignored(reason: str) -> Meta:
 
 
 def confidential(*, set_if: str = "") -> Meta:
-    """Mark a secret. `set_if` names a value of the read that is empty or false while this secret is not set.
+    """Mark a secret.
 
-    That is the secret's own name if reads have a placeholder only while it is set.
+    Reads do not return a secret, so `set_if` tells a form whether one is stored. It names a field of the read's response that
+    is empty or false while the secret is not set, as `oidc_client_id` is for `oidc_client_secret`. If reads return a
+    placeholder for the secret, and only while it is set, name the secret's own field.
     """
     return _for_forms(is_confidential=True, set_if=set_if)
 
@@ -225,14 +236,14 @@ def one_of(*values: str) -> Meta:
 
 
 def reset_by(value: str | int) -> Meta:
-    """Mark a field that an empty value leaves unchanged. An emptied control sends this value instead."""
+    """Mark a field that an empty value leaves unchanged. If a user empties its input, the form sends this value instead."""
     return _for_forms(reset_value=value)
 
 
 def kept_while(*unchanged: str) -> Meta:
-    """Mark a field that reads do not return, and that a form keeps while these fields are unchanged.
+    """Mark a secret field that reads do not return. A form keeps its stored value only while these fields are unchanged.
 
-    Name all that decide who receives it: the address, the CA, and the settings of the verification.
+    Name all fields that decide who receives the secret: the address, the CA, and the settings of the verification.
     The write must keep the field if it is omitted, or else take `keep_stored` (`stored_fields.py`).
     """
     return _for_forms(kept_while=unchanged)
@@ -265,7 +276,7 @@ def keeps_omitted[S: type[Struct]](declared: S) -> S:
 
 
 def check_marks(ctx: Context, fields: Struct) -> None:
-    """Apply the marks of the fields that a request sets.
+    """Apply `ignored_until`, `ignored` and `needs` to the fields that a request sets. The first resets a field in place.
 
     Raises:
         Unavailable: one needs a feature that some member lacks.

@@ -1,4 +1,9 @@
-"""A person or an application: its logins, its entity, its tokens and its leases, found by a name that people know."""
+"""A person or an application: its logins, its entity, its tokens and its leases, found by a name that people know.
+
+A *login* is a user or a role of an auth method (`logins.py`). Its first use creates an *entity*, and an *alias* that links
+the two. The alias of a deleted user or AppRole stays with the entity, as a *retired* one. A *spelling* is a text that names a
+person, such as "userpass/kate". A `Reader` returns only the records that the client may see (`reader.py`).
+"""
 
 import re
 from collections.abc import AsyncIterator, Iterable, Sequence
@@ -25,7 +30,9 @@ from conclave.system.access.reader import PIECE, Reader
 
 SPELLINGS_SHOWN_MAX: Final = 20
 _NAME_KEY: Final = re.compile(r"e?mail|upn|login|uid|(preferred_)?user_?name", re.IGNORECASE)
+"""The keys of metadata whose value is another name of the person."""
 _DIRECTORY: Final = re.compile(r"^(map/users|users|role|certs)/")
+"""What precedes the name in the path of a user or role, after the mount."""
 _SHARED_KEYS: Final = (
     "role",
     "cert_name",
@@ -36,11 +43,15 @@ _SHARED_KEYS: Final = (
     "department",
     "manager",
 )
-"""Their values in metadata belong to many people."""
+"""The keys of metadata whose value many people share, so that it identifies nobody."""
 
 
 class Person(Struct, frozen=True):
-    """It has no entity before its first login, and if it is a role that many share."""
+    """A person or an application, with its logins.
+
+    `entity` is None before the first login, for a role that many share, and if the client may not see the entity. `logins`
+    then has exactly one item.
+    """
 
     name: str
     entity: Entity | None
@@ -74,7 +85,7 @@ def display_name(view: StateView, entity: Entity) -> str:
 
 
 def command_in(view: StateView, name: str, *arguments: str) -> str:
-    """Return a command for a shell."""
+    """Return the command `conclave NAME ARGUMENTS` for the namespace of `view`, quoted for a shell."""
     namespace = [f"-namespace={view.namespace.path}"] if view.namespace.id else []
     return f"conclave {name} {shlex.join([*namespace, *arguments])}"
 
@@ -97,11 +108,15 @@ async def read_person(reader: Reader, entity: Entity) -> Person:
 
 
 def entity_id_of(person: Person, ctx: RequestContext) -> str:
-    """Return the id even of an entity that is hidden from the client, or was created or merged meanwhile."""
+    """Return the current id of a person's entity; "" if there is none.
+
+    This also finds an entity that is hidden from the client, or was created or merged after `person` was read.
+    """
     identities = Identities.of(ctx.view)
     if person.entity:
         return (identities.resolve_entity(person.entity.id) or person.entity).id
-    alias = identities.alias_named(person.logins[0].mount.accessor, person.logins[0].alias_name)
+    login = person.logins[0]
+    alias = identities.alias_named(login.mount.accessor, login.alias_name)
     return alias.entity_id if alias else ""
 
 
@@ -125,7 +140,7 @@ async def find_person(reader: Reader, name: str) -> Person:
         raise InvalidRequest("missing name")
     found = await find_people(reader, name.strip())
     bare = bare_name(name.rpartition("/")[2])
-    near = []
+    near = []  # the spellings of people with a similar name, for the error message
     if not found:
         async for person in everybody(reader):
             names, _ = names_of(reader, person)
@@ -135,7 +150,7 @@ async def find_person(reader: Reader, name: str) -> Person:
 
 
 def only_person(found: list[Person], name: str, near: Sequence[str] = ()) -> Person:
-    """Return the one result of `find_people`; raises `InvalidRequest` for none, or several."""
+    """Return the one result of `find_people`; raises `InvalidRequest` for several, or for none with `near` as suggestions."""
     if not found:
         hint = f"; did you mean {' or '.join(sorted(near[:SPELLINGS_SHOWN_MAX]))}?" if near else ""
         raise InvalidRequest(f"there is no user, role or entity named {name!r} that your token may read{hint}")
@@ -156,12 +171,14 @@ async def people_named(reader: Reader, name: str) -> list[Person]:
     logins = Logins.so_far(reader)
     if entity := reader.entity(name):  # Nobody can make an id ambiguous by choosing it as a name.
         return [await read_person(reader, entity)]
+    # First collect the ids of the entities with this name or alias, and read the users and roles that may have this name.
     named = identities.entity_named(name)
     ids = [named.id] if named else []
     async for mount in cooperatively(list(reader.view.router.auth_mounts.values()), 1):
         ids += _ids_by_alias(identities, mount, name)
         for each in _names_at(mount, name):
             await logins.read_named(mount, each)
+    # A login with this name stands for its entity. Without an entity that the client may see, it is a person of its own.
     found = []
     async for login in cooperatively(list(logins), PIECE):
         if not _has_name(login, name):
@@ -171,13 +188,14 @@ async def people_named(reader: Reader, name: str) -> list[Person]:
             ids.append(alias.entity_id)
         else:
             found.append(Person(login.name, None, [login]))
-    found += [await read_person(reader, each) for each in map(reader.entity, dict.fromkeys(ids)) if each]
+    entities = map(reader.entity, dict.fromkeys(ids))
+    found += [await read_person(reader, each) for each in entities if each]
     return found
 
 
 def _ids_by_alias(identities: Identities, mount: Mount, typed: str) -> list[str]:
     """Return the entities with an alias that a typed name can mean at a mount."""
-    if mount.type == "approle":  # The name of such an alias is a role id.
+    if mount.type == "approle":  # The name of such an alias is a role id, which can be a whole credential.
         return []
     names = {typed, typed.removeprefix(mount.path), typed.removeprefix(mount.path.removeprefix("auth/"))} - {""}
     aliases = (identities.alias_named(mount.accessor, each) for each in names)
@@ -217,7 +235,7 @@ async def everybody(reader: Reader) -> AsyncIterator[Person]:
             if entity.id not in seen:
                 seen.add(entity.id)
                 yield person_of(reader, logins, entity)
-        elif login.alias_name:
+        elif login.alias_name:  # It is empty for a login that many share.
             yield Person(login.name, None, [login])
     async for entity_id in reader.ids("entity", "entities"):
         if entity_id in seen:
@@ -266,7 +284,7 @@ def _spelling(person: Person, asked: str) -> str:
 async def tokens_of(reader: Reader, person: Person) -> AsyncIterator[TokenRecord]:
     """Yield a person's valid tokens, and all that these have created: also orphans, and in the namespaces below."""
     ids = person.entity_ids
-    roles = [each for each in person.logins if not each.alias_name]
+    roles = [each for each in person.logins if not each.alias_name]  # those that many share, which have no entity
     if ids:
         async for there in reader.downwards():
             async for token in there.tokens():
@@ -279,13 +297,20 @@ async def tokens_of(reader: Reader, person: Person) -> AsyncIterator[TokenRecord
 
 
 def _is_from(view: StateView, token: TokenRecord, role: Login) -> bool:
-    lease = leases_of(view).lookup(token.lease_id) if token.path.startswith(role.mount.path) else None
-    return lease is not None and role.name == (lease.role or (token.meta or {}).get("role", "")).lower()
+    """Tell whether a login with this role has created a token."""
+    if not token.path.startswith(role.mount.path):
+        return False
+    lease = leases_of(view).lookup(token.lease_id)
+    if lease is None:
+        return False
+    role_name = lease.role or (token.meta or {}).get("role", "")
+    return role.name == role_name.lower()
 
 
 async def lease_ids_held(view: StateView, tokens: Iterable[TokenRecord]) -> AsyncIterator[tuple[TokenRecord, str]]:
     """Yield each token with the id of each of its leases, also in sealed namespaces. It checks no permission."""
     async for token in cooperatively(tokens, PIECE):
+        # This index is in the token's namespace. Below the name of each token, it has a record with the id of each lease.
         held = view.above(token.namespace_id).area(AREA_HELD)
         async for name in cooperatively(all_paths(held, token.name), PIECE):
             yield token, (held.get(f"{token.name}/{name}") or b"").decode()

@@ -1,7 +1,8 @@
 """Explains why a subscription would stay silent. Pure.
 
-These are warnings, because a change of policies applies to an open stream. They depend only on the request and on the
-token's own rules. In doubt, there is no warning.
+A subscription selects events by patterns of types and of paths. It stays silent if a type is misspelt, or if no *rule* of the
+token's policies permits the selected events. These are warnings and not errors, because a later change of the policies
+applies to the open stream. They depend only on the request and on the token's own rules. In doubt, there is no warning.
 """
 
 import re
@@ -55,14 +56,17 @@ def _similar_pattern(pattern: str) -> str | None:
 def _withheld(selection: Selection, access: Access, namespace: str) -> Iterator[str]:
     """Describe the selected events that no rule permits."""
     acl = access.acl
+    # `subscribed_paths` has the path of each rule that permits events.
     if acl.is_root or len(acl.subscribed_paths) > RULES_MAX:
         return
-    between = namespace.removeprefix(access.home)  # from the token's namespace to that of the subscription
+    # The rules' paths start in the token's namespace, and the selected paths in the subscription's. For a token of "team/"
+    # that subscribes in "team/app/", `between` is "app/".
+    between = namespace.removeprefix(access.home)
     rules = [each for each in acl.subscribed_paths if _paths_may_meet(each, f"{between}*")]
     if not rules:
         yield "events"
         return
-    if selection.paths and not selection.namespaces:
+    if selection.paths and not selection.namespaces:  # With further namespaces, a path could start in any of them.
         yield from _withheld_paths(selection.paths, between, rules)
         if len(selection.paths) <= EXAMINED_MAX:  # Only the rules for the selected paths can permit a type.
             rules = [each for each in rules if any(_paths_may_meet(each, between + path) for path in selection.paths)]
@@ -77,8 +81,10 @@ def _withheld_paths(paths: Sequence[str], between: str, rules: Sequence[str]) ->
 
 
 def _withheld_types(patterns: Sequence[str], permitted: Sequence[Collection[str]]) -> Iterator[str]:
-    """`permitted` has the patterns of types, for each rule."""
-    if not 0 < sum(map(len, permitted)) <= RULES_MAX:
+    """Describe the selected types that no rule permits. `permitted` has the `subscribe_event_types` of each rule."""
+    permitted_count = sum(map(len, permitted))
+    # Without any, no rule matches the selected paths, and `_withheld_paths` has said so.
+    if permitted_count == 0 or permitted_count > RULES_MAX:
         return
     for pattern in patterns[:EXAMINED_MAX]:
         if not any(_globs_meet(pattern, each) for types in permitted for each in types):
@@ -86,7 +92,7 @@ def _withheld_types(patterns: Sequence[str], permitted: Sequence[Collection[str]
 
 
 def _paths_may_meet(one: str, other: str) -> bool:
-    """Compare two patterns up to their first wildcards."""
+    """Whether some path may match both patterns. They are compared only up to their first wildcards."""
     return _globs_meet(_cut_at_wildcard(one), _cut_at_wildcard(other))
 
 
@@ -100,6 +106,8 @@ def _globs_meet(one: str, other: str) -> bool:
     """Whether some string matches both patterns."""
     if "*" not in one or "*" not in other:
         return matches_glob(one, other) or matches_glob(other, one)
+    # Each has a `*`, which can take the other's middle. So only the texts before the first `*` and after the last must agree:
+    # "kv*write" and "kv-v2/*" meet in "kv-v2/write".
     shorter_start, longer_start = sorted((each.partition("*")[0] for each in (one, other)), key=len)
     shorter_end, longer_end = sorted((each.rpartition("*")[2] for each in (one, other)), key=len)
     return longer_start.startswith(shorter_start) and longer_end.endswith(shorter_end)

@@ -1,7 +1,11 @@
 """The stream of one subscriber: a bounded queue that the hub fills, and its connection empties.
 
-As server-sent events, its pieces are the bytes of the response. For a WebSocket, each piece is a MessagePack list of
-messages, in which an empty one stands for a ping; the reason for the end is raised.
+The *hub* reads the event log for all subscribers of a node (`hub.py`). A *cursor* is a position in that log, at which a
+client can resume. The connection iterates over its `Subscriber`, which yields *pieces* in one of two forms:
+
+* For server-sent events, a piece is bytes of the response. The last piece has the reason for the end.
+* For a WebSocket, a piece is a MessagePack list of messages, in which an empty message stands for a ping. The reason for the
+  end is raised.
 """
 
 import asyncio
@@ -29,16 +33,19 @@ WAITING_MAX: Final = 1024
 
 
 class Notice:
-    """A decoded event. Each form is encoded once for all subscribers."""
+    """A decoded event. Each form is encoded once for all subscribers.
+
+    `frame` is the form for server-sent events. `line`, `operator_line` and `protobuf` are messages of a WebSocket.
+    """
 
     def __init__(self, cursor: Cursor, view: StateView, event: Event, source: str) -> None:
         self.cursor = cursor
         self.namespace = view.namespace
         self.event = event
-        self.target = target_of(view, event)
+        self.target = target_of(view, event)  # its path, as policies judge it
         self.full_path = view.namespace.path + event.path
         self._source = source
-        self._ahead_ns = view.ahead_at(cursor.time_ns)
+        self._ahead_ns = view.ahead_at(cursor.time_ns)  # the cluster's time minus the wall clock, at the event
 
     @cached_property
     def frame(self) -> bytes:
@@ -46,12 +53,16 @@ class Notice:
 
     @cached_property
     def line(self) -> bytes:
-        """With a line end, because Vault's command line prints messages as they are."""
+        """JSON with a line end, because Vault's command line prints messages as they are."""
         return self._json(self.event) + b"\n"
 
     @cached_property
     def operator_line(self) -> bytes:
-        """Vault Secrets Operator compares `path` with `MOUNT/data/NAME`, so it would overlook an undeleted secret."""
+        """JSON for Vault Secrets Operator, in which the metadata's `path` is replaced by the event's own path.
+
+        That client compares `path` with `MOUNT/data/NAME`. An event of another route, such as the undeletion of a secret,
+        would not match, and the client would overlook it.
+        """
         return self._json(
             msgspec.structs.replace(self.event, metadata={**self.event.metadata, "path": self.event.path})
         )
@@ -68,7 +79,8 @@ class Wish(NamedTuple):
     """A request for a subscription.
 
     Attributes:
-        cursor: None starts with the next event, or for Vault Secrets Operator with those from `since_ns` on.
+        cursor: the client has all events up to this one. None starts with the next event, or for Vault Secrets Operator with
+            those from `since_ns` on.
         is_binary: whether a WebSocket's messages are in protobuf.
         is_operator: whether the client is Vault Secrets Operator, according to its `User-Agent`.
     """
@@ -94,11 +106,11 @@ class Owner(Protocol):
 
 
 class Subscriber:
-    """One subscription; an SDK `Download`.
+    """One subscription. It is also the streamed body of its response: a `Download` of `sdk/messages.py`.
 
     Attributes:
         start: the cursor at its beginning.
-        cursor: it needs no event up to this one.
+        cursor: its progress: each event up to this one has been queued, or is not for this subscriber.
         waiting: the encoded events and heartbeats that its connection has not taken.
     """
 
@@ -116,10 +128,14 @@ class Subscriber:
     # -- for the hub --
 
     def paths(self) -> list[str]:
-        """Return patterns that cover the full paths of its events: the narrower of its own and its policies'."""
+        """Return patterns for the hub's index, which cover the paths of all its events, from the root namespace.
+
+        An event must be both selected and permitted. So either set of patterns will do, and the narrower one is returned.
+        """
         selection = self.wish.selection
         selected = ("*",) if selection.namespaces or not selection.paths else selection.paths
-        return max([self._namespace.path + each for each in selected], self.access.paths(), key=narrowness)
+        selected_paths = [self._namespace.path + each for each in selected]
+        return max(selected_paths, self.access.paths(), key=narrowness)
 
     def follows(self, namespace: Namespace) -> bool:
         """Whether it asks for events of a namespace."""
@@ -151,10 +167,11 @@ class Subscriber:
     def beat(self) -> None:
         """Send a heartbeat, unless its connection has something to send anyway."""
         if not self.waiting:
+            # For a WebSocket, the empty message is a ping. A checkpoint tells the client the current cursor.
             self._add(b"" if self.wish.is_websocket else formats.checkpoint_frame(self.cursor))
 
     def end(self, reason: RequestError) -> None:
-        """End the stream. Waiting events are dropped; the client's cursor precedes them."""
+        """End the stream. Waiting events are dropped: the client's cursor precedes them, so it can resume without loss."""
         self._end = reason
         self.waiting = []
         self._arrived.set()

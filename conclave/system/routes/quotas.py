@@ -126,10 +126,12 @@ class QuotaOperations:
         """Replace the configuration of all rate limits."""
         exempt = QuotaSettings().exempt_paths if body.rate_limit_exempt_paths is None else body.rate_limit_exempt_paths
         Settings(ctx.view.area(AREA_SETTINGS)).quotas = QuotaSettings(
-            body.enable_rate_limit_audit_logging,
-            body.enable_rate_limit_response_headers,
-            _exempt_paths("rate_limit_exempt_paths", exempt),
-            _exempt_paths("absolute_rate_limit_exempt_paths", body.absolute_rate_limit_exempt_paths or []),
+            is_rejection_audited=body.enable_rate_limit_audit_logging,
+            has_response_headers=body.enable_rate_limit_response_headers,
+            exempt_paths=_exempt_paths("rate_limit_exempt_paths", exempt),
+            absolute_exempt_paths=_exempt_paths(
+                "absolute_rate_limit_exempt_paths", body.absolute_rate_limit_exempt_paths or []
+            ),
         )
         return Response()
 
@@ -146,8 +148,10 @@ class QuotaOperations:
         if limit is None:
             raise NotFound
         described = _describe(limit)
-        is_of_namespace = limit.path and not ctx.view.namespaces.descend(ctx.view.namespace, limit.path)[1]
-        # Only OpenBao has limits of namespaces, and Terraform's state of such a limit lacks `group_by`.
+        _, within_namespace = ctx.view.namespaces.descend(ctx.view.namespace, limit.path)
+        is_of_namespace = limit.path and not within_namespace
+        # Only OpenBao has limits of whole namespaces, and Terraform's state of such a limit lacks `group_by`. So the response
+        # matches that state, unless the field was written.
         if is_of_namespace and not limit.group_by:
             del described["group_by"]
         return Response(described)
@@ -166,13 +170,13 @@ class QuotaOperations:
         path = _checked_path(ctx, body)
         interval_seconds = _interval("interval", body.interval)
         limit = RateLimit(
-            name,
-            path,
-            body.rate,
-            interval_seconds or 1,
-            _interval("block_interval", body.block_interval),
-            _checked_role(ctx, path, body.role),
-            body.inheritable,
+            name=name,
+            path=path,
+            rate=body.rate,
+            interval_seconds=interval_seconds or 1,
+            block_interval_seconds=_interval("block_interval", body.block_interval),
+            role=_checked_role(ctx, path, body.role),
+            inheritable=body.inheritable,
             group_by=body.group_by,
         )
         _table(ctx).put(limit)
@@ -191,6 +195,7 @@ class QuotaOperations:
         quotas = leases_of(ctx.view).quotas
         if table := quotas.table:
             return _list(table.storage, body)
+        # There is no table without quotas, or while they are still in the single record of release 0.3.0.
         return list_keys((quota.name for quota in quotas.all()), body)
 
     @operation("quotas/lease-count/{name}", read=True)
@@ -200,7 +205,7 @@ class QuotaOperations:
         quota = quotas.at(name)
         if quota is None:
             raise NotFound
-        if quotas.cursor is not None:
+        if quotas.cursor is not None:  # the position of the count that follows a change of quotas
             ctx.warn("Existing leases are still being counted; the counter may be too low.")
         more = {"counter": quotas.count(quota), "inheritable": is_inheritable(quota), "type": "lease-count"}
         return Response(structs.asdict(quota) | more)
@@ -219,9 +224,14 @@ class QuotaOperations:
             body = _completed(ctx, body, before)
         path = _checked_path(ctx, body)
         quota = LeaseQuota(
-            name, normal_scope(ctx.view, path), _checked_role(ctx, path, body.role), body.max_leases, body.inheritable
+            name=name,
+            path=normal_scope(ctx.view, path),
+            role=_checked_role(ctx, path, body.role),
+            max_leases=body.max_leases,
+            inheritable=body.inheritable,
         )
-        # There is no table while all quotas still share one record. Their paths get the normal spelling first.
+        # Release 0.3.0 kept all quotas in one record, and the first `put` moves them to the table. On that occasion, their
+        # paths get the normal spelling, which the paths of leases have.
         if not leases.quotas.table:
             for older in leases.quotas.all():
                 normal = normal_scope(ctx.view, older.path)
@@ -229,7 +239,7 @@ class QuotaOperations:
                     with suppress(InvalidRequest):  # Another quota has that path.
                         leases.quotas.put(structs.replace(older, path=normal))
         leases.quotas.put(quota)
-        leases.count_step()
+        leases.count_step()  # If the leases must be counted again, this does the first part, and the leader does the rest.
         return Response()
 
     @operation("quotas/lease-count/{name}", delete=True, applies_locally=True)
@@ -242,13 +252,14 @@ class QuotaOperations:
 
 
 async def _list(storage: Records, page: Page) -> Response:
-    return list_keys(await read_encoded_page(storage, page, bool), Page())
+    names = await read_encoded_page(storage, page, read=bool)  # Only the names are needed, so `read` reads no record.
+    return list_keys(names, Page())  # They are one page already.
 
 
 def _completed[B: (RateLimitWrite, LeaseQuotaWrite)](
     ctx: RequestContext, body: B, before: RateLimit | LeaseQuota, **more: str
 ) -> B:
-    """Return a write without `path` with the stored values of its omitted fields.
+    """If a write lacks `path`, fill its omitted fields with the stored values; `more` has those of further fields.
 
     Otherwise, a new `rate` alone would turn the quota of one mount into a limit for the whole cluster. A write with `path`
     replaces the quota, because Terraform's provider removes a setting by leaving it out.
@@ -299,16 +310,18 @@ def _locate(ctx: RequestContext, path: str) -> Location:
 
 
 def _checked_path(ctx: RequestContext, body: RateLimitWrite | LeaseQuotaWrite) -> str:
+    """Return the path of a quota as it is stored. That of a whole namespace or mount gets a slash at its end."""
     path = body.path.lstrip("/")
     namespace, within = ctx.view.namespaces.descend(ctx.view.namespace, path.removesuffix("/") + "/")
-    if not path or not within:
+    if not path or not within:  # The quota is for all requests, or for a whole namespace.
         return namespace.path
     mount = _locate(ctx, path.rstrip("*")).mount
     if mount is None:
         raise InvalidRequest(f'invalid mount path "{path}"')
     if body.inheritable:
         ctx.advise("'inheritable' has no effect: only the quota of a namespace is inherited")
-    return namespace.path + within if within == mount.path else path
+    is_whole_mount = within == mount.path
+    return namespace.path + within if is_whole_mount else path
 
 
 def _interval(name: str, given: str) -> int:

@@ -1,7 +1,8 @@
 """sys/move-secret: moves a versioned secret on the server. Vault and OpenBao do not have it.
 
-It needs no rule of its own: policies judge the reads, writes and deletion that it stands for. The engine names those, and
-does the work (`engines/kv/moves.py`).
+A token needs no rule for this path (`is_granted`). Instead, policies judge the reads, writes and deletion that the move
+stands for. The engine does the work in atomic steps (`engines/kv/moves.py`). In each step, it gets a `Side` for the source
+and one for the target. It names each of those requests to `Side.require`, and `StandIns` authorizes and audits it.
 """
 
 from collections.abc import Mapping
@@ -48,7 +49,7 @@ class SecretMoveOperations:
         """Check a move, and change nothing. It fails as the move's first step would, or returns its warnings."""
 
         async def respond() -> Response:
-            await _load_engines(ctx, body)
+            await _validate_and_load_engines(ctx, body)
             stand_ins = StandIns(self.node, ctx)
             source, target = _sides(stand_ins, ctx, body)
             _store_of(core_context(source.ctx)).new_move().check(source, target)
@@ -59,14 +60,16 @@ class SecretMoveOperations:
     @operation("move-secret", update=MoveFields, is_granted=True, works=Works.IN_NAMESPACES)
     async def move_secret(self, ctx: RequestContext, body: MoveFields) -> Response:
         """Move a secret of kv version 2 with its metadata, and the times, authors and states of its versions."""
-        await _load_engines(ctx, body)
+        await _validate_and_load_engines(ctx, body)
         stand_ins = StandIns(self.node, ctx)
         move: Move | None = None
 
         def advance(step: MountContext) -> bool:
+            """Do one step, and tell whether the move is complete. Each step checks the client's rights again."""
             nonlocal move
             source, target = _sides(stand_ins, core_context(step), body)
             move = move or _store_of(core_context(source.ctx)).new_move()
+            # A deletion of the target's mount or namespace may be waiting for an approval. It must notice this write.
             note_arrival(core_context(target.ctx).view, target.ctx.mount.uuid)
             return move.step(source, target)
 
@@ -76,12 +79,15 @@ class SecretMoveOperations:
         return Response({"source": body.source, "target": body.target})
 
 
-async def _load_engines(ctx: RequestContext, body: MoveFields) -> None:
-    if unknown := decode_fields(MoveFields, ctx.request)[1]:  # It may be `dry_run`, or a misspelt revision.
+async def _validate_and_load_engines(ctx: RequestContext, body: MoveFields) -> None:
+    _, unknown = decode_fields(MoveFields, ctx.request)
+    # An unknown field may be `dry_run`, or a misspelt revision. Ignoring it would move a secret against the client's will.
+    if unknown:
         raise InvalidRequest(f"unknown fields: {', '.join(unknown)[:200]}; to check a move, send a read")
     for field, path in (("source", body.source), ("target", body.target)):
         # The HTTP layer rejects such paths in a direct request.
-        if not path.isprintable() or not {"", ".", ".."}.isdisjoint(path.split("/")):
+        has_invalid_segment = any(segment in ("", ".", "..") for segment in path.split("/"))
+        if has_invalid_segment or not path.isprintable():
             raise InvalidRequest(f'{field} must be the API path of a secret, such as "secret/data/shop"')
         view, location = located(ctx.view, path)
         await view.load_engines([location.mount] if location.mount else [])
@@ -96,11 +102,13 @@ def _sides(stand_ins: StandIns, step: RequestContext, body: MoveFields) -> tuple
 
 
 def _side(stand_ins: StandIns, step: RequestContext, path: str, revision: str) -> Side:
-    # Only a client that may read there learns what is mounted. This itself reads nothing.
+    # The right to read is checked first, because the error of `_store_of` tells what is mounted at the path. Nothing is read
+    # here, so the audit log records only a denial.
     ctx = stand_ins.require(step, Operation.READ, path, {}, is_recorded=False)
     relative_path = ctx.location.relative_path
     name = relative_path.removeprefix(_store_of(ctx).secrets_area)
-    return Side(ctx, name, partial(_require, stand_ins, step, path.removesuffix(relative_path)), revision)
+    mount_path = path.removesuffix(relative_path)
+    return Side(ctx, name, require=partial(_require, stand_ins, step, mount_path), revision=revision)
 
 
 def _require(

@@ -1,4 +1,8 @@
-"""The server of the growth test: it restarts from any log, and counts the storage operations in each step of a request."""
+"""The server of the growth test (`growth.py`), which checks that no request blocks the event loop for longer as data grows.
+
+The test repeats a request on states of different sizes. So this server can return to an earlier state, by starting a new node
+from the log of that state. It counts the storage operations in each *step*, which is one iteration of the event loop.
+"""
 
 import asyncio
 import copy
@@ -30,14 +34,14 @@ _ENTRY_BYTES: Final = 512 << 10
 _RECORD_OVERHEAD_BYTES: Final = 512  # for its name, its encryption and the markers of its directories
 
 type Log = Sequence[tuple[int, int, bytes]]
-"""Committed entries; they define a state."""
+"""Committed entries, each as its index, term and data. They define a state."""
 
 
 class Place(NamedTuple):
-    """A directory: its path, empty or with a trailing slash, below the directory with an id."""
+    """Identifies a directory of the storage by its path below another `Directory`."""
 
-    top_id: bytes
-    path: str
+    top_id: bytes  # the id of that other directory
+    path: str  # empty, or with a trailing slash
 
 
 class Cost:
@@ -69,7 +73,7 @@ class MeteredServer(ContractServer):
         self.served: list[Request] = []
         self._cost = Cost()
         self._operations = 0
-        self._restored: tuple[Log, int] = ((), 0)
+        self._restored: tuple[Log, int] = ((), 0)  # the log of the last `restore`, and the node's index right after it
         super().__init__(**arguments)
 
     @property
@@ -82,13 +86,14 @@ class MeteredServer(ContractServer):
         return self._running.fake.view()
 
     def put_all(self, top: Directory, records: Iterable[tuple[str, bytes]]) -> None:
-        """Store records by their paths, in entries that stay within the limit.
+        """Store records by their paths, in as many log entries as their size requires.
 
         Raises:
-            TimeoutError: the node follows this directory, and cannot apply such a record.
+            TimeoutError: the node subscribes to the changes of this directory (`storage/state/overlay.py`), and cannot
+                apply one of these records.
         """
         rest = iter(records)
-        for first in rest:
+        for first in rest:  # Each round commits one entry. The inner loop takes further records from the same iterator.
             view = self.view()
             size_bytes = 0
             directory = top.in_view(view.transaction)
@@ -109,13 +114,16 @@ class MeteredServer(ContractServer):
             self._restored = log, self._running.fake.replica.index
 
     def measure(self, request: Request, *, is_cold: bool = True) -> Cost:
-        """Return the cost of a request, and of the tasks that are due after it. Use it within `metered`."""
+        """Return the cost of a request, and of the tasks that are due after it. Use it within `metered`.
+
+        With `is_cold`, the caches of decrypted data are emptied first.
+        """
         if is_cold:
             self.view().barrier.forget_plaintext()
-        self._failures.clear()
+        self._failures.clear()  # The base class collects internal errors here, each with the exception as its cause.
         cost = self._cost = Cost()
         cost.outcome = self.run(asyncio.wait_for(self._serve(copy.deepcopy(request)), WAIT_SECONDS_MAX))
-        self._cost = Cost()
+        self._cost = Cost()  # Later work must not count for this request.
         cost.failure = self._failures[0].__cause__ if self._failures else None
         return cost
 
@@ -153,7 +161,8 @@ class MeteredServer(ContractServer):
         fake = self._running.fake
         index = fake.replica.index
         outcome = await fake.start(request)
-        if fake.replica.index != index and fake.vault.leads:
+        has_written = fake.replica.index != index
+        if has_written and fake.vault.leads:
             await fake.vault.jobs.catch_up()
         return outcome
 
@@ -161,7 +170,7 @@ class MeteredServer(ContractServer):
         old = self._running.fake
         await old.stop()
         new = self._running.fake = await self._new_node(old.store.now_ns())
-        new.made = old.made
+        new.made = old.made  # the result of the initialisation, with the key shares for `unseal`
         new.replica.replay(log)
         new.replica.lead()
         await new.unseal()
@@ -178,7 +187,7 @@ class MeteredServer(ContractServer):
     @override
     async def _new_node(self, now_ns: int) -> FakeVault:
         node = await super()._new_node(now_ns)
-        node.replica.log = []
+        node.replica.log = []  # The replica records its committed entries only if it has a list.
         return node
 
     @override

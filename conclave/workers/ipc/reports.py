@@ -1,4 +1,7 @@
-"""A worker's metrics and log lines. The main process adds them to its own, so a node has one table and one log."""
+"""A worker's metrics and log lines. The main process adds them to its own, so a node has one set of metrics and one log.
+
+The main process polls each worker for a `Report` (`workers/pool/supervisor.py`). Log lines are sent as they occur.
+"""
 
 import asyncio
 import logging
@@ -18,13 +21,16 @@ from conclave.workers.ipc.messages import Log
 
 
 class Report(Struct, array_like=True):
-    """A worker's activity since its last report."""
+    """A worker's activity since its last report.
 
-    samples: list[Samples]
-    record_counts: dict[str, int]  # by the attribute of `Timings`
-    in_flight: list[InFlight]
-    shed_count: int
-    shortage: Shortage
+    `in_flight`, `shortage` and `cache_bytes` are current values instead. The supervisor keeps those for each worker.
+    """
+
+    samples: list[Samples]  # of its requests
+    record_counts: dict[str, int]  # the operations on stored records, by the attribute of `Timings`
+    in_flight: list[InFlight]  # its unfinished requests, without their bodies
+    shed_count: int  # the requests that it has rejected for overload
+    shortage: Shortage  # whether it lacks room for connections, or file descriptors
     audited: tuple[Samples, Samples]  # requests and responses
     cache_bytes: int
     cache_evictions: int
@@ -36,22 +42,35 @@ def take_report(metrics: Metrics, timings: Timings, rules: HttpRules, shortage: 
     counts = {}
     for name in Timings.__slots__:
         timing = getattr(timings, name)
-        counts[name], timing.count = timing.count, 0
+        counts[name] = timing.count
+        timing.count = 0
     in_flight = [structs.replace(each, request=structs.replace(each.request, body=b"")) for each in rules.in_flight()]
-    shed_count, metrics.requests_shed.value = metrics.requests_shed.value, 0
+    shed_count = metrics.requests_shed.value
+    metrics.requests_shed.value = 0
     audited = metrics.audit_request.take(), metrics.audit_response.take()
-    evictions, metrics.cache_evictions.value = metrics.cache_evictions.value, 0
-    slow, metrics.slow_steps.values = list(metrics.slow_steps.values.items()), {}
+    evictions = metrics.cache_evictions.value
+    metrics.cache_evictions.value = 0
+    slow_steps = list(metrics.slow_steps.values.items())
+    metrics.slow_steps.values = {}
     return Report(
-        metrics.take_requests(), counts, in_flight, shed_count, shortage, audited, BUDGET.used_bytes, evictions, slow
+        samples=metrics.take_requests(),
+        record_counts=counts,
+        in_flight=in_flight,
+        shed_count=shed_count,
+        shortage=shortage,
+        audited=audited,
+        cache_bytes=BUDGET.used_bytes,
+        cache_evictions=evictions,
+        slow_steps=slow_steps,
     )
 
 
 def add_report(report: Report, metrics: Metrics, timings: Timings) -> None:
     """Add a worker's report to the metrics of the main process."""
     metrics.add_requests(report.samples)
-    metrics.audit_request.add(report.audited[0])
-    metrics.audit_response.add(report.audited[1])
+    audited_requests, audited_responses = report.audited
+    metrics.audit_request.add(audited_requests)
+    metrics.audit_response.add(audited_responses)
     metrics.requests_shed.add(report.shed_count)
     metrics.cache_evictions.add(report.cache_evictions)
     for labels, count in report.slow_steps:
@@ -82,4 +101,5 @@ class LogSender(logging.Handler):
 
 
 def _encodable(text: str) -> str:
+    # A text can contain lone surrogates, which UTF-8 cannot encode. They become escapes.
     return text.encode(errors="backslashreplace").decode()

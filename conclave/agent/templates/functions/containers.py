@@ -1,6 +1,10 @@
 """Template functions on lists and maps, defaults, and the scratch pad.
 
 `OWN` has those of consul-template, and `SPRIG` those of the Go library Sprig. A piped value is the last argument.
+
+The template engine checks the number and the types of a call's arguments against the function's Python signature
+(`formats/gotemplate/functions.py`). So the annotations here are part of the behaviour. A lambda accepts any types, and
+`of_list` makes it require a list.
 """
 
 import copy
@@ -63,6 +67,7 @@ def _contains(verdict: Callable[[list[bool]], bool]) -> Function:
 
 
 def _explode(flat: dict[str, Any]) -> dict[str, Any]:
+    # Turns paths into nested maps: {"a/b": 1} becomes {"a": {"b": 1}}. A path that ends in a slash only creates directories.
     tree: dict[str, Any] = {}
     for path in sorted(flat):
         *directories, name = path.split("/")
@@ -127,6 +132,7 @@ def _pluck(key: str, *sources: dict[str, Any]) -> list[Any]:
 
 
 def _dig(first: str, second: Any, third: Any, *rest: Any) -> Any:
+    # A call is `dig KEY... DEFAULT MAP`. The three fixed parameters make the engine require that many arguments.
     arguments: list[Any] = [first, second, third, *rest]
     *keys, default, value = arguments
     for key in keys:
@@ -158,6 +164,17 @@ def _slice(items: list[Any], start: int = 0, end: Any = None) -> list[Any]:
 
 def _chunk(size: int, items: list[Any]) -> list[list[Any]]:
     return [items[start : start + size] for start in range(0, len(items), size)]
+
+
+def _dict(*keys_and_values: Any) -> dict[str, Any]:
+    # Keys and values alternate. A last key without a value gets "".
+    keys = keys_and_values[::2]
+    values = keys_and_values[1::2]
+    return dict(zip_longest(map(printed, keys), values, fillvalue=""))
+
+
+def _unique(items: list[Any]) -> list[Any]:
+    return [each for index, each in enumerate(items) if not _is_in(items[:index], each)]
 
 
 def _ternary(if_true: Any, if_false: Any, condition: bool) -> Any:
@@ -195,9 +212,9 @@ SPRIG: Final[Table] = {
     "compact": of_list(lambda items: list(filter(is_true, items))),
     "concat": _concat,
     "deepCopy": lambda value: copy.deepcopy(value),  # noqa: PLW0108  (declares one parameter)
-    "deepEqual": lambda first, second: _is_in([first], second),
+    "deepEqual": lambda first, second: _is_in([first], second),  # Unlike `==`, this tells 1 from 1.0 and True.
     "default": lambda default, value=None: value if is_true(value) else default,
-    "dict": lambda *pairs: dict(zip_longest(map(printed, pairs[::2]), pairs[1::2], fillvalue="")),
+    "dict": _dict,
     "dig": _dig,
     "empty": lambda value: not is_true(value),
     "fail": _fail,
@@ -226,7 +243,7 @@ SPRIG: Final[Table] = {
     "tuple": lambda *values: list(values),
     "typeIs": lambda name, value: type_name(value) == name,
     "typeOf": type_name,
-    "uniq": of_list(lambda items: [each for index, each in enumerate(items) if not _is_in(items[:index], each)]),
+    "uniq": of_list(_unique),
     "unset": _unset,
     "values": _values,
     "without": _without,

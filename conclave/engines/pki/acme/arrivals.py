@@ -1,7 +1,11 @@
 """The ids of strangers' accounts and orders, each in the order of their arrival.
 
-A directory is not stored in the order of its names, so each is a circular, doubly linked list with one record for each id.
-Adding an id, removing one and finding the oldest take constant time.
+A *stranger* is an ACME account that has no external binding, and has not proved control of a name. Anybody can register one,
+so at the limit, a new account or order displaces the oldest (`strangers.py`).
+
+A directory of the storage does not keep its names in order, so it cannot tell which is the oldest. The ids therefore form a
+circular, doubly linked list, with one record for each id. Adding an id, removing one and finding the oldest take constant
+time.
 """
 
 from typing import Final
@@ -11,7 +15,10 @@ from msgspec import Struct, structs
 from conclave.sdk import Storage
 
 _ENDS: Final = "ends"
-"""The link between the newest id and the oldest. An empty list has no records."""
+"""The name of the record that closes the circle: its `older` is the newest id, and its `newer` the oldest.
+
+After adding a and then b, `newer` leads from ends to a, to b, and back to ends. An empty list has no records.
+"""
 
 
 class _Link(Struct, frozen=True, array_like=True):
@@ -32,15 +39,16 @@ class Arrivals(Struct, frozen=True):
         return None if first == _ENDS else first
 
     def add(self, storage: Storage, record_id: str) -> None:
-        self._join(storage, self._link(storage, _ENDS).older, record_id)
-        self._join(storage, record_id, _ENDS)
+        newest = self._link(storage, _ENDS).older
+        self._join(storage, older=newest, newer=record_id)
+        self._join(storage, older=record_id, newer=_ENDS)
 
     def discard(self, storage: Storage, record_id: str) -> None:
         link = storage.get(self.directory + record_id, _Link)
         if link is None:
             return
         storage.delete(self.directory + record_id)
-        if link.older == link.newer == _ENDS:
+        if link.older == link.newer == _ENDS:  # It was the only id.
             storage.delete(self.directory + _ENDS)
         else:
             self._join(storage, link.older, link.newer)

@@ -1,4 +1,8 @@
-"""The operations on the keys of issuers. A private key is returned only once, and only if it is created `exported`."""
+"""The operations on the keys of issuers. A private key is returned only once, and only if it is created `exported`.
+
+The *catalog* lists the keys and issuers of a mount (`store/catalog.py`). An *external key* stays in an HSM or another server.
+The mount only *links* it, by a reference and its public key, and needs a grant to use it.
+"""
 
 from typing import Annotated
 
@@ -76,7 +80,8 @@ class KeyOperations(Engine):
         """Create a key. `{exported}` is `internal`, `exported` (returns the key) or `kms` (links an external key)."""
         key = await requested_key(ctx, exported, body)
         if isinstance(key, LinkedKey):
-            more = {"key_type": kind_of(key.public).type}  # as in OpenBao, only here
+            # As in OpenBao, this response has the real type of an external key. All others say "external-key".
+            more = {"key_type": kind_of(key.public).type}
         else:
             more = {"private_key": written_key(key)} if exported == "exported" else {}
         return lambda step: Response(_add(step, key, body.key_name) | more)
@@ -126,7 +131,12 @@ class KeyOperations(Engine):
 
 
 async def requested_key(ctx: MountContext, exported: str, body: GenerateKey | GenerateRoot | GenerateCsr) -> SigningKey:
-    """Return the key for a `generate` path that ends in `exported`. It is not stored yet."""
+    """Return the key for a path that generates a key, a root or a CSR. A new key is not stored yet.
+
+    Args:
+        exported: the last segment of the path. "internal" and "exported" generate a key, and "kms" links an external one.
+            For a root or a CSR, "existing" takes a key of the mount.
+    """
     reject_managed_key(body.managed_key_name, body.managed_key_id)
     catalog = catalog_of(ctx.storage)
     sent = ctx.request.parameters().keys()
@@ -134,7 +144,7 @@ async def requested_key(ctx: MountContext, exported: str, body: GenerateKey | Ge
     if bool(reference) != (exported == "kms"):
         verb = "cannot" if reference else "must"
         raise InvalidRequest(f'{verb} specify "external_key_ref" on "{exported}"-typed generation requests')
-    if not isinstance(body, GenerateKey):
+    if not isinstance(body, GenerateKey):  # a root or a CSR
         body.check_formats()
         if exported == "existing":
             if sent & {"key_type", "key_bits", "key_name"}:
@@ -151,14 +161,14 @@ async def requested_key(ctx: MountContext, exported: str, body: GenerateKey | Ge
     if sent & {"key_type", "key_bits"}:
         ctx.warn("key_type and key_bits have no effect on an external key")
     public = supported(await ctx.external_key(reference).public_key())
-    check_key(Role(key_type="any"), kind_of(public))
+    check_key(Role(key_type="any"), kind_of(public))  # With such a role, this rejects only a short RSA key.
     return LinkedKey(reference, public)
 
 
 def add_key(ctx: MountContext, catalog: Catalog, key: SigningKey, name: str) -> tuple[Key, bool]:
     """Like `Catalog.add_key`; an external key must still exist, with its grant."""
     if isinstance(key, LinkedKey):
-        ctx.external_key(key.reference)
+        ctx.external_key(key.reference)  # It raises if the key or the grant has gone since `requested_key`.
     return catalog.add_key(ctx, key, name)
 
 
@@ -167,6 +177,7 @@ def _add(ctx: MountContext, private: SigningKey, name: str) -> dict[str, str]:
     key, is_new = add_key(ctx, catalog, private, name)
     if is_new:
         catalog.save(ctx)
+        # Issuers that were imported without this key can now sign their CRLs.
         crl.refresh(ctx, [issuer.authority for issuer in catalog.issuers.values() if issuer.key_id == key.id])
     else:
         ctx.warn(f"the mount already has this key; key/{key.id} renames it")
@@ -175,4 +186,6 @@ def _add(ctx: MountContext, private: SigningKey, name: str) -> dict[str, str]:
 
 def _shown(key: Key) -> dict[str, str]:
     shown = {"key_id": key.id, "key_name": key.name, "key_type": key.type}
-    return shown | {"key_type": "external-key", "external_key_ref": key.external_ref} if key.external_ref else shown
+    if key.external_ref:
+        shown |= {"key_type": "external-key", "external_key_ref": key.external_ref}
+    return shown

@@ -9,10 +9,15 @@ other operation.
   stream their body mistake a redirect for success (observed with `bao`).
 * `snapshot-force` also accepts a state with other keys, if the node is the only member, or the automatic seal of each member
   opens it. The nodes are sealed before the response is sent; afterwards, the seal of the restored state unseals them.
-* A restore responds with an empty 204, which programs test for. With `?report=true`, it says what it has set back. Scripts
-  expect a silent command, so only `?differences=true` adds the warnings about changed secrets and records.
+* A restore responds with an empty 204, which programs test for. With `?report=true`, it lists the changes that it has
+  undone, its *setbacks*. Scripts expect a silent command, so only `?differences=true` adds the warnings about changed secrets
+  and records.
 * The dry run has a path of its own, because a server that ignored a parameter would restore.
 * A node that is not initialised takes a snapshot at both paths without a token, as it takes `sys/init`.
+
+A cluster that has started on old disks has a *loss*: an archive has writes that its state lacks. It is then *stopped*, and
+serves no secrets or logins, or after `raft recover` only its jobs in external systems wait (`core/state/loss.py`). A restore
+can end that; if it does not, its report says so.
 
 Source: Vault's API page "sys/storage/raft"; recorded from a real server, which rejects invalid files with 500 instead of 400.
 """
@@ -75,7 +80,7 @@ class SnapshotOperations:
     lifecycle: Lifecycle
     snapshots: Snapshots
     archives: Archives
-    unlisted = ("storage/raft/snapshot",)
+    unlisted = ("storage/raft/snapshot",)  # The generated pages of the web interface do not offer these paths.
 
     @operation(
         "storage/raft/snapshot",
@@ -140,10 +145,11 @@ class SnapshotOperations:
             raise InvalidRequest(NOT_WRAPPED)
 
         async def permit(time_ns: int) -> None:
-            """Guard the restore of a cluster whose archive has writes that it lacks (`core/state/loss.py`).
+            """Reject a restore that the lost writes would forbid. `time_ns` is the cluster's time of the uploaded state.
 
-            Those writes may have revoked the client's token. A state that includes them needs no further check. Any other
-            state could revive a token, which could then give them up, so the lost writes must permit the request, too.
+            The lost writes may have revoked the client's token. An uploaded state that includes them needs no further check.
+            Any other state could revive a token, whose holder could then discard the lost writes with `operator take-over`.
+            So the client must have the right to this request after the lost writes, too.
             """
             loss = self.lifecycle.vault.role_gate.loss
             if not loss.ends_at(time_ns):
@@ -152,7 +158,7 @@ class SnapshotOperations:
 
         async def restore(upload: AsyncIterator[bytes]) -> Response:
             vault = self.lifecycle.vault
-            loss = vault.role_gate.loss
+            loss = vault.role_gate.loss  # as it is before the restore
             setbacks = await self.snapshots.restore(
                 upload, is_forced=is_forced, is_dry=is_dry, token=ctx.request.token, permit=permit
             )

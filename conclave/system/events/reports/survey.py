@@ -1,16 +1,24 @@
-"""One walk through the secrets, roles, certificates and tokens of a namespace, in short steps, and the pages of its result.
+"""Produces the rows of a report: its *findings*, such as an expired secret or an unused role.
+
+A *survey* examines the secrets, roles, certificates and tokens of one namespace, and a `Page` collects some of its findings.
+The survey works in short steps, so that other requests run meanwhile.
 
 A token gets only the objects that it could find by listing and reading (`core/search/visibility.py`). Others influence
 neither the findings, nor where a page ends, nor the cursor. There is no index: a survey reads the committed records.
 
 A survey consists of one *walk* for each *area* of a mount, such as "roles/". Each object has a *position*: the mount's path,
-the area, and a rest, as in "pki/roles/web". Positions ascend as strings, so the next page can resume at one. A walk gets its
-`start` and `prefix` without the mount and the area. A position is usually the object's path. Other walks invent theirs:
+the area, and a rest, as in "pki/roles/web". Positions ascend as strings, so the next page can resume at one. A walk gets two
+arguments, both without the mount and the area: `start`, the first position, and `prefix`, the start of all paths that the
+report asks for. A position is usually the object's path. Other walks invent theirs:
 
     <mount><space>/<role>             limits of tokens
     <mount>!<number>/<name>           unsafe settings
     <mount>config-<path>              schedules of root credentials
     sys/access/grants/<holder>        grants from release 0.6.0; then, after ":", the parts that the client cannot see
+
+A *holder* is a person, group, role or token with such a grant. An *incompatible* object is one that an earlier release
+accepted, but that this one rejects or reads differently. `reports.py` and `risks.py` in `sdk/engine/` explain how engines
+declare their objects.
 """
 
 import asyncio
@@ -72,6 +80,7 @@ _GRANTS: Final = "access/grants"
 _POLICIES: Final = "policies/acl/"
 _DEADLINE_KINDS: Final = frozenset({Kind.EXPIRED_SECRET, Kind.EXPIRING_SECRET, Kind.OVERDUE_SECRET})
 _RANKS: Final = {kind: rank for rank, kind in enumerate(Kind)}
+"""Numbers the kinds of findings, so that a cursor can point between two findings of one object."""
 _NO_FACTS: Final = Facts()
 _USERS: Final = roles_in("user/", area="users/")
 """Where an auth method without roles may have the settings of tokens, besides its configuration."""
@@ -82,10 +91,11 @@ class Examined(NamedTuple):
 
     position: str
     findings: Sequence[Finding]
-    weight: int = 1
+    weight: int = 1  # how much it counts towards `EXAMINED_MAX`
 
 
 Steps = Iterator[Examined | None]
+"""A walk. It yields None after a piece of work without a visible object, so that the caller can pause there."""
 Walks = dict[str, Callable[[str, str], Steps]]
 """By area: the functions that walk a mount from a start and within a prefix."""
 
@@ -121,9 +131,10 @@ class Survey:
         self._router = view.router
 
     async def run(self, consumer: Iterator[None]) -> None:
-        """Run a generator that yields once for each of the `steps`: in slices, and with the checks of records in a thread.
+        """Run `consumer` to its end. It is a generator that iterates over `steps`, and yields once for each, as `Page.fill`.
 
-        The walks are ordinary generators, so they cannot await. One that must wait leaves its work in `_awaited`, and yields
+        It runs in *slices* of time, between which the event loop serves requests. The walks are ordinary generators, so they
+        cannot await. One that must wait, as for the check of a record in a thread, leaves its work in `_awaited`, and yields
         (`_result_of`). That interrupts the slices here, until the work is done.
         """
         await self._view.load_engines(self._router.one_of_each_engine())
@@ -204,6 +215,7 @@ class Survey:
             checks = [each for each in engine.reported if isinstance(each, CheckedSchedule)]
         wants_schedules = bool(checks) or Kind.OVERDUE_SECRET in kinds
         if engine.calls_outside and wants_schedules and not self._criteria.owner:
+            # Only an engine that calls an external system has a root credential there.
             walks[_CONFIG] = partial(self._root_schedules, mount, checks)
         if Kind.INCOMPATIBLE in kinds and may_force_batch(mount):
             roles = next((each for each in engine.reported if isinstance(each, Stored)), _USERS)
@@ -227,8 +239,11 @@ class Survey:
             return
         storage = self._view.mount_storage(mount.uuid)
         for name in paths_from(storage, stored.directories, start, prefix, lambda each: not visibility.hides(each)):
-            facts = None if name is None else _visible_facts(storage, stored, name, visibility, self._view)
-            yield None if name is None or facts is None else self._examine(mount, stored, name, facts)
+            if name is None:
+                yield None
+                continue
+            facts = _visible_facts(storage, stored, name, visibility, self._view)
+            yield None if facts is None else self._examine(mount, stored, name, facts)
 
     def _examine(self, mount: Mount, stored: Stored, name: str, facts: Facts) -> Examined:
         criteria = self._criteria
@@ -241,8 +256,12 @@ class Survey:
         return Examined(place.path, [each for each in found if each.kind in criteria.kinds])
 
     def _root_schedules(self, mount: Mount, checks: list[CheckedSchedule], start: str, prefix: str) -> Steps:
-        """Walk the configurations that the token may read. A dash puts their positions before the area "config/"."""
-        if start[:1] > "-":
+        """Walk the rotation schedules of the configurations that the token may read.
+
+        The area is "config", and the rest of a position is a dash and the configuration's path: "aws/config-config/root".
+        A dash sorts before a slash, so these positions precede those of an area "config/".
+        """
+        if start[:1] > "-":  # The page starts behind all of them.
             return
         storage = self._view.mount_storage(mount.uuid)
         for path in paths_from(storage, (ROOT_SCHEDULES,), start[1:], _CONFIG + prefix, lambda _: True):
@@ -283,16 +302,21 @@ class Survey:
         base = SYSTEM_PATH + _POLICIES
         if not self._may(base, Operation.LIST):
             return
-        for name in paths_from(storage, ("",), start, "", lambda _: False):  # These names are percent-encoded.
+        # The stored names are percent-encoded, so the prefix is compared with each policy's own name instead.
+        for name in paths_from(storage, ("",), start, prefix="", is_wanted=lambda _: False):
             policy = storage.get(name, StoredPolicy) if name else None
             if name and policy and policy.name.startswith(prefix) and self._may_read(base + policy.name):
                 place = Place(base + policy.name, SYSTEM_PATH)
-                yield from self._with_fault(Examined(base + name, ()), place, partial(getattr, policy, "parsed"))
+                parse = partial(getattr, policy, "parsed")  # This property raises if the text is no longer valid.
+                yield from self._with_fault(Examined(base + name, ()), place, parse)
             else:
                 yield None
 
     def _holders(self, start: str, prefix: str) -> Steps:
-        """Walk the holders of grants from release 0.6.0. What the client could not see comes last."""
+        """Walk the holders of grants from release 0.6.0, and report those whose rights differ in this release.
+
+        The *gaps* come last: sentences about the records that the client could not see.
+        """
         if prefix:
             return
         changes = yield from self._result_of(self._open_changes)
@@ -315,12 +339,17 @@ class Survey:
             return None
         await load_modules("conclave.system.access.grants.upgrade")
         runtime = self._node.pipeline.runtime
-        return await Changes.open(
-            await (Reader.open(self._client) if self._client else own_reader(self._view, runtime))
-        )
+        if self._client:
+            reader = await Reader.open(self._client)
+        else:
+            reader = await own_reader(self._view, runtime)
+        return await Changes.open(reader)
 
     def _use_limits(self, mount: Mount, roles: Stored, start: str, _prefix: str) -> Steps:
-        """Walk the settings of tokens: first the mount's configuration at the position "", then each role at "/<name>"."""
+        """Walk the settings of a mount's tokens, to find a `token_num_uses` for batch tokens, which cannot count uses.
+
+        The mount's configuration comes first, at the position "", and then each role at "/<name>".
+        """
         if not start:
             yield self._examine_use_limit(mount, _CONFIG, roles)
         first_role = start[1:]
@@ -341,14 +370,17 @@ class Survey:
         return Examined(mount.path + _USE_LIMITS + rest, [finding] if has_unusable_limit(mount, shown) else ())
 
     def _risks(self, mount: Mount, declared: Sequence[Reviewed], start: str, _prefix: str) -> Steps:
-        """Walk the objects that can be unsafe. A position has the number of a declaration, and a path."""
+        """Walk the objects that can be unsafe. A position has the index in `declared`, and the object's name: "01/web"."""
         for number, reviewed in enumerate(declared):
             base = f"{number:02}/"
             first = _start_within(base, start)
             if first is None:
                 continue
             for step in self._reviewed(mount, reviewed, first):
-                yield step and Examined(f"{mount.path}{_RISKS}{base}{step.position}", step.findings)
+                if step is None:
+                    yield None
+                else:
+                    yield Examined(f"{mount.path}{_RISKS}{base}{step.position}", step.findings)
 
     def _reviewed(self, mount: Mount, reviewed: Reviewed, start: str) -> Steps:
         """Yield the objects of one declaration, with their names as positions."""
@@ -363,7 +395,7 @@ class Survey:
             area = objects.area
             found = objects.names(InnerRead(self._view, self._node.pipeline.runtime, mount, area))
             names = sorted(name for name in found if name >= start)
-        else:
+        else:  # the path of a single object
             names = [objects]
         for name in names:
             path = f"{mount.path}{area}{name}"
@@ -377,6 +409,7 @@ class Survey:
         return self._may(path, Operation.READ)
 
     def _with_fault(self, examined: Examined, place: Place, check: Callable[[], object]) -> Steps:
+        """Run a check in a thread, and yield the object. If the check rejects it, the reason is one more finding."""
         in_thread = self._node.pipeline.runtime.in_thread
         requester = Requester(self._view.namespace.id)
         fault = yield from self._result_of(lambda: in_thread(partial(_fault_of, check), requester))
@@ -404,7 +437,7 @@ class Survey:
             return
         storage = view.area(AREA_TOKENS)
         tokens = Tokens(view)
-        for name in paths_from(storage, ("accessor/", ""), start, prefix, lambda _: False):
+        for name in paths_from(storage, ("accessor/", ""), start, prefix, is_wanted=lambda _: False):
             if name is None or not (accessor := listed_accessor(storage, name)):
                 yield None
                 continue
@@ -459,6 +492,7 @@ def _visible_facts(
     storage: Records, stored: Stored, name: str, visibility: Visibility, view: StateView
 ) -> Facts | None:
     """Return the facts about an object that the token may see; None if it may not know the object."""
+    # How much the token may see can depend on whether the object has data. `with_data` is checked before the record is read.
     access = visibility.access(name)
     if access.with_data is Detail.NOTHING:
         return None
@@ -476,7 +510,10 @@ def _visible_facts(
 
 
 class Page:
-    """One page of a report. A cursor is the rank of the next kind, a colon, and a position.
+    """One page of a report.
+
+    An object can have several findings, and a page can end between them. So a cursor has the rank of a kind (`_RANKS`) and a
+    position: "2:kv/app" resumes at the object "kv/app", without its findings of the ranks 0 and 1.
 
     Attributes:
         next: the cursor of the next page; empty on the last one.
@@ -507,7 +544,7 @@ class Page:
             examined += step.weight
             for finding in step.findings:
                 rank = _RANKS[finding.kind]
-                if step.position == self._start and rank < self._first_rank:
+                if step.position == self._start and rank < self._first_rank:  # The previous page had it.
                     continue
                 if len(self.findings) == self._limit or size_bytes > PAGE_BYTES_MAX:
                     self.next = f"{rank}:{step.position}"

@@ -1,4 +1,8 @@
-"""The failures of the active node's work, from what it has counted. The cost does not grow with leases or secrets."""
+"""Describes the active node's failing work as `Problem`s: revocations, rotations, logins, webhooks and overdue secrets.
+
+It uses only counters and short lists that the node keeps anyway, so the cost does not grow with leases or secrets. The
+`subject` of a problem is the path for the command that the operator is advised to run.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
@@ -21,7 +25,7 @@ LEASES_MAX: Final = 100
 NAMESPACES_MAX: Final = 10
 """The namespaces whose overdue secrets are shown."""
 WEBHOOK_LAG_SECONDS_MAX: Final = 900
-"""As in the alert rule."""
+"""The same threshold as the alert on `vault_webhook_lag_seconds` in `telemetry/monitoring/alerts.yaml`."""
 
 
 def failing_jobs(view: StateView, runner: JobRunner) -> Iterator[Problem]:
@@ -30,15 +34,17 @@ def failing_jobs(view: StateView, runner: JobRunner) -> Iterator[Problem]:
     for job, namespace, mount in _one_per_system(view, jobs.failing(LEASES_MAX)):
         title = f"Leases of {namespace}{mount.path} cannot be revoked"
         yield Problem(Check.LEASES.label, title, job.error, namespace=namespace, subject=mount.path + job.target)
+    # Some of `failed_tasks` have succeeded since, so each is read again.
     tasks = (job for job in map(jobs.at, runner.failed_tasks) if job and job.attempts >= FAILURES_MIN)
     for job, namespace, mount in _one_per_system(view, tasks):
         title = f"A rotation or other task of {namespace}{mount.path} fails ({job.name})"
-        is_connection = mount.type == "database" and job.target
+        is_connection = mount.type == "database" and job.target  # There, the target is the name of a connection.
         settings = f"{mount.path}config/{job.target}" if is_connection else f"sys/mounts/{mount.path}tune"
         yield Problem(Check.ROTATION.label, title, job.error, namespace=namespace, subject=settings)
 
 
 def _one_per_system(view: StateView, jobs: Iterable[Job]) -> Iterator[tuple[Job, str, Mount]]:
+    """Yield one job for each mount and external system (`Job.target`), with its namespace's path and its mount."""
     by_system = {(each.mount_uuid, each.target): each for each in jobs}
     for job in by_system.values():
         owner = view_of_mount(view, job.mount_uuid)
@@ -56,6 +62,7 @@ def counted_failures(metrics: Metrics) -> Iterator[Problem]:
             yield Problem(Check.PROVIDER.label, f"Logins at {path} fail", cause, subject=f"{path}config")
     failures = metrics.webhook_failures.values
     for label, lag_seconds in metrics.webhook_lag.values.items():
+        # The lag is how long an event has waited. After repeated failures, any waiting event is a problem.
         is_failing = failures[label] >= FAILURES_MIN
         tolerated_seconds = 0 if is_failing else WEBHOOK_LAG_SECONDS_MAX
         if lag_seconds > tolerated_seconds:

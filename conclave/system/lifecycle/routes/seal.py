@@ -1,7 +1,10 @@
 """sys/init, seal-status, seal-backend-status, unseal, seal: initialising, unsealing and sealing a node.
 
 All but `seal` work in any state of the node, on the addressed node itself, and respond without the envelope, as in Vault (API
-documentation, "System backend"). `founding.py`, `unsealing.py` and `status.py` have the logic.
+documentation, "System backend"). `founding.py`, `unsealing.py` and `status.py` in `system/lifecycle/` have the logic.
+
+Without an *automatic seal*, operators unseal a node with their shares of the unseal key. With one, an external key service
+unseals it, and operators get *recovery keys* instead. `works=` says where a route is also served (`sdk/engine/works.py`).
 """
 
 from dataclasses import dataclass
@@ -48,7 +51,7 @@ class SealOperations:
     """The seal part of `sys/`."""
 
     lifecycle: Lifecycle
-    unlisted = ("seal",)
+    unlisted = ("seal",)  # The generated pages of the web interface do not offer these paths.
 
     @operation("init", read=True, authenticated=False, while_sealed=True, works=Works.REJECTING_HEADER)
     async def read_init(self, ctx: Context) -> Response:
@@ -60,7 +63,8 @@ class SealOperations:
     async def initialize(self, ctx: Context, body: Initialize) -> Response:
         """Initialise a cluster, and return the key shares or recovery keys and the root token, once."""
         del ctx
-        if self.lifecycle.seals.current is not None:
+        has_automatic_seal = self.lifecycle.seals.current is not None
+        if has_automatic_seal:
             return await self._initialize_automatic(body)
         if body.recovery_shares or body.recovery_threshold or body.recovery_pgp_keys:
             raise InvalidRequest("recovery shares need an auto-unseal, which is not configured")
@@ -77,11 +81,9 @@ class SealOperations:
         created = await self.lifecycle.founding.initialize(
             body.recovery_shares, body.recovery_threshold, body.recovery_pgp_keys, body.root_token_pgp_key
         )
-        recovery = (
-            {"recovery_keys": created.shares_hex, "recovery_keys_base64": created.shares_base64}
-            if created.shares
-            else {}
-        )
+        recovery = {}
+        if created.shares:  # `recovery_shares` may be 0.
+            recovery = {"recovery_keys": created.shares_hex, "recovery_keys_base64": created.shares_base64}
         return Response({"keys": [], "keys_base64": [], **recovery, "root_token": created.root_token}, is_bare=True)
 
     @operation(
@@ -93,8 +95,11 @@ class SealOperations:
     )
     async def seal_status(self, ctx: Context) -> Response:
         """Return the seal's configuration and the progress of unsealing."""
+        # On an external store, another node may have initialised the cluster meanwhile.
         await self.lifecycle.founding.find_cluster()
-        return Response(redacted(self.lifecycle.status.seal_status(), ctx.request, self.lifecycle.vault), is_bare=True)
+        status = self.lifecycle.status.seal_status()
+        # Some fields can be configured as hidden from clients without a valid token.
+        return Response(redacted(status, ctx.request, self.lifecycle.vault), is_bare=True)
 
     @operation(
         "seal-backend-status",
@@ -139,6 +144,7 @@ class SealOperations:
     async def seal(self, ctx: Context) -> Response:
         """Seal this node; leadership goes to another node first."""
         del ctx
+        # Commit the cluster's time first, so that a restart with a slow clock revives no expired batch token.
         await mark_last_time(self.lifecycle.vault)
         await self.lifecycle.unsealing.seal()
         return Response()

@@ -1,4 +1,10 @@
-"""OpenBao's external keys of a namespace: configurations, keys and grants. No holder is called."""
+"""Imports OpenBao's external keys of a namespace: configurations, keys and grants.
+
+An *external key* stays in an HSM or in another server, its *holder* (`system/lifecycle/external_keys/`). A *configuration*
+says how to reach a holder, and a *grant* lets a mount use one key. The import only copies records, and calls no holder.
+
+If a block of `namespace.item` rejects its record, the report names that object, and the import goes on with the next.
+"""
 
 from typing import Final
 
@@ -15,7 +21,10 @@ KEYS: Final = "sys/external-keys/keys/"
 
 
 def import_external_keys(namespace: NamespaceImport, obstacles: Obstacles) -> None:
-    """Import them after the mounts, which the grants name."""
+    """Import the external keys of a namespace. Call it after the import of the mounts, because the grants name those.
+
+    A configuration that this cluster already has is added to `obstacles`, which reject the whole import.
+    """
     for config, record in namespace.source.records(CONFIGS):
         table = KeyTable(namespace.view)
         path = CONFIGS + config
@@ -23,8 +32,9 @@ def import_external_keys(namespace: NamespaceImport, obstacles: Obstacles) -> No
             obstacles.add(f"the configuration {config} of external keys")
         with namespace.item(path, "external_key_configs", record):
             fields = record.child("values").take(*Settings.__struct_fields__) | record.take("plugin")
-            table.put_config(config, Config(settings := convert_fields(Settings, fields)))
-            if settings.lib:
+            settings = convert_fields(Settings, fields)
+            table.put_config(config, Config(settings))
+            if settings.lib:  # the PKCS#11 library of an HSM
                 remedy = f'add "{settings.lib}" to pkcs11_aliases of every node'
                 remedy += f", and {namespace.path} to pkcs11_namespaces" if namespace.path else ""
                 namespace.run.report.note(namespace.path + path, "the nodes' configuration names its library", remedy)
@@ -32,7 +42,7 @@ def import_external_keys(namespace: NamespaceImport, obstacles: Obstacles) -> No
             with namespace.item(f"{path}/keys/{key}", "external_keys", entry):
                 fields = entry.child("values").take(*KeySettings.__struct_fields__)
                 table.put_key(config, key, convert_fields(KeySettings, fields))
-                paths = set(entry.get("grants") or ())
+                paths = set(entry.get("grants") or ())  # of the mounts that may use the key
                 table.put_grants(config, key, paths & namespace.mounts.keys())
                 _note_data_keys(namespace, table, config, key)
                 for mount in sorted(paths - namespace.mounts.keys()):
@@ -43,6 +53,8 @@ def import_external_keys(namespace: NamespaceImport, obstacles: Obstacles) -> No
 
 
 def _note_data_keys(namespace: NamespaceImport, table: KeyTable, config: str, key: str) -> None:
+    # A seal may have used the same key, so Conclave refuses to decrypt values that look like an unseal key. When it encrypts
+    # such a value for a user, it adds a suffix (`seal_keys.py`). The old server's ciphertexts lack that suffix.
     if any(mount.type == "transit" for mount in table.granted_mounts(config, key)):
         location = key_location(table.config(config).settings, table.key(config, key).settings)
         namespace.run.report.note(

@@ -1,4 +1,8 @@
-"""Reports the records that no importer takes: those of features that Conclave lacks, and the data of no mount."""
+"""Adds to the report of an import from Vault or OpenBao the records that no importer takes.
+
+These are the records of features that Conclave lacks, and data that belongs to no mount. The paths here are those in the old
+server's storage, which its API shows below `sys/raw/`.
+"""
 
 from typing import Final
 
@@ -7,7 +11,7 @@ from conclave.system.replication.importing import external_keys, mounts, namespa
 
 _LOCKED_USERS: Final = "core/login/lockedUsers/"
 _SHARED_DIRECTORIES: Final = ("core", "sys")
-"""Each feature has its own directory in these."""
+"""In these, each feature has its own directory, so the first two segments of a path name the feature."""
 _TRANSLATED: Final = (
     *("audit/", "auth/", "logical/", "namespaces/"),
     *("core/audit", "core/auth", "core/local-", "core/mounts", "core/keyring", "core/wrapping/"),
@@ -22,7 +26,11 @@ _TRANSLATED: Final = (
     *quotas.KNOWN_PATHS,
     *settings.KNOWN_PATHS,
 )
-"""The command withholds the old cluster's own records, and names unknown ones of `core/` in the stream's header."""
+"""The prefixes of the records that the import handles. Any other record is reported as unknown.
+
+Most of `core/` need not be listed, because the command that reads the snapshot (`migration/snapshot.py`) does not send it. It
+withholds the old cluster's own records, and names the unknown ones of `core/` in `header.left_out`.
+"""
 
 
 def report_leftovers(run: Import) -> None:
@@ -39,10 +47,11 @@ def report_leftovers(run: Import) -> None:
 
 def _report_unknown_records(namespace: NamespaceImport) -> None:
     """Report each directory of a feature once; the names in it may be confidential."""
-    last = ""
+    last = ""  # the feature of the previous path
     for path in namespace.source.other_paths(_TRANSLATED):
         segments = path.split("/")
-        feature = "/".join(segments[: 2 if segments[0] in _SHARED_DIRECTORIES else 1])
+        depth = 2 if segments[0] in _SHARED_DIRECTORIES else 1
+        feature = "/".join(segments[:depth])
         if feature != last:
             reason = "these records belong to a feature that Conclave does not know"
             remedy = "check that you do not rely on it, above all as a restriction"
@@ -52,6 +61,7 @@ def _report_unknown_records(namespace: NamespaceImport) -> None:
 
 def _report_data_of_no_mount(namespace: NamespaceImport) -> None:
     source = namespace.source
+    # The data of a secrets engine is in `logical/UUID/`, and that of an auth method in `auth/UUID/`.
     for table, directory in (("mounts", "logical/"), ("auth", "auth/")):
         known = {f"{entry.get('uuid')}/" for entry in mounts.entries(source, table)}
         for name in source.names(directory):

@@ -1,8 +1,12 @@
 """The Raft core: one object that takes events and returns the resulting work.
 
 `Raft` holds the state, dispatches messages (`step`: first the term, then the rules of the role) and returns the work to do
-(`ready`). `follower`, `candidate` and `leader` hold the rules of the roles, `log` the log, `reads` the reads. The package's
-docstring says what the driver must do.
+(`ready`). `follower`, `candidate` and `leader` hold the rules of the roles, `log` the log, `reads` the reads. The *driver*
+(`cluster/replication/driver.py`) reports the events and does the work; the package's docstring lists its duties.
+
+Some terms are etcd's. The *hard state* is what a node stores besides its log: term, vote and commit index. *Unstable* entries
+are those that the storage has not confirmed yet. *CheckQuorum* makes a leader step down if no quorum has responded for an
+election timeout. In a *pre-vote*, a node asks whether it could win an election, before it raises its term.
 
 Two durations recur, both in ticks. T is the election timeout (`election_ticks`). L is the shorter *leader stickiness*
 (`read_lease_ticks`): for L after a leader's message, a node helps no other node to be elected. The leader's read lease relies
@@ -61,11 +65,12 @@ FAST_ELECTIONS = 3
 
 _VOTES = (MessageKind.VOTE, MessageKind.PRE_VOTE)
 _FROM_LEADER = (MessageKind.APPEND, MessageKind.HEARTBEAT, MessageKind.SNAPSHOT)
+# These messages leave only when all earlier writes are durable.
 _AFTER_APPEND = (
     MessageKind.APPEND_RESPONSE,
     MessageKind.VOTE_RESPONSE,
     MessageKind.PRE_VOTE_RESPONSE,
-    MessageKind.VOTE,  # it states that this node campaigns in this term with this log only
+    MessageKind.VOTE,  # otherwise, after a crash, this node could campaign in the same term with another log
 )
 _WITHOUT_TERM = (MessageKind.PROPOSE, MessageKind.READ_INDEX)
 _RESPONSES_TO_LEADER = (MessageKind.APPEND_RESPONSE, MessageKind.HEARTBEAT_RESPONSE)
@@ -95,6 +100,7 @@ class Raft:
         handicap_ticks: set by the driver, and added to the election timeout. It lets a healthier member campaign first, or
             gives this node time to read the leader's messages after a stall.
         heartbeat_sequence: the number of this leader's last round of heartbeats; see `reads.py`.
+        has_sent_timeout_now: whether this leader has told a transferee to campaign, at any time in this term.
     """
 
     def __init__(self, config: RaftConfig, storage: LogStorage, random: RandomSource) -> None:
@@ -112,7 +118,7 @@ class Raft:
         self.randomized_election_ticks = config.election_ticks
         self.has_sent_timeout_now = False
         self._fast_elections = 0
-        self._sticky_ticks = config.startup_sticky_ticks
+        self._sticky_ticks = config.startup_sticky_ticks  # the ticks that are left of the stickiness
         self._read_lease_ticks = (
             config.read_lease_ticks if config.read_lease_ticks is not None else config.election_ticks
         )
@@ -134,12 +140,14 @@ class Raft:
         self.vote = hard_state.vote
         self._restore_log(hard_state)
         self.restore_configuration(conf_state)
+        # The "handed" states are those that the driver already knows. `ready` reports a state when it differs from them.
         self._handed_hard_state = self._hard_state()
         self.become_follower(self.term, NO_NODE)
         self._handed_soft_state = self._soft_state()
 
     def _restore_log(self, hard_state: HardState) -> None:
         log = self.log
+        # `log.committed` starts at the last compacted entry. An empty hard state has no commit index to check.
         if not log.committed <= hard_state.commit <= log.last_index() and hard_state != HardState():
             raise CorruptLog(
                 f"the hard state's commit index {hard_state.commit} is outside the stored log "
@@ -248,7 +256,8 @@ class Raft:
     def _accept_higher_term(self, message: Message) -> bool:
         kind = message.kind
         if kind in _VOTES and not message.forced and self.is_sticky:
-            # Stickiness is checked before the term: a node that cannot win must not raise terms either.
+            # Stickiness is checked before the term is adopted: a candidate that cannot win must not raise terms either.
+            # A `forced` request is exempt, because the leader itself has asked for that election.
             self.ignored(message, "sticks to its leader")
             return False
         if kind is MessageKind.PRE_VOTE or (kind is MessageKind.PRE_VOTE_RESPONSE and not message.reject):
@@ -259,7 +268,8 @@ class Raft:
     def _respond_to_lower_term(self, message: Message) -> None:
         kind = message.kind
         if kind in (MessageKind.HEARTBEAT, MessageKind.APPEND) and (self.config.check_quorum or self.config.pre_vote):
-            # Our term tells an old leader to step down, and frees this node if its term is above all others.
+            # The response carries this node's term, so the sender steps down. A node whose term is above all others needs
+            # that to rejoin: it ignores the leader's messages, and its own campaigns do not raise the others' terms.
             self.send(Message(MessageKind.APPEND_RESPONSE, message.source, self.id))
         elif kind is MessageKind.PRE_VOTE:
             # Without a response, two nodes of different terms could wait for each other forever.
@@ -272,9 +282,11 @@ class Raft:
     def is_sticky(self) -> bool:
         """Whether this node helps no other node to be elected (leader stickiness). It also does so after a start.
 
-        Stickiness has its own clock. A message of a later term makes this node forget the leader, but that leader may still
-        rely on it for its read lease. A leader helps no other node until CheckQuorum deposes it. Otherwise, a peer that
-        can send but not receive would depose it again and again.
+        Stickiness has its own clock, and does not depend on `leader`. A message of a later term makes this node forget the
+        leader, but that leader's read lease may still rely on this node's stickiness.
+
+        A leader helps no other node until CheckQuorum deposes it. Otherwise, a peer that can send but not receive would
+        depose the leader again and again.
         """
         return self._sticky_ticks > 0 or (self.role is Role.LEADER and self.config.check_quorum)
 
@@ -311,6 +323,7 @@ class Raft:
         Raises:
             ProposalDropped: nothing was appended.
         """
+        # Term and index are 0 until the leader appends the entry.
         return self.term, self._propose([Entry(0, 0, data=data) for data in datas])
 
     def propose_conf_change(self, change: ConfChange | ConfChangeV2) -> int:
@@ -372,6 +385,7 @@ class Raft:
 
     def transfer_leader(self, to: int) -> None:
         """Transfer leadership: bring `to` up to date, then let it campaign. Given up after an election timeout."""
+        # In this kind of message, the source (the third argument) is the new leader, and not the sender.
         message = Message(MessageKind.TRANSFER_LEADER, self.id, to)
         if self.role is Role.LEADER:
             leader.transfer(self, message)
@@ -427,7 +441,7 @@ class Raft:
         self.election_elapsed = 0
 
     def _campaign_delay(self) -> int:
-        """Choose the delay of this node's campaign after a leader's resignation, which all nodes learn of at once.
+        """Choose the delay of this node's campaign after the loss of a leader, which all nodes may learn of at once.
 
         Nodes that campaign at the same moment vote only for themselves, and no leader is elected before T. So the voters take
         turns in order of their ids, L/4 apart. With L = 20, the first waits 1 or 2 ticks, and the second 6 or 7.
@@ -452,13 +466,16 @@ class Raft:
         """Request pre-votes; term and vote stay unchanged."""
         assert self.role is not Role.LEADER, "a leader does not campaign"
         self.tracker.votes.clear()
-        if self.leader != NO_NODE:  # silent for T; after a split vote, the next attempt comes sooner
+        # A leader that is still known has been silent until the timeout, so it counts as gone. If this campaign ends in a
+        # split vote, the next one is a fast election.
+        if self.leader != NO_NODE:
             self._fast_elections = FAST_ELECTIONS
-        self._fast_elections = max(0, self._fast_elections - 1)
+        self._fast_elections = max(0, self._fast_elections - 1)  # this campaign uses one up
         if self.role is Role.PRE_CANDIDATE and self.randomized_election_ticks < self.config.election_ticks:
             self.randomize_election_timeout()  # no node has responded: the short delay was for the first attempt only
         self.role = Role.PRE_CANDIDATE
-        # Otherwise, this node's own stickiness would reject the pre-votes of others. By campaigning it has given it up.
+        # By campaigning, this node gives up its leader and its stickiness. With them, it would reject the pre-votes of
+        # others.
         self.leader = NO_NODE
         self._sticky_ticks = 0
         self._events.append(BecamePreCandidate(self.term))
@@ -466,8 +483,10 @@ class Raft:
     def become_candidate(self) -> None:
         """Start a new term with a vote for this node."""
         assert self.role is not Role.LEADER, "a leader does not campaign"
+        # A slow disk may delay this node's own vote, so the timeout must be based on T even in a fast election. The count is
+        # therefore 0 while `_reset` chooses the timeout, and is then restored for `votes_split`.
         fast_elections, self._fast_elections = self._fast_elections, 0
-        self._reset(self.term + 1)  # with a timeout of T: a slow disk may delay this node's own vote
+        self._reset(self.term + 1)
         self._fast_elections = fast_elections
         self.vote = self.id
         self.role = Role.CANDIDATE
@@ -514,7 +533,7 @@ class Raft:
         self.randomized_election_ticks = shortest + self._random.randrange(shortest)
 
     def votes_split(self) -> None:
-        """Handle a split vote: a node that knows the reason of the election retries soon."""
+        """Handle a split vote: in a fast election, retry after L to 2L instead of T to 2T."""
         if self._fast_elections:
             self.randomize_election_timeout()
 
@@ -525,7 +544,10 @@ class Raft:
             self.randomize_election_timeout()
 
     def is_promotable(self) -> bool:
-        """Whether this node could lead: a voter that does not wait for a snapshot."""
+        """Whether this node could lead: it is a voter, and waits neither for a snapshot nor for a repair of its state.
+
+        The driver sets `log.is_held` for such a repair; see `cluster/replication/applied.py`.
+        """
         is_voter = self.id in self.tracker.progress and not self.tracker.is_learner(self.id)
         return is_voter and not self.log.is_held and self.log.unstable.snapshot is None
 
@@ -552,6 +574,7 @@ class Raft:
                 message.commit_term,
             )
         # Responses acknowledge durability, so they wait for all earlier writes; rejections, too.
+        # Requests for votes wait as well, unless `requests_votes_early` is set; `candidate.py` says why.
         is_early = message.kind is MessageKind.VOTE and self.config.requests_votes_early
         (self._messages_after_append if message.kind in _AFTER_APPEND and not is_early else self._messages).append(
             message
@@ -661,6 +684,7 @@ class Raft:
         if not entries and snapshot is None and hard_state == handed and not responses:
             return None
         if unstable.entries or unstable.snapshot is not None:
+            # This message comes back to `_appended` when the job is durable.
             responses += (self._append_response(snapshot is not None),)
         must_sync = (
             bool(entries) or snapshot is not None or (hard_state.term, hard_state.vote) != (handed.term, handed.vote)

@@ -1,6 +1,7 @@
-"""The output of the core: `Ready` and its parts, and the events.
+"""The output of the Raft core (`core.py`): `Ready` and its parts, and the events.
 
-These types hold data only. The package's docstring says what the driver must do with a `Ready`.
+The Raft core has no disk and no network. It returns the work to do as a `Ready`, and the *driver*
+(`cluster/replication/driver.py`) does that work, as the package's docstring describes. These types hold data only.
 """
 
 from enum import Enum
@@ -37,12 +38,12 @@ class AppendJob(msgspec.Struct, frozen=True):
     """One job for the storage. Jobs must run in the order in which they were handed out.
 
     Attributes:
-        hard_state: the full current one, stored in the same transaction as the entries. (Membership changes would be unsafe
-            if the commit index were lost while its entries remain.)
+        hard_state: the current term, vote and commit index, stored in the same transaction as the entries. (Membership
+            changes would be unsafe if the commit index were lost while the entries of this job remain.)
         entries: to be appended at `entries[0].index`; stored entries from there on are replaced.
-        snapshot: replaces the whole log (and the state); never together with older entries.
-        responses: once this and all earlier jobs are durable, those for this node go to `step` in order, and the others to
-            their peers.
+        snapshot: replaces the whole log (and the state). Any `entries` of the same job come after it.
+        responses: once this and all earlier jobs are durable, those for this node go to `Raft.step` in order, and the others
+            to their peers.
         must_sync: False if the job acknowledges nothing new; a commit index alone need not be written.
     """
 
@@ -54,7 +55,7 @@ class AppendJob(msgspec.Struct, frozen=True):
 
 
 class ApplyJob(msgspec.Struct, frozen=True):
-    """Committed entries, to be applied in order; afterwards `responses` go to `step`."""
+    """Committed entries, to be applied in order; afterwards `responses` go to `Raft.step`."""
 
     entries: tuple[Entry, ...]
     responses: tuple[Message, ...]
@@ -110,7 +111,7 @@ class ConfigurationSwitched(msgspec.Struct, frozen=True):
 class MessageIgnored(msgspec.Struct, frozen=True):
     """A message or a request of the caller had no effect; `reason` is a short constant string."""
 
-    kind: MessageKind | None
+    kind: MessageKind | None  # None for a request that has no message, such as `Raft.campaign`
     source: int
     reason: str
 
@@ -135,7 +136,7 @@ class Ready(msgspec.Struct, frozen=True):
         soft: the new soft state, if it changed.
         messages: may be sent at once, before anything of this `Ready` is durable.
         append: for the storage.
-        apply: for the state machine; only durable entries, unless the storage is synchronous.
+        apply: for the state machine; only durable entries, unless `RaftConfig.synchronous_storage` is set.
         reads: confirmed reads.
         events: those since the last `Ready`.
     """

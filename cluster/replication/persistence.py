@@ -1,7 +1,10 @@
-"""The core's log on disk: `DurableLog` lets the core read it, `Writer` owns the thread that writes it.
+"""The Raft log on disk: `DurableLog` lets the Raft core (`cluster/raft/`) read it, `Writer` owns the thread that writes it.
 
-Jobs are written in the order of their submission. Jobs that arrive during a sync are merged into one transaction, so the size
-of a batch follows the load without a timer. A job's `done` is called on the event loop once it and all earlier jobs are
+Besides entries, the log's store has the *hard state* (term, vote and commit index) and the *identity* record, which says
+whose log it is. A *job* is one change of the store: `Append`, `Compact`, `Reset` or `SaveIdentity`.
+
+Jobs are written in the order of their submission. Appends that arrive during a sync are merged into one transaction, so the
+size of a batch follows the load without a timer. A job's `done` is called on the event loop once it and all earlier jobs are
 durable.
 
 * A failed sync is never retried: the writer is *fenced*, which means that it writes and completes no further job.
@@ -102,9 +105,10 @@ def newest_sizes(store: LogStore, *, entries_max: int, bytes_max: int) -> Iterat
     Raises:
         CorruptLog: one of them is corrupt.
     """
+    # The log is read backwards, in pieces, until a limit is reached.
     pieces: list[list[tuple[int, int]]] = []
     end = store.last_index + 1
-    first = end
+    first = end  # the oldest entry that was read so far
     total = 0
     while first > max(store.first_index, end - entries_max) and total < bytes_max:
         low = max(store.first_index, first - SIZES_ENTRIES)
@@ -152,7 +156,10 @@ type _Submitted = tuple[Job, Done]
 
 
 def append_record(job: raft.AppendJob) -> Append:
-    """Return the write for a job of the core (without a snapshot): its entries, and the full hard state if that matters."""
+    """Return the write for a job of the Raft core that has no snapshot: its entries, and the full hard state.
+
+    The write is empty if at most the commit index has changed, because that alone need not be durable.
+    """
     if not job.entries and not job.must_sync:
         return Append(None, [])
     hard = job.hard_state
@@ -201,7 +208,10 @@ class Writer(Protocol):
 
 
 class InlineWriter(Writer):
-    """A `Writer` without a thread, for logs in memory and for tests with virtual time."""
+    """A `Writer` without a thread, for logs in memory and for tests with virtual time.
+
+    The arguments are those of `ThreadWriter`, but every fault is permanent, even a full disk.
+    """
 
     def __init__(
         self, store: LogStore, call_soon: Callable[[Done], object], on_fault: Callable[[str, bool], None]

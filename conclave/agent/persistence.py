@@ -1,7 +1,10 @@
 """Hands the token and the leases to the next agent in a pod: from the init container to the sidecar.
 
-The file is a version byte, a nonce, and JSON under AES-GCM. Its key is derived from the service account's token, and is not
-stored.
+Without that, the sidecar would log in again, and get other dynamic secrets than the init container. So an agent saves its
+state in a file whenever the state changes, and the next agent restores it at its start.
+
+The file is a version byte, a nonce, and JSON under AES-GCM, with the version byte as associated data. Its key is derived from
+the service account's token, and is not stored.
 """
 
 import logging
@@ -33,15 +36,15 @@ _VERSION: Final = b"\x01"
 
 
 class _State(Struct, frozen=True):
-    token: str
+    token: str  # of auto-auth, like the accessor and the lease; empty if there is none
     accessor: str
     lease: Lease | None
-    results: list[tuple[Query, Result]]
-    entries: list[Entry]
+    results: list[tuple[Query, Result]]  # the leased secrets that templates have fetched with that token
+    entries: list[Entry]  # of the proxy's cache
 
 
 class Persistence(Worker):
-    """Restores the state at the start, and saves its changes."""
+    """Restores the state at the start, and saves its changes. As a `Worker`, it has a thread that repeats `step`."""
 
     def __init__(self, settings: Persist, auth: AutoAuth | None, sources: Sources | None, cache: Cache) -> None:
         super().__init__()
@@ -57,6 +60,8 @@ class Persistence(Worker):
 
     def restore(self) -> None:
         """Take over the state in the file, if there is one.
+
+        Unless `keep_after_import` is set, the file is then deleted, and this agent saves no new one.
 
         Raises:
             AgentError: it cannot be used, and `exit_on_err` is set.
@@ -75,6 +80,7 @@ class Persistence(Worker):
             return
         if self._auth and state.token:
             self._auth.resume(state.token, state.accessor, state.lease)
+            # Auto-auth has no token now if the saved one has expired or was revoked. Its leases are then of no use.
             if self._sources and self._auth.token:
                 self._sources.resume(state.results)
         self._cache.resume(state.entries)
@@ -94,7 +100,8 @@ class Persistence(Worker):
     def _save(self) -> None:
         key = self._key()
         state = self._current_state()
-        if (key, state) != self._saved:
+        if (key, state) != self._saved:  # The key changes when Kubernetes replaces the service account's token.
+            # Responses may contain `json_text.Literal`, a subclass of float that msgspec encodes only through the hook.
             nonce, ciphertext = encrypt(key, msgspec.json.encode(state, enc_hook=float), _VERSION)
             files.write(self._path, _VERSION + nonce + ciphertext, 0o600)
             self._saved = (key, state)
@@ -110,9 +117,11 @@ class Persistence(Worker):
         )
 
     def _key(self) -> bytes:
-        return derive(files.read_value(self._settings.service_account_token_file).encode(), b"", FILE_NAME.encode())
+        token = files.read_value(self._settings.service_account_token_file)
+        return derive(token.encode(), salt=b"", info=FILE_NAME.encode())
 
     def _fail(self, error: Exception) -> None:
+        """Raise `AgentError` with `exit_on_err`. Otherwise log the error, unless it repeats the last one, and return."""
         fault = f"persistent cache {self._path}: {error}"
         if self._settings.exit_on_err:
             raise AgentError(fault)

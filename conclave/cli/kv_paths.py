@@ -6,6 +6,9 @@ there.
 Policies have `secret/data/app`, so people type that, too. Such a path has two meanings, which the code calls `literal` (the
 key `data/app`) and `other` (the key `app`). The literal meaning applies, as in Vault, unless only `app` exists. Then a read
 takes `app`, and a change stops. With -mount, a key is always literal.
+
+A *place* is a `KvPath`. A *tree* is a folder with all the secrets below it. The *family* of an API path is its segment after
+the mount, such as `data` or `metadata`.
 """
 
 import posixpath
@@ -118,7 +121,9 @@ def read_resolved[T](
 
     `read` must raise the `Rejected` or `Missing` of its request, which is for this `version`.
     """
-    if version or client.settings.show or client.settings.wrap_ttl:  # Such a read does not tell what exists.
+    # These reads do not tell whether the key exists: only the version may be missing, `show` prints the request instead of
+    # sending it, and `wrap_ttl` hides the response.
+    if version or client.settings.show or client.settings.wrap_ttl:
         return read(resolve(client, typed, warn, mount=mount))
     literal = _locate(client, _clean(typed), mount, warn)
     other = None if mount else _as_in_policy(literal)
@@ -137,7 +142,9 @@ def read_resolved[T](
             raise second from None
         warn(_other_note(literal, other))
     else:
-        if not literal.has_unlimited_uses or _exists(client, other) is not False:
+        # The check for the other key needs requests, so it is only made with a token that is known to have no use limit.
+        is_unambiguous = literal.has_unlimited_uses and _exists(client, other) is False
+        if not is_unambiguous:
             warn(_literal_warning(literal, other))
     return result
 
@@ -159,7 +166,7 @@ def _clean(path: str, *, is_strict: bool = False) -> str:
 
 
 def _locate(client: Client, named: str, mount: str, warn: Callable[[str], None], *, with_uses: bool = False) -> KvPath:
-    """Query the server for the mount, and take the key literally."""
+    """Query the server for the mount, and take the key literally. `named` is the cleaned argument, `mount` the flag."""
     mount = _clean(mount)
     path = mount or named
     about = _mount_description(client, path, with_uses=with_uses)
@@ -202,7 +209,11 @@ def _mount_description(client: Client, path: str, *, with_uses: bool) -> dict[st
 
 
 def _works_unversioned(client: Client, path: str) -> bool:
-    """Tell whether the server itself responds at a path, and without the warning of a versioned engine."""
+    """Tell whether a path can be used as that of an unversioned engine, by listing it.
+
+    The response must come from the server and not from a proxy, whose errors have a status of 500 or more (`Intercepted`).
+    And it must lack the warning that a versioned engine gives for a path without a family.
+    """
     try:
         listed = client.without_approvals().replaced(show="", wrap_ttl="").list_names(path)
     except Rejected as error:
@@ -232,6 +243,7 @@ def _exists(client: Client, place: KvPath, *, is_tree: bool = False) -> bool | N
 
 
 def _may_be_absent(error: Rejected) -> bool:
+    """Tell whether a failed read leaves open that the key does not exist, so that the other meaning is worth a try."""
     if isinstance(error, Missing):
         return not json_object(error.body).get("data")  # A deleted version has its metadata there.
     return error.status == 403 and NEEDS_APPROVAL not in error.cause
@@ -272,6 +284,7 @@ def check_engine(call: Call, place: KvPath) -> None:
     if not place.is_kv:
         call.warn(f"Warning: {_not_kv(place)}; its commands are read, write, list and delete.")
     flags = call.flags
+    # A negative -cas means no check, and the only version of an unversioned secret passes for -version=1.
     asked = {
         "cas": flags.is_given("cas") and flags.integer("cas") >= 0,
         "version": flags.integer("version") > 1,

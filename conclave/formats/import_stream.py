@@ -1,8 +1,12 @@
 """The body of `sys/import`: the decrypted records of a snapshot of Vault or OpenBao. Pure.
 
+The import command decrypts the snapshot on the operator's machine (`migration/snapshot.py`), and sends this stream of frames
+to the server (`system/replication/importing/`):
+
     header | block | block | … | end
 
-Each frame is its length (4 bytes, big endian) and msgpack. A block maps paths to values; all paths of a stream ascend.
+Each frame is its length (4 bytes, big endian) and msgpack. A block maps paths to values. The paths are in ascending order
+across all blocks.
 The end is a frame of length 0, so a stream that was cut off never looks complete.
 """
 
@@ -23,12 +27,16 @@ END: Final = bytes(_LENGTH_BYTES)
 
 
 class NamespaceKey(Struct, frozen=True):
-    """The new key of a namespace with its own seal. The command wraps it, so that the old shares need not be sent."""
+    """The new key of a namespace that has its own seal in the source.
 
-    shares: int
+    The namespace keeps its key shares. The command generates the key, and encrypts it under the combined shares itself, so
+    that the shares need not be sent to the server.
+    """
+
+    shares: int  # their number
     threshold: int
-    wrapped_key: bytes  # opened by the combined old shares
-    key: bytes
+    wrapped_key: bytes  # `key`, encrypted; the server stores this
+    key: bytes  # in clear, for writing the namespace's records and unsealing it
     is_sealed: bool  # by an operator of the source; otherwise, the import unseals it
 
 
@@ -113,7 +121,8 @@ class FrameReader:
                 break
             if length:
                 frames.append(bytes(received[start + _LENGTH_BYTES : end]))
-            self.has_ended = not length
+            else:
+                self.has_ended = True
             start = end
         del received[:start]
         if self.has_ended and received:

@@ -1,11 +1,16 @@
 """Automatic seals: the interface of a key service, which encrypts and decrypts one small value: the unseal key.
 
+The unseal key encrypts the root key. With an automatic seal, it is stored as a ciphertext of an external service, such as a
+KMS or a hardware security module, so a node can unseal itself. To add a service, subclass `KeyService`, or `BlockingService`
+if its library blocks. The node calls `store` and `fetch`, which wrap the subclass's `encrypt` and `decrypt`.
+
 Rules it enforces:
 
 * Every call has a time limit, and none blocks the event loop.
 * Every failure is a `SealFailed` with one line that names the seal and the cause.
-* A sealed node responds to anyone, so it shows only the kind of a failure. The service's address and words go to the log.
-* A ciphertext is used only after the service has decrypted it again. Otherwise, a missing permission would lose all data.
+* A sealed node responds to anyone, so it shows only the kind of a failure. The service's address and message go to the log.
+* A ciphertext is used only after the service has decrypted it again. Otherwise, a permission to encrypt without one to
+  decrypt would lose all data.
 """
 
 import asyncio
@@ -38,7 +43,7 @@ _Call = tuple[Callable[[], Any], Future[Any]]
 CALL_SECONDS_MAX: Final = 20.0
 """Limit of one encryption or decryption, including the login."""
 NETWORK_SECONDS_MAX: Final = 8
-"""Limit of one step of a library, so that its own message usually comes first."""
+"""The timeout for a vendor's library. It is below `CALL_SECONDS_MAX`, so that the library's own error usually comes first."""
 REASON_CHARACTERS_MAX: Final = 500
 SECRET_BYTES_MAX: Final = 64 * 1024
 """Limit of a file with a key, a token or a PIN."""
@@ -54,7 +59,7 @@ _KINDS: Final = {
     "the key was not found": "not ?found|no such|no suitable|returned 404",
     "the service is unavailable": r"returned 5\d\d|unavailable|sealed",
 }
-"""The kinds of failure, with the words by which the first one that fits is chosen."""
+"""The public text for each kind of failure, with a regular expression for the error's message. The first match counts."""
 
 
 class SealFailed(Unavailable):
@@ -101,7 +106,8 @@ class KeyService(ABC):
         location: the settings that identify the key; no secrets.
 
     Attributes:
-        fingerprint: tells two seals of one type apart during a migration.
+        fingerprint: a hash of the type and the location. It tells two seals of one type apart, during a migration from one
+            to the other.
     """
 
     keys: ClassVar[tuple[str, ...]] = ()
@@ -174,12 +180,13 @@ class KeyService(ABC):
         return plaintext
 
     async def _bounded[T](self, action: str, work: Awaitable[T]) -> T:
+        """Await `work` within the time limit, and turn every failure into a `SealFailed` that names the seal."""
         try:
             async with external_call("seal", action), asyncio.timeout(CALL_SECONDS_MAX):
                 return await work
         except TimeoutError:
             reason = f"no response within {CALL_SECONDS_MAX:g} seconds"
-        except SystemExit as error:
+        except SystemExit as error:  # A plugin that calls `sys.exit` must not end the node.
             reason = cause_of(error)
         except Exception as error:  # noqa: BLE001  # the edge of vendors' libraries, whose errors have no common base
             reason = " ".join(redacted(str(error)).split())[:REASON_CHARACTERS_MAX] or type(error).__name__
@@ -212,7 +219,7 @@ class BlockingService(KeyService):
         if not self._has_thread:
             # A daemon, unlike an executor's threads: a call that hangs must not keep the process from ending.
             threading.Thread(target=_serve, args=(self._calls,), name="seal", daemon=True).start()
-            weakref.finalize(self, self._calls.put, None)
+            weakref.finalize(self, self._calls.put, None)  # When this service is collected, None ends its thread.
             self._has_thread = True
         result: Future[T] = Future()
         self._calls.put((work, result))
@@ -222,7 +229,7 @@ class BlockingService(KeyService):
 def _serve(calls: SimpleQueue[_Call | None]) -> None:
     while (call := calls.get()) is not None:
         _run(*call)
-        del call  # it refers to the service, whose end stops this thread
+        del call  # It refers to the service. Kept while waiting, it would keep the service, and so this thread, alive.
 
 
 def _run[T](work: Callable[[], T], result: Future[T]) -> None:

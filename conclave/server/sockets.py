@@ -1,4 +1,9 @@
-"""Converts the configuration of addresses, certificates and listeners for the parts that use it."""
+"""Converts the configuration of addresses, certificates and listeners for the parts that use it.
+
+The HTTP layer and the node's lifecycle have their own types of settings. This module builds those from a `ServerConfig`: the
+settings of each listener, the names for a certificate that the node issues itself, the node's addresses, and the nodes to
+join. It also checks at the start that an address is free.
+"""
 
 import contextlib
 import socket
@@ -84,20 +89,30 @@ def _tls(listener: Listener) -> TlsSettings:
 
 
 def managed_file(config: ServerConfig) -> Path | None:
-    """Return the certificate file of the listeners with `tls_managed`, if there are any."""
+    """Return the certificate file of the listeners with `tls_managed`, which the node writes and renews itself.
+
+    None if there is no such listener.
+    """
     return next((Path(each.tls_cert_file) for each in _managed(config)), None)
 
 
 def managed_names(config: ServerConfig, where: Addresses) -> list[str]:
-    """Return this node's own names for that certificate. Loopback stands for a listener on all interfaces."""
-    names = []
-    for host in (urlsplit(where.api).hostname or "", *(split(each.address)[0] for each in _managed(config))):
-        try:
-            address = ip_address(host.partition("%")[0] or "::")
-            names.append("127.0.0.1" if address.is_unspecified else str(address))
-        except ValueError:
-            names.append(host.lower().removesuffix(".").encode("idna").decode())
-    return names
+    """Return this node's own names for the certificate in `managed_file`: the hosts of its API address and its listeners."""
+    hosts = [urlsplit(where.api).hostname or ""]
+    for listener in _managed(config):
+        host, _ = split(listener.address)
+        hosts.append(host)
+    return [_certificate_name(host) for host in hosts]
+
+
+def _certificate_name(host: str) -> str:
+    """Return a host as a certificate has it. Loopback stands for a listener on all interfaces, such as "" or "0.0.0.0"."""
+    without_zone, _, _ = host.partition("%")  # as in "fe80::1%eth0"
+    try:
+        address = ip_address(without_zone or "::")
+    except ValueError:  # It is a DNS name.
+        return host.lower().removesuffix(".").encode("idna").decode()
+    return "127.0.0.1" if address.is_unspecified else str(address)
 
 
 def _managed(config: ServerConfig) -> list[Listener]:
@@ -135,7 +150,9 @@ def _response_headers(
 
 
 def _rules(listener: Listener | UnixListener, config: ServerConfig) -> Rules:
-    """Return a listener's restrictions; ceremonies without a token need another listener that allows them."""
+    """Return a listener's restrictions."""
+    # Rekeying and generating a root token can work with key shares alone. If any listener allows that, the whole node does
+    # (`unsafe_options`). Each other listener must then *close* those paths, which makes them need a token there.
     allowed = unsafe_options(config)
     enabled = config.enable_unauthenticated_access
     closed = []
@@ -144,6 +161,7 @@ def _rules(listener: Listener | UnixListener, config: ServerConfig) -> Rules:
     if allowed.unauthed_root_generation and not is_open("generate-root", listener, enabled):
         closed.append(ROOT_GENERATION_PREFIX)
     if listener.disable_unauthed_generate_root_endpoints:
+        # Nobody can log in on a DR secondary, so some of its paths need no token either. This setting closes those, too.
         closed += sorted(PLACES.paths(Works.OPEN_ON_SECONDARY))
     redacted: list[str] = []
     if listener.redact_addresses:
@@ -162,7 +180,7 @@ def _rules(listener: Listener | UnixListener, config: ServerConfig) -> Rules:
 
 
 def unsafe_options(config: ServerConfig) -> UnsafeOptions:
-    """Return the operations that any listener allows; the others require a token individually (`_rules`)."""
+    """Return the dangerous operations that the node allows. One listener is enough; `_rules` restricts the others."""
     enabled = config.enable_unauthenticated_access
     return UnsafeOptions(
         unauthed_rekey=any(is_open("rekey", each, enabled) for each in config.listener),
@@ -258,7 +276,10 @@ def _join_target(retry: RetryJoin) -> JoinTarget:
 
 
 def _pem(read: Callable[[bytes, str], str], key: str, text: str, file: str) -> str:
-    """Return a setting, or the content of its file; "" if neither is given."""
+    """Return the PEM of the setting `key`, from its `file` or else its `text`; "" if neither is given.
+
+    `read` checks the PEM; its second argument names the source in errors.
+    """
     if file:
         return read(read_file(Path(file)), f"{key}_file {file}")
     return read(text.encode(), key) if text else ""

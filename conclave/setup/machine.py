@@ -1,4 +1,8 @@
-"""Where a node's files are, and how its server runs: as a service of systemd, or as a process with one directory."""
+"""Where a node's files are, and how its server runs: as a service of systemd, or as a process with one directory.
+
+`conclave setup` works on a `Machine`. By default that is `Systemd`, which needs root and uses the system's directories. With
+-dir it is `Directory`, which keeps all files below one directory, and runs the server as the current user.
+"""
 
 import grp
 import os
@@ -24,12 +28,13 @@ from conclave.storage.errors import InUse
 
 NAME: Final = "conclave"
 """Of the service, its user and its group."""
-PROGRAM: Final = (sys.executable, "-P", "-m", "conclave")
+PROGRAM: Final = (sys.executable, "-P", "-m", "conclave")  # -P: import nothing from the current directory
 STOP_SECONDS_MAX: Final = 60
 PAUSE_SECONDS: Final = 0.1
 """Between checks of the server. It is not a child process, so `setup` has to poll."""
 LOG_LINES: Final = 10
-_UNIT_DIRECTORIES: Final = ("/etc/systemd/system", "/lib/systemd/system", "/usr/lib/systemd/system")
+_LOCAL_UNITS: Final = "/etc/systemd/system"
+_UNIT_DIRECTORIES: Final = (_LOCAL_UNITS, "/lib/systemd/system", "/usr/lib/systemd/system")
 
 
 class Machine(ABC):
@@ -76,9 +81,9 @@ class Machine(ABC):
     def run_as_server(self, *words: str) -> subprocess.CompletedProcess[str]:
         """Run a command of Conclave with the server's user and environment."""
         user, group = self.owner()
-        ids: dict[str, Any] = (
-            {} if user == os.geteuid() else {"user": user, "group": group, "extra_groups": os.getgrouplist(NAME, group)}
-        )
+        ids: dict[str, Any] = {}
+        if user != os.geteuid():
+            ids = {"user": user, "group": group, "extra_groups": os.getgrouplist(NAME, group)}
         return _run(*PROGRAM, *words, env=self.environment, cwd="/", **ids)
 
     def is_customized(self) -> bool:
@@ -90,7 +95,8 @@ class Machine(ABC):
         """Yield the files that run the server and rotate its audit log. Existing ones are kept."""
 
     @abstractmethod
-    def warnings(self) -> Iterator[str]: ...
+    def warnings(self) -> Iterator[str]:
+        """Yield a message for each thing that the operator still has to do."""
 
     @abstractmethod
     def is_running(self) -> bool: ...
@@ -128,7 +134,9 @@ class Systemd(Machine):
         _succeed("groupadd", "--system", "--force", NAME)
         if _run("id", NAME).returncode:
             _succeed("useradd", "--system", "-g", NAME, "-d", str(self.data), "-s", "/usr/sbin/nologin", NAME)
-        os.chown(self.config, 0, self.owner()[1])
+        # The configuration belongs to root. The server's group may read and enter its directory.
+        _, group = self.owner()
+        os.chown(self.config, 0, group)
         self.config.chmod(self.config.stat().st_mode | 0o050)
         if not self.backups.parent.exists():
             _succeed("install", "-d", str(self.backups.parent))
@@ -140,15 +148,18 @@ class Systemd(Machine):
 
     @override
     def is_customized(self) -> bool:
-        return Path(_UNIT_DIRECTORIES[0], "conclave.service.d").is_dir()
+        return Path(_LOCAL_UNITS, "conclave.service.d").is_dir()  # Its files override the settings of the unit.
 
     @override
     def service_files(self) -> Iterator[tuple[Path, str]]:
         if not _has_unit():
-            # An upgrade removes the environment venv.*, and moves the link.
+            # The installer puts each version into a new venv.XXXXXX, and points the link `current` at it. An upgrade removes
+            # the old environment, so the unit must use the link.
             programs = re.sub(r"/venv\.\w{6}/bin$", "/current/bin", sysconfig.get_path("scripts"))
-            unit = "[Unit]" + packaged("systemd/conclave.service").partition("[Unit]")[2]
-            yield Path(_UNIT_DIRECTORIES[0], "conclave.service"), unit.replace("/opt/conclave/bin", programs)
+            # The packaged unit starts with comments about a manual installation, which are dropped.
+            _, _, settings = packaged("systemd/conclave.service").partition("[Unit]")
+            unit = "[Unit]" + settings
+            yield Path(_LOCAL_UNITS, "conclave.service"), unit.replace("/opt/conclave/bin", programs)
         yield Path("/etc/logrotate.d", NAME), packaged("debian/logrotate")
 
     @override
@@ -164,6 +175,7 @@ class Systemd(Machine):
     def start(self) -> None:
         _succeed("systemctl", "daemon-reload")
         _succeed("systemctl", "enable", NAME)
+        # Unlike `_succeed`, `_run` ignores a failure.
         _run("systemctl", "start", "logrotate.timer")  # Some systems use cron instead.
         _run("systemctl", "reset-failed", NAME)
         _run("systemctl", "start", NAME)  # The log explains a failure better.
@@ -218,10 +230,11 @@ class Directory(Machine):
             return 0
 
     def _is_server(self, pid: int) -> bool:
-        """After a crash, another process may have the id in the file."""
+        """Tell whether a process is a server with this configuration. After a crash, another process may have its id."""
         process = Path("/proc", str(pid))
         try:
             words = os.fsdecode((process / "cmdline").read_bytes()).split("\0")
+            # Any word may be the configuration's path, alone or after -config=, and relative to the process's directory.
             paths = [(process / "cwd" / re.sub("^--?config=", "", word)).resolve() for word in words]
         except OSError:
             return False
@@ -229,7 +242,8 @@ class Directory(Machine):
 
     @override
     def start(self) -> None:
-        # The shell writes the id at once, so that a repeat never starts a second server.
+        # The shell writes the process id at once, so that a repeated `setup` never starts a second server.
+        # In the script, $0 is the file for that id, $1 is the log, and the other words are the server's command.
         script = 'log=$1; shift; umask 077; "$@" >>"$log" 2>&1 & echo $! >"$0"'
         words = (str(self.pid_file), str(self._log), *PROGRAM, "server", f"-config={self.config}")
         _succeed("/bin/sh", "-c", script, *words, env=self.environment, cwd="/", start_new_session=True)
@@ -255,7 +269,10 @@ def packaged(name: str) -> str:
     """Return a file of `deploy/`: from a checkout, the Debian package, or an installed wheel."""
     root = Path(__file__).parents[2]
     shared = Path("share", NAME, Path(name).name)
-    for file in (root / "deploy" / name, *(each / shared for each in (root, *root.parents[:3], Path(sys.prefix)))):
+    # A wheel installs `share/` under its prefix. That is `root` itself after `pip install --target`, and usually three levels
+    # above it otherwise, as in PREFIX/lib/python3.X/site-packages.
+    prefixes = (root, *root.parents[:3], Path(sys.prefix))
+    for file in (root / "deploy" / name, *(prefix / shared for prefix in prefixes)):
         if file.is_file():
             return file.read_text("utf-8")
     raise CommandError(f"This installation lacks {shared}.")
@@ -266,7 +283,8 @@ def _has_unit() -> bool:
 
 
 def _run(program: str, *words: str, **options: Any) -> subprocess.CompletedProcess[str]:
-    found = shutil.which(program) or shutil.which(program, path="/usr/sbin:/sbin:/usr/bin") or program  # as after `su`
+    # After `su`, PATH may lack the directories with the administrator's programs.
+    found = shutil.which(program) or shutil.which(program, path="/usr/sbin:/sbin:/usr/bin") or program
     return subprocess.run(  # noqa: S603  (fixed programs)
         [found, *words], stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False, **options
     )

@@ -1,4 +1,10 @@
-"""What is known about a cluster, as far as the API tells it to a token."""
+"""What is known about a cluster, as far as the API tells it to a token.
+
+`status_of` builds a `Status` from the responses that need no token, and `Status.with_details` adds those that need one.
+`judging.py` then finds the problems in it. "This node" is the node that has responded.
+
+`formats/typed_json.py` decodes responses into these dataclasses. A field's `metadata` has its name in JSON, if that differs.
+"""
 
 import datetime as dt
 import json
@@ -10,7 +16,7 @@ from conclave.formats import typed_json
 from conclave.status.problems import Problem
 
 JOINING_STORAGES: Final = ("raft", "inmem")
-"""Those whose nodes become members by joining, and have votes."""
+"""The types of storage whose nodes become members by joining, and have votes."""
 
 
 @dataclass(frozen=True)
@@ -46,7 +52,7 @@ class Member:
     is_sealed: bool | None = field(default=False, metadata={"name": "sealed"})
     is_reachable: bool = field(default=True, metadata={"name": "reachable"})
     last_contact_ms: int | None = 0
-    lag: int = 0
+    lag: int = 0  # in log entries
     is_lagging: bool = field(default=False, metadata={"name": "lagging"})
     version: str = ""
     snapshots: SavedSnapshots = SavedSnapshots()
@@ -119,10 +125,13 @@ class Status:
         conditions: of this node.
         has_votes: False on storages other than Raft, where one unsealed node is enough.
         is_migrating: this node waits for the shares of a seal migration, or for its end.
+        is_ha: whether the storage allows more than one node.
+        has_paused_jobs: whether `pause_jobs` is set, so that this node changes nothing in external systems.
         seal_warnings: problems of an automatic seal.
         address: of this node, for commands.
         failed_devices: the audit devices of this node, or else of the leader, by node id.
-        reported: problems that need no judging: those of the active node's work, and of the client's own requests.
+        reported: problems that `judging.py` need not find, because they arrive complete: those of the active node's work,
+            and of the client's own requests.
         unchecked: what could not be checked, and why.
     """
 
@@ -156,11 +165,13 @@ class Status:
 
     def with_details(self, data: Mapping[str, Any]) -> Status:
         """Add the response of `sys/cluster-status`, or that of `sys/storage/raft/members`, which is a part of it."""
+        # Decoding gives every missing field its default. So only the fields that `data` has are taken over.
         details = vars(typed_json.decode(json.dumps(data), Status))
         return replace(self, **{name: details[name] for name in data if name in details})
 
     @property
     def accepts_sessions(self) -> bool:
+        """Whether anybody can log in to the web interface. That needs a leader, and is impossible on a DR secondary."""
         return self.has_leader and not self.replication.is_secondary
 
     @property
@@ -177,8 +188,9 @@ class Status:
 
     @property
     def failure_tolerance(self) -> int:
-        """The voters that could lead, beyond a quorum; as in autopilot."""
-        return max(0, sum(voter.state in ("leader", "standby") for voter in self.voters) - self.quorum)
+        """How many more voters can fail before the healthy ones are no quorum; as in autopilot."""
+        healthy = [voter for voter in self.voters if voter.state in ("leader", "standby")]
+        return max(0, len(healthy) - self.quorum)
 
     @property
     def has_successor(self) -> bool:
@@ -194,7 +206,7 @@ class Status:
                 found.append(Snapshot(saved.last_scheduled, member.node_id, is_scheduled=True))
             if saved.last_downloaded is not None:
                 found.append(Snapshot(saved.last_downloaded, member.node_id, is_scheduled=False))
-        return max(found, default=None)
+        return max(found, default=None)  # A `Snapshot` compares by its time first.
 
     @property
     def snapshot_interval_seconds(self) -> float:

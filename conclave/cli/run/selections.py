@@ -1,8 +1,11 @@
-"""The syntax of -path: which secrets to read, and how to name their keys. Pure.
+"""The syntax of -path in `conclave run`: which secrets to read, and how to name the variables for their keys. Pure.
 
     secret/app?version=1&prefix=APP_
     database/creds/shop?rename=username:PGUSER,password:PGPASSWORD
     secret/shop/*?prefix=*_&names=upper
+
+A path that ends in "/*" selects the secrets of a *folder*. A "*" in its prefix stands for the name of each secret: in the
+last example, the key `user` of `secret/shop/db` becomes DB_USER.
 
 The name of a secret may have a "?" too. So only the last one starts options, and only if a known option follows.
 """
@@ -29,8 +32,8 @@ class Selection(NamedTuple):
     """One -path.
 
     Attributes:
-        path: as typed, without the options.
-        renames: complete names, by key.
+        path: as typed, after the mount if one is given, and without the options and needless slashes.
+        renames: the complete names of variables, by key; `prefix` and `is_upper` do not apply to them.
         version: 0 for the newest.
         overrides: whether it is meant to replace variables of earlier paths.
     """
@@ -58,11 +61,7 @@ def selection_of(text: str, mount: str = "") -> Selection:
     Raises:
         UsageError: an option is unknown, malformed or repeated.
     """
-    path, mark, query = text.strip().rpartition("?")
-    pairs = [each.partition("=")[::2] for each in query.split("&")]
-    if not (mark and "=" in query and any(name in _OPTIONS for name, _ in pairs)):
-        path = text.strip()
-        pairs = []
+    path, pairs = _path_and_options(text.strip())
     options: dict[str, str] = {}
     renames: dict[str, str] = {}
     for name, value in pairs:
@@ -72,16 +71,18 @@ def selection_of(text: str, mount: str = "") -> Selection:
         for part in value.split(",") if name == "rename" else [value]:
             if not re.fullmatch(form, part):
                 raise _wrong(text, f'write it as in {example}, with "&" between options')
-            table, key, given = (renames, *part.rpartition(":")[::2]) if name == "rename" else (options, name, part)
-            if table.setdefault(key, given) != given:
-                raise _wrong(text, f"{key} is given twice")
+            if name == "rename":
+                key, _, variable = part.rpartition(":")
+                _set_once(renames, key, variable, text)
+            else:
+                _set_once(options, name, part, text)
     selection = Selection(
-        "/".join(filter(None, f"{mount.strip()}/{path}".split("/"))),
-        options.get("prefix", ""),
-        renames,
-        "names" in options,
-        int(options.get("version", 0)),
-        options.get("override") == "true",
+        path="/".join(filter(None, f"{mount.strip()}/{path}".split("/"))),
+        prefix=options.get("prefix", ""),
+        renames=renames,
+        is_upper="names" in options,
+        version=int(options.get("version", 0)),
+        overrides=options.get("override") == "true",
     )
     if not path.strip("/ "):
         raise _wrong(text, "name a secret, as in -path=secret/app")
@@ -92,15 +93,35 @@ def selection_of(text: str, mount: str = "") -> Selection:
     return selection
 
 
+def _path_and_options(text: str) -> tuple[str, list[tuple[str, str]]]:
+    """Split a -path into the path, and the name and value of each option."""
+    path, mark, query = text.rpartition("?")
+    pairs = []
+    for option in query.split("&"):
+        name, _, value = option.partition("=")
+        pairs.append((name, value))
+    has_known_option = "=" in query and any(name in _OPTIONS for name, _ in pairs)
+    if mark and has_known_option:
+        return path, pairs
+    return text, []
+
+
+def _set_once(table: dict[str, str], key: str, value: str, text: str) -> None:
+    """Add an entry; a repeat must have the same value. `text` is the whole -path, for the error."""
+    if table.setdefault(key, value) != value:
+        raise _wrong(text, f"{key} is given twice")
+
+
 def shell_name(name: str) -> str:
-    """Return a name in upper case that every shell keeps."""
+    """Return a name in upper case that is valid in every shell: "2fa-key" becomes "_2FA_KEY"."""
     return re.sub(r"^(?=\d)", "_", _underscored(name.upper()))
 
 
 def unknown_option(text: str, name: str) -> UsageError:
     """Return the error for a word that is no option, or lacks its value."""
     if name in _OPTIONS:
-        return _wrong(text, f"write it as in {_OPTIONS[name][1]}")
+        _, example = _OPTIONS[name]
+        return _wrong(text, f"write it as in {example}")
     return _wrong(text, f'"{name}" is none of the options {", ".join(_OPTIONS)}', did_you_mean(name, _OPTIONS))
 
 

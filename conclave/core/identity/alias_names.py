@@ -1,14 +1,19 @@
 """How the names at an auth mount compare, and the index that finds an alias by its name.
 
+An *alias* ties the name of a user or a group at one auth mount to an entity or a group. Names that differ only in case, such
+as "Alice" and "alice", are *spellings* of each other. Each spelling can have its own alias.
+
 Names compare exactly, as OpenID Connect requires of `sub`. Case is ignored only if the auth method declares that
 (`Engine.names_ignore_case`), or the mount has the option of the same name. It is an option and not a field of the mount,
 because Vault stores options, too: operators can set it before an import.
 Without the option, the e-mail address of a login ignores ASCII case (`core/login/accounts.py`).
 
-The index does not depend on that choice, so the choice can change at any time:
+The index is the same whether or not a mount ignores case, so the option can change at any time. It has these records:
 
     <directory>/<accessor>/<hash of the name in lower case>  → the ids of all spellings, oldest first, with commas
-    alias_key/<accessor>/<hash of the name>                  → id; releases up to 0.6.0 wrote this one, and 0.1.0 no other
+    alias_key/<accessor>/<hash of the name>                  → one id
+
+The second kind, an *exact key*, is no longer created. Releases up to 0.6.0 wrote it, and 0.1.0 wrote no other kind.
 """
 
 import re
@@ -34,7 +39,10 @@ UNDECIDED: Final = (
     f"set the mount's option {CASE_OPTION} to true to ignore case in all names, or to false to compare all exactly"
 )
 _SYMBOLS: Final = re.compile("[\u03f4\u2126\u212a\u212b]")
-"""The symbols for theta, ohm, kelvin and ångström. They have the lower case of letters, but are not their capitals."""
+"""The symbols for theta, ohm, kelvin and ångström. `str.lower` turns them into letters, but they are not their capitals.
+
+So a name with the kelvin sign shares a record with the name that has "k" there, but never matches that name.
+"""
 _GENERATED_NAMES: Final = frozenset({"approle", "gcp", "kubernetes"})
 """Auth methods that report the ids of machines, which have one spelling."""
 
@@ -51,7 +59,7 @@ class AliasIndex:
         directory: the index's.
         find: returns an alias by its id.
         ignores_case: only called for a name without an exact match.
-        has_exact_keys: whether a name can also have the record of release 0.1.0.
+        has_exact_keys: whether a name can also have an exact key; only the aliases of entities can.
     """
 
     __slots__ = ("_directory", "_find", "_has_exact_keys", "_ignores_case", "_storage")
@@ -72,7 +80,10 @@ class AliasIndex:
         self._has_exact_keys = has_exact_keys
 
     def named(self, mount_accessor: str, name: str) -> Alias | None:
-        """Return the alias that a name stands for at an auth mount: the exact match, or else the oldest equal one."""
+        """Return the alias that a name stands for at an auth mount: the exact match, if there is one.
+
+        Otherwise, if the mount ignores case, it is the oldest alias with another spelling.
+        """
         found = self.spellings(mount_accessor, name)
         for alias in found:
             if alias.name == name:
@@ -83,8 +94,9 @@ class AliasIndex:
 
     def in_any_case(self, mount_accessor: str, name: str) -> list[Alias]:
         """Return the aliases that a name matches if case is ignored, the oldest first."""
-        found = self.at(self._keys(mount_accessor, name)[-1], mount_accessor, name)
-        return [alias for alias in found if _symbols(alias.name) == _symbols(name)]
+        lower_case_key = self._keys(mount_accessor, name)[-1]
+        found = self.at(lower_case_key, mount_accessor, name)
+        return [alias for alias in found if _symbol_positions(alias.name) == _symbol_positions(name)]
 
     def spellings(self, mount_accessor: str, name: str) -> list[Alias]:
         """Return the aliases at an auth mount whose names equal this one in lower case."""
@@ -114,7 +126,7 @@ class AliasIndex:
             if (before.mount_accessor, before.name) == (alias.mount_accessor, alias.name):
                 return
             self.remove(before)
-        key = self._keys(alias.mount_accessor, alias.name)[-1]
+        key = self._keys(alias.mount_accessor, alias.name)[-1]  # that of the name in lower case
         others = [each.id for each in self.at(key, alias.mount_accessor, alias.name) if each.id != alias.id]
         if len(others) >= SPELLINGS_MAX:
             raise InvalidRequest(f"at most {SPELLINGS_MAX} aliases at an auth mount can differ only in case")
@@ -156,7 +168,7 @@ class AliasIndex:
         return f"{self._directory}/{quote(mount_accessor, safe='')}"
 
 
-def _symbols(name: str) -> list[int]:
+def _symbol_positions(name: str) -> list[int]:
     return [found.start() for found in _SYMBOLS.finditer(name)]
 
 

@@ -1,10 +1,15 @@
 """The names of bucketed tokens and of their leases. Pure.
 
-Tokens that are created in the same second have the same *bucket*, one of 62 characters in turn. It is the last character of
-the token and of its accessor, so both lead to the record. The tree keeps the records of a bucket together, so a flush writes
-a few full pages instead of a page for each record. A mark in the name tells these records from earlier ones.
+Storage keys are hashes, so each new token would land on a random page of LMDB, and a flush would write a page for each.
+Instead, tokens that are created in the same second have the same *bucket*, one of 62 characters in turn. The storage keys of
+a bucket start alike, so a flush writes a few full pages. The bucket is the last character of the token and of its accessor,
+so both lead to the record.
 
-A lease's id has more room, so leases have 65,536 buckets.
+A token's *name* is that of its record. For a bucketed token, it is the accessor with a *mark*, which the older forms of
+tokens lack. A lease's id has more room, so leases have 65,536 buckets:
+
+    name of a token     23 characters | bucket | "~" | "." and the namespace's id, outside the root namespace
+    end of a lease id   "h" | 44 hex digits of a hash | bucket, as 4 hex digits | the mark: 16 zeros
 
 Layout: docs/internals/storage.md; why: docs/internals/adr/0034-bucketed-tokens.md.
 """

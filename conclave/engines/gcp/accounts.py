@@ -3,6 +3,10 @@
 A *record* here is a stored roleset or static account (`Account`). A roleset owns a service account that the engine has
 created; a static account names an existing one. `replace` stores a change, and only schedules the removals at Google as
 tasks. The request then runs those tasks itself (`finish_now`), and the leader repeats the ones that have failed.
+
+A record's *bindings* are the IAM roles that the engine gives its service account, by resource. A record hands out either keys
+(`KEYS`) or access tokens (`TOKENS`). For tokens, the engine keeps one key of the service account: the *token key*.
+A record's `path` is its kind and its name, such as "roleset/web".
 """
 
 import re
@@ -117,7 +121,11 @@ def check_same_email(stored: str, sent: str | None) -> None:
 
 
 async def with_token_key(ctx: MountContext, google: Google, account: Account, *, is_new: bool = False) -> Account:
-    """Return a record with a new key for its access tokens, if it gives any. Pass it to `replace` as the new one."""
+    """Create a token key at Google, and return the record with it. A record that hands out keys is returned unchanged.
+
+    Pass the result to `replace` as `new`; otherwise a task removes the key again. `is_new` means that the service account
+    was just created, so that Google may not know it yet.
+    """
     if account.secret_type != TOKENS:
         return account
     new = await create_key(ctx, google, account.service_account, is_new=is_new)
@@ -126,7 +134,8 @@ async def with_token_key(ctx: MountContext, google: Google, account: Account, *,
 
 def rotation_of(path: str) -> Rotation:
     """Return the lock and the events of a roleset or a static account."""
-    return Rotation(path, "gcp/rotate", path, metadata={"name": path.partition("/")[2]}, subject=cleanups.SUBJECT)
+    _, _, name = path.partition("/")
+    return Rotation(path, "gcp/rotate", path, metadata={"name": name}, subject=cleanups.SUBJECT)
 
 
 def replace(step: MountContext, path: str, old: Account | None, new: Account | None) -> list[str]:
@@ -134,25 +143,26 @@ def replace(step: MountContext, path: str, old: Account | None, new: Account | N
     old_key = old and old.token_key
     new_key = new and new.token_key
     if new_key and new_key != old_key:
-        adopt(step, new_key.key)
+        adopt(step, new_key.key)  # This cancels the removal that `create_key` has scheduled.
     if new:
         records.save(step.storage, path, new)
     elif old:
         records.forget(step.storage, path, old)
     if old is None:
         return []
-    if new and (new.email, new_key) != (old.email, old_key):
+    if new and (new.email, new_key) != (old.email, old_key):  # A new service account or token key is a rotation.
         rotation_of(path).emit(step)
     deletes_account = path.startswith(ROLESET) and (new is None or new.email != old.email)
     return _schedule_removals(step, old, new, deletes_account=deletes_account)
 
 
 def _schedule_removals(step: MountContext, old: Account, new: Account | None, *, deletes_account: bool) -> list[str]:
-    """Return the tasks that remove the old service account, or else its replaced key and bindings."""
-    due_ns = step.now_ns + RESUME_SECONDS * NANOSECONDS  # The request tries first.
+    """Schedule and return the tasks that remove the old service account, or else its replaced key and bindings."""
+    due_ns = step.now_ns + RESUME_SECONDS * NANOSECONDS  # The leader waits, because the request runs the tasks first.
     if deletes_account:  # Its keys go with it.
-        repeat_ns = step.now_ns + SETTLE_SECONDS * NANOSECONDS
-        return [_plan_cleanup(step, cleanups.Cleanup(old.email, old.bindings, old.project, due_ns, repeat_ns))]
+        repeat_ns = step.now_ns + SETTLE_SECONDS * NANOSECONDS  # Until then, Google may still hide a recent account.
+        cleanup = cleanups.Cleanup(old.email, old.bindings, project=old.project, due_ns=due_ns, repeat_ns=repeat_ns)
+        return [_plan_cleanup(step, cleanup)]
     tasks = []
     new_key = new.token_key if new else None
     if old.token_key and old.token_key != new_key:
@@ -160,7 +170,8 @@ def _schedule_removals(step: MountContext, old: Account, new: Account | None, *,
         tasks.append(old.token_key.key.task)
     new_bindings = new.bindings if new else {}
     if old.bindings != new_bindings:
-        tasks.append(_plan_cleanup(step, cleanups.Cleanup(old.email, old.bindings, "", due_ns, 0)))
+        # A cleanup without a project keeps the account, and the roles that the stored records still want.
+        tasks.append(_plan_cleanup(step, cleanups.Cleanup(old.email, old.bindings, due_ns=due_ns)))
     return tasks
 
 

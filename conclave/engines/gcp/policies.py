@@ -1,8 +1,14 @@
 """Changes of IAM policies: the roles of one service account are added or removed, and all else stays as it is.
 
+Each resource at Google has one policy, which can only be written as a whole. Its `bindings` each give a role to a list of
+members. A BigQuery dataset has an `access` list instead, whose *entries* each give a role to one member. The engine's own
+`Bindings` are something else: the roles of one account, by resource.
+
 A policy is written with the etag that it was read with. If another writer came between, both steps are repeated. Policies
 are read in version 3 where it exists, so that conditions survive; bindings with a condition are never changed.
-A mount's own changes of one policy are queued. A change that waits for a new account lets the others go first.
+
+A mount's own changes of one policy take turns, under a lock. The lock is held for one attempt only, so a change that waits
+until Google knows a new account lets the others go first.
 
 Source: Google's pages "Understanding allow policies" and "Retry failed requests"; BigQuery v2 `datasets.patch`.
 """
@@ -30,7 +36,10 @@ type Roles = dict[Resource, set[str]]
 CALLS_AT_ONCE: Final = 8
 _VERSION: Final = 3
 _FORBIDDEN_BY_POLICY: Final = re.compile(rb"constraints/|permitted customer")
-"""An organization policy rejects a member with the status of a conflict, or of an unknown account."""
+"""Finds the rejection of a member by an organization policy, which no retry can help.
+
+Only the body tells it apart: its status is that of a conflict, or of an unknown account.
+"""
 _DATASET_ROLES: Final = {
     "OWNER": "roles/bigquery.dataOwner",
     "WRITER": "roles/bigquery.dataEditor",
@@ -82,7 +91,7 @@ class Change:
         self.confirmed: Roles = {}
 
     async def grant(self, bindings: Bindings, *, is_new: bool) -> None:
-        """Add roles; Google may not know an account yet that `is_new`."""
+        """Add roles. If the account `is_new`, Google may not know it yet, so that rejection is retried."""
 
         def is_account_unknown(reply: Reply) -> bool:
             if not is_new or reply.status != HTTPStatus.BAD_REQUEST:
@@ -97,12 +106,15 @@ class Change:
                 return _added(policy, resource, self._email, roles)
 
             reply = await repeated(lambda: self._attempt(resource, edit), may_succeed_later)
-            result(reply, dict, is_late=may_succeed_later(reply))
+            result(reply, dict, is_late=may_succeed_later(reply))  # This raises if the call has failed.
 
         await _for_each(bindings, add)
 
     async def withdraw(self, bindings: Bindings, *, accepts_denial: bool) -> None:
-        """Remove roles. A resource that no longer exists counts as success; Google may report that with a denial."""
+        """Remove roles. A resource that no longer exists counts as success.
+
+        Google may report a missing resource with a denial. With `accepts_denial`, a denial counts as success, too.
+        """
 
         async def remove(resource: Resource, roles: set[str]) -> None:
             def edit(policy: Policy) -> Policy:
@@ -137,7 +149,7 @@ class Change:
 
 
 async def _for_each[T](bindings: Bindings, work: Callable[[Resource, set[str]], Awaitable[T]]) -> list[T]:
-    """Work on all resources, even if one fails; then raise the first rejection, or else the first failure."""
+    """Work on all resources, even if one fails; then raise the first rejection, or else the first `Unavailable`."""
     places = asyncio.Semaphore(CALLS_AT_ONCE)
     failures = []
     results = []
@@ -153,7 +165,8 @@ async def _for_each[T](bindings: Bindings, work: Callable[[Resource, set[str]], 
         for resource, roles in by_resource(bindings).items():
             group.create_task(run(resource, roles))
     if failures:
-        raise min(failures, key=lambda error: isinstance(error, Unavailable))
+        rejections = [error for error in failures if not isinstance(error, Unavailable)]
+        raise rejections[0] if rejections else failures[0]
     return results
 
 
@@ -178,7 +191,8 @@ async def _read(google: Google, resource: Resource) -> Reply:
     send = partial(google.call, repeats=lambda _: False, is_idempotent=False)  # The caller repeats it.
     match resource.style:
         case Style.POST | Style.TABLE:
-            options = {"options": {"requestedPolicyVersion": _VERSION if resource.style is Style.POST else 1}}
+            requested = _VERSION if resource.style is Style.POST else 1  # BigQuery's tables permit only version 1.
+            options = {"options": {"requestedPolicyVersion": requested}}
             return await send("POST", service, path, options, verb="getIamPolicy")
         case Style.GET | Style.POST_QUERY:
             method = "GET" if resource.style is Style.GET else "POST"

@@ -1,7 +1,10 @@
 """The mount's own keys, and their states over time: pending, signing, retired, gone. Pure, except for `new_key`.
 
-A state follows from the stored times, so every node changes keys at the same moment, also without a leader's task. The task
-only adds the next key, and erases what is no longer needed.
+A key is *published* while Kubernetes can fetch its public part, to verify tokens. A pending key is published, but does not
+sign yet.
+
+A state follows from the stored times, so every node changes keys at the same moment, without waiting for the leader. The
+leader's task (`keys.py`) only adds the next key, and erases what is no longer needed.
 
 A retired key has no private part. It stays published until the last token that it may have signed has expired.
 
@@ -45,7 +48,10 @@ class Public(Struct, frozen=True, array_like=True):
         return cls(url_base64(hashlib.sha256(der).digest()), algorithm, pem.decode())
 
     def describe(self, state: str, published_ns: int, signs_ns: int = 0, expires_ns: int = 0) -> dict[str, Any]:
-        """Return an entry of `keys`; a time of 0 becomes null."""
+        """Return an entry for the response of the route `keys`; a time of 0 becomes null.
+
+        `state` is one of the above, or "external" for a key that signs elsewhere (`external_keys.py`).
+        """
         return {
             "key_id": self.key_id,
             "algorithm": self.algorithm,
@@ -64,8 +70,8 @@ class Key(Struct, frozen=True, array_like=True, dict=True):
     public: Public
     pair: KeyPair
     published_ns: int = 0
-    signs_ns: int = 0
-    needed_until_ns: int = 0  # for tokens that it has signed under earlier settings
+    signs_ns: int = 0  # when it begins to sign
+    needed_until_ns: int = 0  # it stays published until then, for tokens signed under earlier settings
 
     @cached_property
     def header(self) -> str:
@@ -91,8 +97,8 @@ class Retired(Struct, frozen=True, array_like=True):
 
     public: Public
     published_ns: int
-    signed_ns: int
-    expires_ns: int
+    signed_ns: int  # when it began to sign
+    expires_ns: int  # when it is dropped
 
 
 class Keyring(Struct, frozen=True, array_like=True):
@@ -116,14 +122,17 @@ class Keyring(Struct, frozen=True, array_like=True):
         signer = self.signer(now_ns)
         pending = self.pending
         retired = self.retired
-        if signer is pending:
+        if signer is pending:  # The pending key has taken over, so the stored signing key is retired.
             old = self.signing.used_until(signer.signs_ns, config)
             pending = None
             retired = [Retired(old.public, old.published_ns, old.signs_ns, old.needed_until_ns), *retired]
         return Keyring(signer, pending, [each for each in retired if each.expires_ns > now_ns])
 
     def next_key_ns(self, config: Config) -> int | None:
-        """Return when the schedule publishes the next key; None if it does not, or something else must happen first."""
+        """Return when the schedule publishes the next key, so that it signs one rotation period after the present one.
+
+        None without a schedule, while a key is pending, and while no further key may be retired.
+        """
         if not config.rotation_period_seconds or self.pending is not None or self.is_full:
             return None
         return self.signing.signs_ns + (config.rotation_period_seconds - config.publish_period_seconds) * NANOSECONDS
@@ -132,7 +141,9 @@ class Keyring(Struct, frozen=True, array_like=True):
         """Return when a key must next be added, retired or dropped; None for never."""
         change_ns = self.next_key_ns(config) if self.pending is None else self.pending.signs_ns
         times = [each.expires_ns for each in self.retired]
-        return min(times if change_ns is None else [change_ns, *times], default=None)
+        if change_ns is not None:
+            times.append(change_ns)
+        return min(times, default=None)
 
     def describe(self) -> list[dict[str, Any]]:
         """Return the entries of `keys`, with the signing key first."""

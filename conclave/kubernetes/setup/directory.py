@@ -1,4 +1,8 @@
-"""Saves the files of a set-up. A file that differs is kept with a warning, unless the run overwrites."""
+"""Saves the files that `conclave kubernetes setup` produces: manifests, flags of kube-apiserver, and credentials.
+
+The command can be repeated, so a file may exist already. If it has other content, it is kept with a warning, unless the
+command has -overwrite. The `Report` collects the warnings and the changes for the command's output.
+"""
 
 import os
 from collections.abc import Callable, Sequence
@@ -32,12 +36,16 @@ class Directory:
         self._overwrites = overwrites
 
     def save(self, name: str, text: str) -> None:
+        """Write a file, unless it has this text already."""
         old = self._read(name)
-        if old is None or (old != text and self._may_replace(name, "differs from what these flags give")):
+        if old is None or (old != text and self._replaces_or_warns(name, "differs from what these flags give")):
             self._write(name, text)
 
     def save_flags(self, name: str, flags: Sequence[str]) -> None:
-        """Add flags to a file with one in each line. It may have others, such as those of the other plugin."""
+        """Add flags of the form `--name=value` to a file with one flag in each line.
+
+        Flags with other names stay. For example, the set-up of the KMS plugin keeps the flags of the token signer.
+        """
         old = (self._read(name) or "").splitlines()
         missing = [flag for flag in flags if flag not in old]
         if not missing:
@@ -45,19 +53,23 @@ class Directory:
         missing_names = {flag.partition("=")[0] for flag in missing}
         kept = [line for line in old if line.partition("=")[0] not in missing_names]
         replaces_values = kept != old
-        if replaces_values and not self._may_replace(name, "has other values for these flags"):
+        if replaces_values and not self._replaces_or_warns(name, "has other values for these flags"):
             return
         self._write(name, "".join(f"{line}\n" for line in [*kept, *missing]))
 
     def save_credential(self, name: str, is_valid: Callable[[str], bool], create: Callable[[], str]) -> None:
-        """Create a credential, unless the file has a valid one. An invalid one may belong to another vault."""
+        """Create a credential, unless the file has a valid one.
+
+        An invalid one may belong to another vault, so only -overwrite replaces it.
+        """
         old = clean_value(self._read(name) or "")
-        if not old or (not is_valid(old) and self._may_replace(name, "is not valid in this vault")):
+        if not old or (not is_valid(old) and self._replaces_or_warns(name, "is not valid in this vault")):
             self._write(name, create() + "\n", _CREDENTIAL_MODE)
         else:  # The content stays, but the file gets the mode of a credential.
             files.write(self._path / name, (self._path / name).read_bytes(), _CREDENTIAL_MODE)
 
-    def _may_replace(self, name: str, reason: str) -> bool:
+    def _replaces_or_warns(self, name: str, reason: str) -> bool:
+        """Return True with -overwrite. Otherwise, report that the file is kept, and return False."""
         if not self._overwrites:
             self._report.warnings.append(f"Kept {self._path / name}, which {reason}. -overwrite replaces it.")
         return self._overwrites

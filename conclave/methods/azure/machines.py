@@ -1,11 +1,18 @@
 """The proof of what a client says about its machine.
 
-* If the token names the resource that it was issued to, the client's names must give exactly that id. Otherwise, a machine
-  could name another one with the same user-assigned identity, and get its location (CVE-2025-3879 of Vault).
+A role can restrict logins to a subscription, a resource group, a scale set or a location. The client sends the *names* of its
+machine (`sent`), and these must be proved by its token (`identity`) or by Azure's Resource Manager. `claims.py` describes
+both inputs, and the kinds of identity. A token's *host* is the resource that it was issued to.
+
+A *scale set* is a group of machines. In a *uniform* one, the id of a machine lies below that of the set. The machines of a
+*flexible* one have the ids of ordinary virtual machines.
+
+* If the token has a host, the client's names must give exactly that id. Otherwise, a machine could name another machine
+  with the same user-assigned identity, and log in with that machine's location (CVE-2025-3879 of Vault).
 * Resource Manager must confirm that the resource has the token's identity. It also gives the location.
 * Membership in a flexible scale set comes from the machine's record, never from its name.
-* A token that names no resource, such as that of a pod, can prove a `resource_id` with its identity, or else the resource
-  group of its user-assigned identity.
+* A token without a host, such as that of a pod, proves a `resource_id` if that resource has the token's identity. Otherwise,
+  it proves only the resource group that contains its user-assigned identity.
 
 Source: Resource Manager, "Virtual Machines", "Virtual Machine Scale Sets", "User Assigned Identities", "Providers".
 """
@@ -68,12 +75,14 @@ class _ApiVersions(dict[str, str]):
     """The version of the API for each type of resource that has logged in."""
 
     async def aclose(self) -> None:
-        """Nothing is open."""
+        """Do nothing. This cache is kept by `MountContext.resource`, which closes what it keeps."""
 
 
 def names_in_token(sent: TokenLogin, identity: Identity) -> dict[str, str]:
     """Return the fields of a login that the token proves by itself."""
+    # Without a host, the id of the user-assigned identity proves its own subscription and resource group.
     host = identity.host or identity.xms_mirid
+    # The machine "web_3" of the uniform scale set "web" has an id that ends in "web/virtualMachines/3".
     instance = sent.vm_name.removeprefix(f"{sent.vmss_name}_")
     is_proved = {
         "subscription_id": is_below(host, f"/subscriptions/{sent.subscription_id}"),
@@ -129,7 +138,9 @@ def _is_in_uniform_set(sent: TokenLogin, host: str) -> bool:
 async def _in_scale_set(azure: Session, sent: TokenLogin, identity: Identity) -> _Resource:
     if _is_in_uniform_set(sent, identity.host):
         return await _with_identity(azure, sent.scale_set_id, identity)
+    # Only a flexible scale set remains, so the host must be an ordinary virtual machine of the resource group.
     if not is_below(identity.host, f"{sent.group_id}/providers/Microsoft.Compute/virtualMachines"):
+        # The host is not the scale set itself either, so this raises.
         _check_host(identity, sent.scale_set_id, f"vmss_name {sent.vmss_name}")
     machine = await _with_identity(azure, check_id(identity.host, "the token's resource"), identity)
     if not is_same((machine.properties.virtual_machine_scale_set or _Reference()).id, sent.scale_set_id):
@@ -138,6 +149,7 @@ async def _in_scale_set(azure: Session, sent: TokenLogin, identity: Identity) ->
 
 
 async def _with_identity(azure: Session, resource_id: str, identity: Identity) -> _Resource:
+    """Read a machine or a scale set, and raise `PermissionDenied` unless it has the token's identity."""
     resource = await _read(azure, resource_id, COMPUTE_VERSION)
     if not _has_identity(resource, identity):
         raise PermissionDenied(_OTHER_IDENTITY)
@@ -159,6 +171,7 @@ async def _named_resource(azure: Session, sent: TokenLogin, identity: Identity) 
 
 
 async def _identity_in_group(azure: Session, sent: TokenLogin, identity: Identity) -> _Resource:
+    """Return the user-assigned identity of a token without a host, if the client's resource group contains it."""
     if identity.host:
         raise PermissionDenied("one of vm_name, vmss_name or resource_id must be provided")
     query = {"api-version": IDENTITY_VERSION}
@@ -189,8 +202,10 @@ async def _read(azure: Session, resource_id: str, version: str) -> _Resource:
 async def _api_version(azure: Session, sent: TokenLogin) -> str:
     """Return the newest version of the API for `resource_id`; a preview only if there is no other."""
     # An id ends with NAMESPACE/TYPE/NAME, and with another TYPE/NAME for each level of nesting.
-    namespace, *types_and_names = sent.resource_id.lower().rpartition("/providers/")[2].split("/")
-    kind = "/".join(types_and_names[::2])
+    _, _, ending = sent.resource_id.lower().rpartition("/providers/")
+    namespace, *types_and_names = ending.split("/")
+    types = types_and_names[::2]
+    kind = "/".join(types)
     versions = azure.ctx.resource("api-versions", azure.account, lambda _: _ApiVersions())
     key = f"{namespace}/{kind}"
     if key not in versions:

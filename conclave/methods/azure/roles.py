@@ -1,4 +1,9 @@
-"""Roles of the azure method, and the checks of their bounds. Pure."""
+"""Roles of the azure method, and the checks of their bounds. Pure.
+
+A *bound* is a field `bound_…` of a role: the values that it accepts at a login. An empty bound accepts all values. Two bounds
+are about the token: its *principal*, which is the identity that it was issued for, and that principal's groups. The other
+four are about the client's machine, whose names `machines.py` proves.
+"""
 
 from collections.abc import Iterable, Sequence
 from typing import Annotated, Any, Final
@@ -28,11 +33,14 @@ class Role(Struct, frozen=True, array_like=True):
     bound_locations: list[str] = []
     bound_scale_sets: list[str] = []
     parameters: TokenParameters = TokenParameters()
-    shows_num_uses: bool = False  # `token_num_uses` was last written with its older name
+    shows_num_uses: bool = False  # `token_num_uses` was last written as `num_uses`, so a read shows both names
 
     @property
     def names_principals(self) -> bool:
-        """Whether it restricts principals or groups, as Vault requires at a login. One `*` beside an empty list counts."""
+        """Whether the bounds on principals and groups pass Vault's check at a login: not both empty, and not both `*`.
+
+        A `*` in one of them beside an empty other one passes, although it restricts nothing.
+        """
         both_are_empty = not self.bound_service_principal_ids and not self.bound_group_ids
         both_are_any = self.bound_service_principal_ids == _ANY and self.bound_group_ids == _ANY
         return not (both_are_empty or both_are_any)
@@ -107,8 +115,13 @@ def changed(before: Role, sent: WriteRole) -> Role:
     Raises:
         InvalidRequest: a field is invalid.
     """
-    shows_num_uses = sent.num_uses is not None or (before.shows_num_uses and sent.token_num_uses is None)
-    if sent.token_num_uses is None:
+    if sent.num_uses is not None:
+        shows_num_uses = True
+    elif sent.token_num_uses is not None:
+        shows_num_uses = False
+    else:
+        shows_num_uses = before.shows_num_uses
+    if sent.token_num_uses is None:  # If a write has both names, the newer one counts.
         sent = structs.replace(sent, token_num_uses=sent.num_uses)
     role = overwritten(before, sent)
     bounds = {name: _clean(getattr(role, name), name) for name in BOUNDS}
@@ -126,5 +139,7 @@ def _clean(values: list[str], field: str) -> list[str]:
 
 def described(role: Role) -> dict[str, Any]:
     """Return the fields of a role for a response."""
-    older = {"num_uses": role.parameters.num_uses} if role.shows_num_uses and role.parameters.num_uses else {}
-    return shown_fields(role, "shows_num_uses") | older
+    fields = shown_fields(role, "shows_num_uses")  # all fields except this one
+    if role.shows_num_uses and role.parameters.num_uses:
+        fields["num_uses"] = role.parameters.num_uses
+    return fields

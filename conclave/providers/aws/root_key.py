@@ -1,12 +1,15 @@
 """The rotation of a mount's own access key. It survives the leader's death between any two steps.
 
+IAM chooses the id and the secret of a new key, so the key cannot be stored before it exists. An *intent* is stored instead,
+with the ids of the user's earlier keys (`access_keys.py`). A rotation has these states:
+
     intended   IAM may have a key that nobody knows; a task deletes it
     created    the new key is stored; the mount still uses the old one, because IAM takes seconds to propagate a key
     switched   IAM has accepted the new key, and the mount uses it; the old one is deleted next
 
 The record `Rotation` has no field for these states. It is *intended* while its `new` is None, and *switched* once the
-mount's configuration has that key. A task is scheduled as long as the record exists. Without the right to list keys, the
-first step is left out.
+mount's configuration has that key. A task is scheduled as long as the record exists. Without the right to list keys, no
+intent is stored, because a lost key could not be found.
 
 `RootCredential` describes the overridden methods. The rotation itself begins in `replace_secret`, and a task continues it
 in `resume`.
@@ -51,7 +54,10 @@ ROOT_TASK: Final = "root-rotation"
 TARGET: Final = "iam"
 """The target that leases and tasks wait for while IAM is unreachable."""
 ACCEPTANCE_ATTEMPTS: Final = 9
-"""They take about 20 seconds. Then the task continues, so that clients get the new id before they time out."""
+"""How often a call is tried while IAM does not know the new key yet; that takes about 20 seconds.
+
+The request then responds with the new id, before its client times out, and the task finishes the rotation.
+"""
 _UNKNOWN_KEY: Final = ("InvalidClientTokenId", "SignatureDoesNotMatch")
 
 
@@ -61,7 +67,7 @@ class Rotation(Struct, frozen=True, array_like=True):
     intent: Intent
     old_id: str
     new: Key | None = None
-    created_ns: int = 0
+    created_ns: int = 0  # when the record was last saved
 
 
 class RootKey(RootCredential):
@@ -91,9 +97,9 @@ class RootKey(RootCredential):
     def compared(self, config_type: type[Struct], endpoints: Callable[[Any], Iterable[str]]) -> Compared:
         """Declare the key for restores. `endpoints` returns the addresses in a configuration; empty ones for AWS's own."""
         rotated = Rotated(
-            lambda _, config: endpoints(config),
-            taking(*self.secret_fields),
-            lambda *_: [ROOT_TASK],
+            logins=lambda _, config: endpoints(config),
+            merge=taking(*self.secret_fields),
+            tasks=lambda *_: [ROOT_TASK],
             descends=lambda live, restored, config: self.descends(live, restored, config.secret_key),
         )
         return Compared(
@@ -102,14 +108,15 @@ class RootKey(RootCredential):
 
     @override
     def login(self, ctx: Context, sent: Any = None) -> tuple[str, str]:
-        return "", self._secret(ctx) if sent is None else clean_value(sent.secret_key)
+        secret = self._secret(ctx) if sent is None else clean_value(sent.secret_key)
+        return "", secret  # The configuration names no account: the key's id changes with each rotation.
 
     @override
     def write(self, ctx: MountContext, sent: Any, store: Callable[[MountContext, Any], Response]) -> Response | Later:
         # After a rotation, a tool such as Terraform reads another `access_key` than it has configured, and may write the old
         # id back without a secret. That would pair the old id with the rotated secret.
-        is_alone = sent.access_key and sent.secret_key is None and not sent.overwrite_rotated
-        if is_alone and self.may_be_rotated(ctx) and clean_value(sent.access_key) != self.load(ctx).access_key:
+        has_only_id = sent.access_key and sent.secret_key is None and not sent.overwrite_rotated
+        if has_only_id and self.may_be_rotated(ctx) and clean_value(sent.access_key) != self.load(ctx).access_key:
             raise InvalidRequest("the stored secret_key belongs to another access_key; write both, or neither")
         return super().write(ctx, sent, store)
 
@@ -141,7 +148,7 @@ class RootKey(RootCredential):
 
     @override
     async def replace_secret(self, ctx: MountContext) -> Response:
-        earlier = await self._continue(ctx)
+        earlier = await self._settle_unfinished(ctx)
         self.check(ctx)
         settings = self.load(ctx)
         self.emit_on_failure(ctx)
@@ -161,39 +168,51 @@ class RootKey(RootCredential):
         async with self.lock(ctx):
             if not await is_postponed(ctx, ROOT_TASK):
                 self.emit_on_failure(ctx)
-                await self._continue(ctx)
+                await self._settle_unfinished(ctx)
                 await self._save(ctx, None)
 
     async def _create(
         self, ctx: MountContext, client: AwsClient, old_id: str, earlier: Rotation | None
     ) -> tuple[Intent, Key]:
-        """Create a key of the mount's user. The returned intent undoes that."""
+        """Create a key of the mount's user; return the intent for the rotation's record, and the key.
+
+        `earlier` is an interrupted rotation whose key may still appear. The new intent overwrites its record, so that record
+        is put back if no key is created.
+        """
+
+        async def record(intent: Intent | None) -> None:
+            await self._save(ctx, Rotation(intent, old_id) if intent else earlier)
+
         username = (await client.iam("GetUser")).text("User/UserName")
         try:
             known_ids = [old_id, *await list_keys(client, username)]
         except AwsError as error:
             if error.code != "AccessDenied":
                 raise
-            return Intent(username, [], 0), await _create_unrecorded(client, username)
-        new = await create_recorded(
-            client, username, known_ids, lambda intent: self._save(ctx, Rotation(intent, old_id) if intent else earlier)
-        )
+            # The user may not list its keys. The intent then only carries the user's name, and matches no key.
+            return Intent(username, known_ids=[], created_before=0), await _create_unrecorded(client, username)
+        new = await create_recorded(client, username, known_ids, record)
         return new_intent(username, known_ids, client.skew_seconds), new
 
-    async def _continue(self, ctx: MountContext) -> Rotation | None:
-        """Settle an unfinished rotation in IAM. Return it if its key may still appear."""
+    async def _settle_unfinished(self, ctx: MountContext) -> Rotation | None:
+        """Complete or undo the stored rotation, if there is one.
+
+        A rotation that was only intended is undone, but keeps its record and is returned: IAM may not list its key yet.
+        """
         rotation = await latest(ctx, ROOT_TASK, Rotation)
         if rotation is None:
             return None
         if rotation.new is None:
             await self._undo(ctx, rotation)
             return rotation
-        if not (self._is_wanted(ctx, rotation) and await self._completed(ctx, rotation, rotation.new)):
+        is_complete = self._is_wanted(ctx, rotation) and await self._try_to_complete(ctx, rotation, rotation.new)
+        if not is_complete:
             await self._undo(ctx, rotation)
             await self._save(ctx, None)
         return None
 
     async def _undo(self, ctx: MountContext, rotation: Rotation) -> None:
+        """Delete the key that a rotation has created, or may have created, from IAM."""
         settings = self.load(ctx)
         username = rotation.intent.username
         try:
@@ -208,12 +227,15 @@ class RootKey(RootCredential):
             # The operator has configured other credentials, which have no rights on that user.
             log.warning("cannot clean up after the rotation of an AWS key", extra={"user": username})
 
-    async def _completed(self, ctx: MountContext, rotation: Rotation, new: Key) -> bool:
-        """Complete a rotation; return False if its key is of no use."""
+    async def _try_to_complete(self, ctx: MountContext, rotation: Rotation, new: Key) -> bool:
+        """Complete a rotation; return False if AWS still rejects its key after `RESUME_SECONDS`, so that it is given up."""
         try:
             await self._complete(ctx, rotation, new)
         except AwsError as error:
-            if error.code not in _UNKNOWN_KEY or self.load(ctx).access_key == new.access_key:
+            if error.code not in _UNKNOWN_KEY:
+                raise
+            has_switched = self.load(ctx).access_key == new.access_key
+            if has_switched:  # The mount uses the new key, so it must not be given up.
                 raise
             if ctx.now_ns < rotation.created_ns + RESUME_SECONDS * NANOSECONDS:
                 raise Unavailable("AWS does not accept the key of the last rotation yet; try again") from None
@@ -252,14 +274,15 @@ class RootKey(RootCredential):
                 step.unschedule(ROOT_TASK)
             else:
                 step.storage.put(ROOT_TASK, replace(rotation, created_ns=step.now_ns))
-                # A disabled mount removes a key that was never stored. The old one may be in use again, and stays.
+                # Disabling the mount drops its tasks, except cleanups. So a key that was never stored is still deleted then.
+                # The old key then stays, because it may be in use again.
                 self.resume_later(step, RESUME_SECONDS, is_cleanup=rotation.new is None)
 
         await ctx.atomically(save)
 
 
 async def _logs_in(settings: AwsSettings) -> bool:
-    """Tell whether AWS knows a key, whatever its rights. A configured endpoint comes before a default one."""
+    """Tell whether AWS knows a key, whatever its rights. IAM is asked, unless only STS has a configured endpoint."""
     has_only_sts = settings.sts_endpoint and not settings.iam_endpoint
     async with aclosing(AwsClient(settings)) as client:
         try:

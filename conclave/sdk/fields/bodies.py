@@ -6,6 +6,10 @@
 * `canonical_json` is the stored form of clients' JSON: sorted keys, no white space, unchanged number literals (30 digits,
   1.50), and `<`, `>`, `&` escaped as in Go.
 
+`_describe` chooses a converter (`_to_…`) for each field, once for each Struct, and `_fill` applies them to a request. A
+variable `kind` is msgspec's description of a type. A *special kind* is a name in the metadata of a type, such as that of
+`Seconds` or `Data`. The converters' errors imitate Vault's, so they name Go's types.
+
 Source: RFC 8259; features measured on a real server.
 """
 
@@ -32,12 +36,13 @@ VALUE_BYTES_MAX: Final = 1 << 20
 FIELDS_BYTES_MAX: Final = 2 << 20
 """The longest body for operations with names, lists and settings; those with secrets or data have no such limit."""
 
+# `_LITERAL` keeps each number with a fraction or an exponent as its text, in a `Raw`.
 _LITERAL = msgspec.json.Decoder(float_hook=lambda literal: Raw(literal.encode()))
 _PLAIN = msgspec.json.Decoder()
 _RAW_OBJECT = msgspec.json.Decoder(dict[str, Raw])
 _sorted_encoder = msgspec.json.Encoder(order="sorted")
 
-_LESS, _GREATER, _AMPERSAND = b"<>&"  # Bytes are searched several times faster for a number than for other bytes.
+_LESS, _GREATER, _AMPERSAND = b"<>&"  # As integers: `60 in text` is several times faster than `b"<" in text`.
 WITH_BODY: Final = (Operation.CREATE, Operation.UPDATE, Operation.PATCH)
 
 
@@ -109,7 +114,7 @@ def escape_html(text: bytes) -> bytes:
     """Escape the characters in JSON text that Go escapes; they only occur in strings."""
     if _LESS in text or _GREATER in text or _AMPERSAND in text:
         text = text.replace(b"<", b"\\u003c").replace(b">", b"\\u003e").replace(b"&", b"\\u0026")
-    if not text.isascii() and b"\xe2\x80" in text:
+    if not text.isascii() and b"\xe2\x80" in text:  # the start of U+2028 and U+2029 in UTF-8
         text = text.replace(b"\xe2\x80\xa8", b"\\u2028").replace(b"\xe2\x80\xa9", b"\\u2029")
     return text
 
@@ -124,11 +129,11 @@ _UNCONSTRAINED: Final = msgspec.inspect.multi_type_info([Raw, int, list[str], di
 class _Field(Struct, frozen=True):
     """One field of a declared Struct."""
 
-    attribute: str
-    name: str
+    attribute: str  # in Python
+    name: str  # in requests
     type: Any
     convert: Callable[[Any], Any]  # from plain JSON values, or the text of a query
-    is_raw: bool
+    is_raw: bool  # whether the handler gets the field's JSON text, undecoded
     needs_check: bool  # whether a converted value can still violate the type
     is_required: bool
     exact_type: Any  # values of exactly this type need no conversion; None if there is no such type
@@ -148,6 +153,7 @@ def decode_fields[S: Struct](struct_type: type[S], request: Request) -> tuple[S,
     if request.operation not in WITH_BODY:
         return _fill(struct_type, request.query, is_json=False)
     given = decode_json(_RAW_OBJECT, request.body) or {}
+    # Usually, null counts as a field that was left out. In a field with the mark `null_means`, it is an empty list or map.
     for field, empty in marked_fields(struct_type, NULL_MEANS):
         if given.get(field.encode_name) == Raw(b"null"):
             given[field.encode_name] = Raw(msgspec.json.encode(empty))
@@ -165,6 +171,7 @@ def reject_long(body: bytes, struct_type: type[Struct]) -> None:
 
 
 def _takes_data(struct_type: type[Struct]) -> bool:
+    """Tell whether a field holds raw JSON or `Data`, so that a body may exceed `FIELDS_BYTES_MAX`."""
     hints = get_type_hints(struct_type, include_extras=True).values()
     kinds = [msgspec.inspect.type_info(unaliased(hint)) for hint in hints]
     return any(isinstance(_bare(kind), msgspec.inspect.RawType) or _special_kind(kind) == DATA_KIND for kind in kinds)
@@ -176,15 +183,18 @@ def convert_fields[S: Struct](struct_type: type[S], given: Mapping[str, Any]) ->
     Raises:
         InvalidRequest: a field is invalid; the message names it.
     """
-    return _fill(struct_type, given, is_json=False)[0]
+    fields, _ = _fill(struct_type, given, is_json=False)
+    return fields
 
 
 def converters_of(struct_type: type[Struct]) -> dict[str, Callable[[Any], Any]]:
     """Return the conversion of plain values for each field; it raises `ValueError` or `TypeError`, and checks no limits."""
-    return {name: field.convert for name, field in _describe(struct_type)[0].items() if not field.is_raw}
+    declared, _ = _describe(struct_type)
+    return {name: field.convert for name, field in declared.items() if not field.is_raw}
 
 
 def _fill[S: Struct](struct_type: type[S], given: Mapping[str, Any], *, is_json: bool) -> tuple[S, list[str]]:
+    """Return the Struct, and the sorted names of unknown fields. With `is_json`, each value is still JSON text (`Raw`)."""
     declared, required = _describe(struct_type)
     values: dict[str, Any] = {}
     unknown: list[str] = []
@@ -228,15 +238,17 @@ def _describe(struct_type: type[Struct]) -> tuple[dict[str, _Field], list[_Field
     for field in msgspec.structs.fields(struct_type):
         hint = unaliased(hints[field.name])
         kind = msgspec.inspect.type_info(hint)
+        exact_type, characters_max = _exact_values(kind)
         described[field.encode_name] = _Field(
-            field.name,
-            field.encode_name,
-            hint,
-            _converter(kind),
-            isinstance(_bare(kind), msgspec.inspect.RawType),
-            _bare(kind) not in _UNCONSTRAINED,
-            field.required,
-            *_exact_values(kind),
+            attribute=field.name,
+            name=field.encode_name,
+            type=hint,
+            convert=_converter(kind),
+            is_raw=isinstance(_bare(kind), msgspec.inspect.RawType),
+            needs_check=_bare(kind) not in _UNCONSTRAINED,
+            is_required=field.required,
+            exact_type=exact_type,
+            characters_max=characters_max,
         )
     return described, [field for field in described.values() if field.is_required]
 
@@ -253,7 +265,7 @@ def _bare(kind: msgspec.inspect.Type) -> msgspec.inspect.Type:
 
 
 def _exact_values(kind: msgspec.inspect.Type) -> tuple[type[object] | None, int]:
-    """Return the type whose values need no conversion (None if each must be checked), and the longest such string."""
+    """Return `_Field.exact_type` and `_Field.characters_max`, which let most strings and booleans skip their conversion."""
     if _special_kind(kind):
         return None, 0
     bare = _bare(kind)

@@ -1,7 +1,15 @@
 """Blocks a person, and ends their secret ids, tokens, leases and requests for approval.
 
+A *person* is a user or an application, with its logins and its entity (`people.py`). The *client* is whoever asks for the
+revocation. `blocking` and `endings` plan the changes as `Action`s, and `perform` and `send` make them. `leaving.py` calls
+these in order.
+
 The entity is disabled first, so that it gets nothing new meanwhile. No progress is stored: after a failover, a repeat finds
-what is left. Each step checks the client's right to the single request with the same effect.
+what is left. For each action, the client needs the right to the ordinary request with the same effect, such as
+`auth/token/revoke-accessor`. A *guard* is a rule that denies such a request, restricts it, or demands an approval for it.
+
+Revoking a token also revokes its children and their leases. So each token is revoked through its *login token*: the highest
+of the person's tokens among itself and its ancestors.
 """
 
 import asyncio
@@ -40,16 +48,16 @@ LEASES_SECONDS_MAX: Final = 5
 
 
 class Action(Struct):
-    """One change: either a function that gets the context of a step, or an inner write."""
+    """One change: either `change`, a function that gets the context of a step, or `write`, an inner write."""
 
     kind: str
     name: str
     detail: str
     is_permitted: Callable[[RequestContext], bool]
     change: Callable[[RequestContext], None] | None = None
-    lease: LeaseRecord | None = None
-    login_token: str = ""  # of a token: the name of the highest one with which it ends
-    status: str = "planned"
+    lease: LeaseRecord | None = None  # for the kind "lease"
+    login_token: str = ""  # for the kind "token": the name of its login token
+    status: str = "planned"  # later "done" or "refused"; "failed" if an external system has not revoked a lease in time
     write: Planned | None = None
 
     def shown(self) -> dict[str, str]:
@@ -65,7 +73,7 @@ def blocking(person: Person) -> list[Action]:
     detail = "disable the entity" if person.entity else "create a disabled entity"
     if any(each.mount.type == "approle" for each in person.logins):
         detail += "; a new role id lifts the block"
-    return [Action("login", names, detail, partial(_may_block, person), partial(_block, person))]
+    return [Action("login", names, detail, is_permitted=partial(_may_block, person), change=partial(_block, person))]
 
 
 async def endings(reader: Reader, person: Person) -> AsyncIterator[Action]:
@@ -81,7 +89,7 @@ async def endings(reader: Reader, person: Person) -> AsyncIterator[Action]:
 
 
 async def _approvals(reader: Reader, person: Person) -> AsyncIterator[Action]:
-    if not _is_inbox_open(reader.ctx):
+    if not _may_list_approvals(reader.ctx):
         reader.note("Your token may not list all requests for approval. Those of a blocked person cannot run.")
         return
     ids = person.entity_ids
@@ -89,32 +97,36 @@ async def _approvals(reader: Reader, person: Person) -> AsyncIterator[Action]:
         held = find_request(reader.view, accessor)
         if held and held.approval.requester.entity_id in ids and held.approval.denial is None:
             detail = f"withdraw: {held.approval.operation} {held.token.path}"
-            yield Action("approval", accessor, detail, _may_withdraw, partial(_withdraw, accessor))
+            yield Action("approval", accessor, detail, _may_withdraw, change=partial(_withdraw, accessor))
 
 
 async def _leases_and_tokens(reader: Reader, person: Person) -> AsyncIterator[Action]:
-    """Each ends with the highest of the person's tokens above it. So the right to revoke that one counts for all."""
+    """Yield the actions for the leases, and then those for the tokens.
+
+    Each lease and token ends with its login token. So the right to revoke that login token decides for all of them.
+    """
     view = reader.view
     ids = person.entity_ids
-    held: dict[str, TokenRecord] = {}
-    tops: dict[str, TokenRecord] = {}  # Both are by the name of a token.
+    held: dict[str, TokenRecord] = {}  # the person's tokens, by name
+    tops: dict[str, TokenRecord] = {}  # the login token of each, by the same name
     async for token in tokens_of(reader, person):
         if top := login_token(view, token, ids):
             held[token.name] = token
             tops[token.name] = top
     tokens = list(held.values())
     leases = lease_ids_held(view, tokens)
-    guarded = {tops[token.name].name async for token, each in leases if _is_lease_guarded(reader.ctx, each)}
+    # A guard on one lease protects its whole login token, because revoking that would revoke the lease.
+    guarded = {tops[token.name].name async for token, lease_id in leases if _is_lease_guarded(reader.ctx, lease_id)}
     if guarded:
         reader.note("Your policies deny sys/leases/revoke for some of their leases, or demand an approval for it.")
     async for lease in leases_held(reader, tokens):
         may_revoke = partial(_may_revoke, tops[lease.token], guarded)
-        yield Action("lease", lease.id, "revoke", may_revoke, partial(_end, lease.id), lease)
+        yield Action("lease", lease.id, "revoke", may_revoke, change=partial(_end, lease.id), lease=lease)
     async for token in cooperatively(tokens, PIECE):
         top = tops[token.name]
         detail = f"revoke: from {view.above(token.namespace_id).namespace.path}{token.path}"
         may_revoke = partial(_may_revoke, top, guarded)
-        yield Action("token", token.accessor, detail, may_revoke, partial(_revoke, top), None, top.name)
+        yield Action("token", token.accessor, detail, may_revoke, change=partial(_revoke, top), login_token=top.name)
 
 
 def login_token(view: StateView, token: TokenRecord | None, entity_ids: set[str]) -> TokenRecord | None:
@@ -123,6 +135,7 @@ def login_token(view: StateView, token: TokenRecord | None, entity_ids: set[str]
 
 
 def _lineage(view: StateView, token: TokenRecord | None) -> Iterator[TokenRecord]:
+    """Yield a token and its ancestors. One that was revoked without its children (`is_released`) ends the chain."""
     while token and not token.is_released:
         yield token
         storage = view.above(namespace_id_in(token.parent)).area(AREA_TOKENS)
@@ -173,6 +186,7 @@ def _may_block(person: Person, ctx: RequestContext) -> bool:
     if entity_id := entity_id_of(person, ctx):
         exists = Identities.of(ctx.view).entity(entity_id) is not None
         return exists and permits(ctx, f"identity/entity/id/{entity_id}", Operation.UPDATE, {"disabled": True})
+    # The person has no entity yet, so `_block` creates one, with an alias for the first login.
     login = person.logins[0]
     if login.mount.type == "approle" and not permits(ctx, f"{login.path}/role-id", Operation.READ):
         return False  # The new alias would show the role id.
@@ -188,9 +202,13 @@ def _block(person: Person, ctx: RequestContext) -> None:
 
 
 async def _secret_ids(reader: Reader, role: Login) -> AsyncIterator[Action]:
-    """A new role id gets an enabled entity, with which the old secret ids would log in again."""
+    """Yield the actions that destroy the secret ids of an AppRole role.
+
+    The block is not enough: a new role id gets an enabled entity, with which the old secret ids would log in again.
+    """
     if not reader.may("secret ids", f"{role.path}/secret-id/", Operation.LIST):
-        yield Action("secret-id", "all", f"destroy: of {role.spelling}", lambda _: False)
+        # One action that is always refused shows the client that the secret ids remain.
+        yield Action("secret-id", "all", f"destroy: of {role.spelling}", is_permitted=lambda _: False)
         return
     listed = await reader.call(role.mount, f"role/{role.name}/secret-id/", Operation.LIST)
     async for accessor in cooperatively(listed.get("keys", ()), PIECE):
@@ -210,12 +228,12 @@ def _may_send(planned: Planned, ctx: RequestContext) -> bool:
     return inner_writes.is_permitted(ctx, planned(ctx))
 
 
-def _is_inbox_open(ctx: RequestContext) -> bool:
+def _may_list_approvals(ctx: RequestContext) -> bool:
     return permits(ctx, "sys/control-group/requests/", Operation.LIST, sudo=True)
 
 
 def _may_withdraw(ctx: RequestContext) -> bool:
-    return _is_inbox_open(ctx) and not is_guarded(ctx, "sys/control-group/withdraw", Operation.UPDATE)
+    return _may_list_approvals(ctx) and not is_guarded(ctx, "sys/control-group/withdraw", Operation.UPDATE)
 
 
 def _withdraw(accessor: str, ctx: RequestContext) -> None:
@@ -226,7 +244,11 @@ def _withdraw(accessor: str, ctx: RequestContext) -> None:
 
 
 def _is_lease_guarded(ctx: RequestContext, lease_id: str) -> bool:
-    """Tell whether a rule withholds a route that revokes a lease, and none grants one at `sys/leases/revoke`."""
+    """Tell whether the client's policies forbid it to revoke a lease.
+
+    The client needs no right to the lease itself, because the lease ends with its token. But a guard at any route that
+    revokes the lease must hold, unless the client may use one of the two routes at `sys/leases/revoke` anyway.
+    """
     view = ctx.view.view_of_id(lease_id)
     if view is None or not (view.is_sealed or leases_of(view).lookup(lease_id)):
         return False
@@ -241,9 +263,11 @@ def _is_lease_guarded(ctx: RequestContext, lease_id: str) -> bool:
 
     routes = checks_at("sys/leases/revoke")
     older_routes = checks_at("sys/revoke")
-    if all(may(is_granted=True) for may in routes + older_routes):
+    # With `is_granted`, a request needs no rule, so only a guard withholds it.
+    has_guard = not all(may(is_granted=True) for may in routes + older_routes)
+    if not has_guard:
         return False
-    # A sealed namespace shows no routes, so `permits` cannot weigh a grant at one against a guard at another.
+    # A sealed namespace shows no routes, so `permits` cannot weigh a right at one against a guard at another.
     return view.is_sealed or not any(may() for may in routes)
 
 

@@ -45,6 +45,7 @@ STAGED_BYTES: Final = 512 * 1024
 IN_FLIGHT_MAX: Final = 4
 """Entries in flight at the same time: enough to keep the disks busy."""
 RECORD_OVERHEAD_BYTES: Final = 8
+"""What a record counts towards `STAGED_BYTES`, besides its key and its value."""
 
 BROKEN_OFF: Final = "leadership was lost while the snapshot was being restored; nothing has changed, try again"
 NOT_WHOLE: Final = "the staged records differ from the snapshot; nothing has changed"
@@ -62,7 +63,7 @@ def replacing_state(
     """Stop all other writes while the block stages a new state.
 
     Args:
-        changes_keys: see `Freeze`.
+        changes_keys: whether the new state has other keys, so that this node seals itself with the swap.
         is_reload: whether the state is the primary's. A secondary accepts no other.
         reason: the message for rejected writes.
         broken_off: the message if leadership is lost.
@@ -93,20 +94,24 @@ class Staging:
         freeze: the exclusive right to propose.
         in_flight_max: the number of entries at a time.
 
+    The caller may set these attributes at any time before the swap.
+
     Attributes:
         before_swap: called after the last staged record; an exception prevents the swap.
-        rewinds: see `ReplicatedState.swap`.
+        time_ns: returns the cluster's time in the new state; 0 by default. It is a function, because that time may be known
+            only when all records are staged.
+        rewinds: whether the cluster's time may go back to `time_ns`; see `ReplicatedState.swap`.
     """
 
     def __init__(self, store: ReplicatedState, freeze: Freeze, in_flight_max: int = IN_FLIGHT_MAX) -> None:
         self._store = store
         self._in_flight_max = in_flight_max
         self._freeze = freeze
-        self.time_ns: Callable[[], int] = lambda: 0  # of the new state, once it is staged
+        self.time_ns: Callable[[], int] = lambda: 0
         self.rewinds = False
         self.before_swap: Callable[[], None] = lambda: None
         self._in_flight: deque[asyncio.Future[ProposalResult]] = deque()
-        self._count = 0
+        self._count = 0  # of the staged records; the swap happens only if the log has delivered this many
 
     async def run(self, portions: AsyncIterator[Pairs]) -> None:
         """Stage portions of records, one per entry, then replace the state by them.
@@ -147,12 +152,15 @@ class Staging:
             raise Unavailable(UNKNOWN_OUTCOME)
         if result is not ProposalResult.COMMITTED:
             raise NotLeader("leadership was lost before the swap")
-        if self._store.overlay.swapped_at != index:
+        if self._store.overlay.swapped_at != index:  # The entry is committed, but applying it has not swapped.
             raise InternalError(NOT_WHOLE)
 
 
 def require_alone(vault: Vault, message: str) -> None:
-    """Check that this node is the only member of its cluster, and that none is joining; `changes_keys` keeps it so."""
+    """Check that this node is the only member of its cluster, and that none is joining.
+
+    This stays true during a freeze with `changes_keys`, because such a freeze rejects joins.
+    """
     if vault.admitting or len(vault.membership.peers()) != 1:
         raise InvalidRequest(message)
 
@@ -168,10 +176,14 @@ async def flush_new_state(store: ReplicatedState) -> None:
 def own_records(vault: Vault, state: Transaction, keyring: Keyring) -> dict[bytes, bytes | None]:
     """Return the records that a new state takes from this one, by storage key; None for those that stay absent.
 
-    With replication, these are all local records, because another cluster may have written the new state.
+    Some records belong to the cluster, and not to its data, such as its seal and the key of its certificate authority.
+    `core/state/local_records.py` lists these *local* records. With replication, all of them are taken from this state,
+    because another cluster may have written the new one. Without replication, the new state keeps its own cluster info and
+    autopilot rules, and its own copy of each of the `OWN_RECORDS` that this state lacks.
 
     Args:
-        keyring: of the new state. Its key terms can differ, and at a secondary's first load also its name key.
+        keyring: of the new state. The records are encrypted again with it, because its key terms can differ. At a
+            secondary's first load, so does the key that hashes names, so the records also get other storage keys.
     """
     keys = vault.serving_keys()
     old = keys.barrier
@@ -180,21 +192,24 @@ def own_records(vault: Vault, state: Transaction, keyring: Keyring) -> dict[byte
 
     def keep(key: bytes, new_key: bytes) -> None:
         stored = state.get(key)
-        own[new_key] = stored and new.encrypt_record(new_key, old.decrypt_record(key, stored))
+        if stored:
+            stored = new.encrypt_record(new_key, old.decrypt_record(key, stored))
+        own[new_key] = stored
 
     is_replicated = state.get(ROLE_KEY) is not None
     for name in LOCAL_NAMES if is_replicated else (*OWN_RECORDS, *SHARE_BACKUPS):
         key, new_key = cluster_key(old, name), cluster_key(new, name)
+        # A backup of shares that this state lacks was deleted on purpose, so it stays absent.
         if is_replicated or name in SHARE_BACKUPS or state.get(key) is not None:
             try:
                 keep(key, new_key)
             except Corrupt:  # A restore goes on without the CA, because an operator can create another.
                 if name != LISTENER_CA or vault.role.is_secondary:
                     raise
-    for key in (ARCHIVES_KEY, *state.keys(REPLICATION_DIRECTORY)):
+    for key in (ARCHIVES_KEY, *state.keys(REPLICATION_DIRECTORY)):  # These storage keys do not depend on the keyring.
         try:
             keep(key, key)
-        except Corrupt:  # A restore goes on. But without its role, a secondary would serve.
+        except Corrupt:  # A restore goes on without the record. A secondary must not: without its role, it would serve.
             if vault.role.is_secondary:
                 raise
     return own
@@ -225,14 +240,19 @@ def next_chunk(records: Iterator[tuple[bytes, bytes]]) -> Pairs:
     size_bytes = 0
     for record in records:
         chunk.append(record)
-        size_bytes += len(record[0]) + len(record[1])
+        key, value = record
+        size_bytes += len(key) + len(value)
         if size_bytes >= STAGED_BYTES:
             break
     return chunk
 
 
 def without_events(pairs: Pairs) -> Pairs:
-    """Drop the rows of the event log. No event tells of the changes by a new state, so no cursor may stay valid."""
+    """Drop the rows of the event log.
+
+    A new state changes records without any event. A subscriber that resumed from its cursor would miss those changes, so no
+    cursor may stay valid.
+    """
     return [pair for pair in pairs if not pair[0].startswith(EVENT_TABLE)]
 
 

@@ -1,7 +1,9 @@
-"""RPCs between two processes, over a private socket pair.
+"""RPCs between the main process and a worker, over a private socket pair. Either end can send the requests of `messages.py`.
 
-The messages of one iteration of the event loop leave as one frame: length (8 bytes) + a msgpack list of numbers with
-messages. A reply has the number of its request. Each connection has one open request at most, so the limit of
+The messages of one iteration of the event loop leave as one frame: length (8 bytes) + a msgpack list of (number, message)
+pairs. Each end numbers its requests from 1, and a reply has the number of its request. A message without a reply has 0.
+
+The queue has no limit of its own. Each HTTP connection of a client has one open request at most, so the limit of those
 connections bounds the queue.
 """
 
@@ -35,10 +37,11 @@ GONE: Final = rejection(Unavailable("a process of this node has ended; read befo
 
 
 class Channel(asyncio.Protocol):
-    """One end.
+    """One end of the socket pair.
 
     Attributes:
-        handlers: by the type of a message; each gets the message, and a function for its reply.
+        handlers: by the type of a message; each gets the message, and a function for its reply. The channel's owner must set
+            them before a message arrives.
         closed: set when the other end is gone.
     """
 
@@ -50,8 +53,8 @@ class Channel(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._outgoing: list[tuple[int, Message]] = []
         self._received = bytearray()
-        self._waiting: dict[int, Replied] = {}
-        self._number = 0
+        self._waiting: dict[int, Replied] = {}  # the requests without a reply yet, by number
+        self._number = 0  # of the last request
 
     def request(self, message: Message, replied: Replied) -> None:
         """Send a request; `replied` is called exactly once, with `GONE` if the other end cannot reply."""
@@ -91,6 +94,7 @@ class Channel(asyncio.Protocol):
         """Handle the complete frames."""
         received = self._received
         received += data
+        # While the length itself is incomplete, `end` is wrong, but still beyond the received bytes. So the loop ends.
         while len(received) >= (end := LENGTH_BYTES + int.from_bytes(received[:LENGTH_BYTES])):
             messages = _decode(memoryview(received)[LENGTH_BYTES:end])
             del received[:end]

@@ -1,8 +1,14 @@
-"""Uploads and downloads through a channel. The receiver pulls each piece, so a slow client fills no buffer."""
+"""Uploads and downloads between a worker and the main process, through their channel (`channel.py`).
+
+The sender adds a stream to its `Offers`, and passes the stream's number to the receiver in a request or a reply. The receiver
+reads it as a `Pulled`, which sends one `Pull` for each piece. So a slow client fills no buffer. A reply with a piece repeats
+the stream's number; a reply without that number is the end, or an error. The sender keeps the stream until it is dropped.
+"""
 
 import asyncio
 import logging
 from collections.abc import AsyncIterable, AsyncIterator, Callable
+from typing import NamedTuple
 
 from conclave.core.request import outcomes
 from conclave.sdk.errors import InternalError, RequestError
@@ -12,18 +18,23 @@ from conclave.workers.ipc.messages import DONE, Drop, Pull, Reply, Verdict
 log = logging.getLogger(__name__)
 
 
+class _Offer(NamedTuple):
+    pieces: AsyncIterator[bytes]
+    close: Callable[[], None]
+
+
 class Offers:
     """The streams that one end of a channel sends."""
 
     def __init__(self) -> None:
-        self._open: dict[int, tuple[AsyncIterator[bytes], Callable[[], None]]] = {}
-        self._pulling: dict[int, asyncio.Task[bytes | None]] = {}
-        self._number = 0
+        self._open: dict[int, _Offer] = {}
+        self._pulling: dict[int, asyncio.Task[bytes | None]] = {}  # the last pull of each stream, for `drop` to cancel
+        self._number = 0  # of the last stream; numbers start at 1, because 0 in a message means no stream
 
     def add(self, pieces: AsyncIterable[bytes], close: Callable[[], None] = lambda: None) -> int:
-        """Offer a stream until it is dropped, and return its number."""
+        """Offer a stream until it is dropped, and return its number. Dropping it calls `close`."""
         self._number += 1
-        self._open[self._number] = (aiter(pieces), close)
+        self._open[self._number] = _Offer(aiter(pieces), close)
         return self._number
 
     def pull(self, number: int, reply: Replied) -> None:
@@ -31,7 +42,7 @@ class Offers:
         if number not in self._open:
             reply(GONE)
             return
-        task = self._pulling[number] = asyncio.create_task(_next_piece(self._open[number][0]))
+        task = self._pulling[number] = asyncio.create_task(_next_piece(self._open[number].pieces))
         task.add_done_callback(lambda _: reply(_reply_of(task, number)))
 
     def drop(self, number: int) -> None:
@@ -39,7 +50,7 @@ class Offers:
         if number in self._pulling:
             self._pulling.pop(number).cancel()
         if number in self._open:
-            self._open.pop(number)[1]()
+            self._open.pop(number).close()
 
     def close(self) -> None:
         for number in list(self._open):
@@ -56,7 +67,7 @@ def _reply_of(task: asyncio.Task[bytes | None], number: int) -> Reply:
     error = task.exception()
     if error is None:
         piece = task.result()
-        return DONE if piece is None else Reply(Verdict.DONE, piece, number)
+        return DONE if piece is None else Reply(Verdict.DONE, data=piece, stream=number)
     if isinstance(error, RequestError):
         return rejection(error)
     log.error("a stream failed", exc_info=error)

@@ -2,9 +2,12 @@
 
     mongodb://{{username}}:{{password}}@db1:27017,db2:27017/admin?replicaSet=shop&tls=true
 
-The driver gets only hosts, a database and the options in `_OPTIONS`. So an address cannot make it use the node's cloud
-identity or Kerberos tickets, nor in a namespace its files and sockets. No message quotes the address: it may have a password.
-Without the option `tls`, it is `true` unless all hosts are local.
+The *address* is that URL, and the *fields* are the connection's other settings, such as `username` and `tls_ca`.
+
+The driver, pymongo, gets only hosts, a database and the options in `_OPTIONS`. So an address cannot make it use the node's
+cloud identity or Kerberos tickets. In a namespace (`is_confined`), it cannot use the node's files and sockets either. No
+message quotes the address: it may have a password. With `Settings.defaults_to_tls`, an address without the option `tls` gets
+TLS, unless all its hosts are local.
 
 Below, `given` has all options of the address, in lower case and with `_ALIASES` resolved. `options` are those for the driver:
 the permitted part of `given`, with the fields and the defaults applied.
@@ -86,7 +89,7 @@ _TIMEOUTS: Final = {
 
 
 class Login(Struct, frozen=True):
-    """A name and a password for the driver; None for none."""
+    """A name and a password for the driver; None for none. Its `repr` hides both, as that of `Address` does."""
 
     username: str | None = None
     password: str | None = None
@@ -102,10 +105,11 @@ class Address(Struct, frozen=True):
         url: without a login and options.
         database: has the accounts of static roles.
         options: of the driver, in lower case.
-        pem_options: those that name files, with the content that the files need.
+        pem_options: the PEM text from the fields, by the option for it. The driver reads only files, so the caller must put
+            each text into a file, and pass the path as that option.
         logins: to try in order, each with the stored password that it comes from.
         certificate_files: the paths of a client certificate and of its key, if they are apart.
-        is_exposed: whether another host can get the password without proving its name.
+        is_exposed: whether the password goes to another machine without TLS, or without a check of its certificate.
     """
 
     url: str
@@ -231,7 +235,8 @@ def endpoint_of(host: str) -> tuple[str | None, int]:
     """Return the name and the port of one host of a valid address; see `Plugin.endpoints`."""
     if host.endswith(SOCKET_SUFFIX):
         return None, 0
-    _, _, port = host.rpartition("]")[2].partition(":")
+    _, _, after_brackets = host.rpartition("]")  # An IPv6 address has colons of its own.
+    _, _, port = after_brackets.partition(":")
     return host_in(f"//{host}"), int(port or DEFAULT_PORT)
 
 
@@ -285,7 +290,10 @@ def _driver_options(given: dict[str, str], *, is_confined: bool) -> dict[str, An
 
 
 def _check_foreign_options(given: dict[str, str], *, has_tls: bool) -> None:
-    """Reject the options about TLS or the login that pymongo lacks, if they may request a missing protection."""
+    """Reject an option that the driver does not get, if dropping it in silence could remove a protection.
+
+    For example, `sslmode=require` is not in `_OPTIONS`. It is harmless if the connection has TLS anyway, and rejected if not.
+    """
     others = given.keys() - _OPTIONS - {"tlsdisableocspendpointcheck"}
     names = sorted(name for name in others if name.startswith(("tls", "ssl", "auth")))
     for name in names:
@@ -298,6 +306,7 @@ def _check_foreign_options(given: dict[str, str], *, has_tls: bool) -> None:
 
 
 def _timeouts(settings: Settings, given: dict[str, str]) -> dict[str, int]:
+    """Return each timeout from its field, or else from the address, or else its default; 0 counts as not set."""
     found = {}
     for field, (option, default) in _TIMEOUTS.items():
         nanoseconds = _count(settings.details.get(field), f"{field} must be >= 0, and a number of nanoseconds")
@@ -332,7 +341,9 @@ def _pem_options(details: dict[str, Any]) -> dict[str, str]:
 def _logins(login: str, settings: Settings) -> dict[Login, str]:
     """Return the logins that the address may mean.
 
-    Vault puts the fields into the address unescaped, so its operators percent-encode them. Both readings are tried.
+    `login` is the address's "name:password", usually with placeholders. Vault puts the fields into it unescaped, so Vault's
+    operators percent-encode them. The password "p%40ss" may thus mean itself or "p@ss". Both readings are tried: `str` takes
+    a field as it is, and `unquote` decodes it.
     """
     found: dict[Login, str] = {}
     readings: tuple[Callable[[str], str], ...]
@@ -358,7 +369,7 @@ def _filled(text: str, values: dict[str, str]) -> str:
 
 def _write_concern(field: str, given: dict[str, str]) -> dict[str, Any]:
     """Return the write concern of the field, or else of the address; empty if neither has one."""
-    texts = expanded([field])
+    texts = expanded([field])  # This decodes Base64, and is empty for a blank field.
     concern = _concern_of_field(texts[0]) if texts else _concern_of_address(given)
     if not (0 <= concern.w < 2**31 and 0 <= concern.wtimeout < 2**31):
         raise InvalidRequest("w and wtimeout of the write concern must be between 0 and 2147483647")

@@ -1,11 +1,13 @@
 """Limits on the records that ACME clients can create in a mount.
 
-Clients have no token, so every record counts towards a limit. Orders count by their names, which decide their size. Each
-group of accounts has its own share, so that strangers cannot lock out the others; `strangers.py` makes room in theirs.
+ACME clients need no token, so every record counts towards a limit. An order counts by the names that it requests for its
+certificate, which decide its size. These names are *open* until the certificate is issued.
 
-There are three groups. `UNBOUND` has the *strangers*, whose accounts anybody can register. `PROVEN` has the accounts that
-have passed a challenge while that share had room. `BOUND` has those with an external account binding, which only a client
-with a token can create.
+Accounts form three groups, each with limits of its own, so that strangers cannot lock out the others:
+
+* `UNBOUND` has the *strangers*, whose accounts anybody can register. When this group is full, `strangers.py` makes room.
+* `PROVEN` has the former strangers that have passed a challenge while `PROVEN` had room for them.
+* `BOUND` has the accounts with an external account binding, which only a client with a token can create.
 """
 
 from typing import Final
@@ -27,7 +29,9 @@ class Usage(Struct, frozen=True, array_like=True):
     @classmethod
     def of(cls, order: Order) -> Usage:
         """Return what an order uses."""
-        return cls(0, 0 if order.serial else len(order.authorizations), len(order.authorizations))
+        names = len(order.authorizations)  # An order has one authorization for each name.
+        has_certificate = bool(order.serial)
+        return cls(open_names=0 if has_certificate else names, names=names)
 
     def __add__(self, other: Usage) -> Usage:
         return Usage(self.accounts + other.accounts, self.open_names + other.open_names, self.names + other.names)
@@ -38,9 +42,9 @@ class Usage(Struct, frozen=True, array_like=True):
 
 ONE_ACCOUNT: Final = Usage(accounts=1)
 USAGE_MAX: Final = {
-    UNBOUND: Usage(50_000, 50_000, 250_000),
-    PROVEN: Usage(500_000, 500_000, 2_500_000),
-    BOUND: Usage(500_000, 500_000, 2_500_000),
+    UNBOUND: Usage(accounts=50_000, open_names=50_000, names=250_000),
+    PROVEN: Usage(accounts=500_000, open_names=500_000, names=2_500_000),
+    BOUND: Usage(accounts=500_000, open_names=500_000, names=2_500_000),
 }
 ACCOUNT_OPEN_NAMES_MAX: Final = 5000
 """One client that fails in a loop must not exhaust the limit of the mount."""

@@ -1,6 +1,18 @@
 """Why a request is allowed or denied: the rule that decides, the ones that lose to it, and what would grant access.
 
 It works on the same policies as `core/policy/acl.py` and takes the result from it, so both always agree. Pure.
+
+The terms come from `core/policy/`:
+
+* A *grant* gives somebody one level of access at one path, beside their policies (`grants.py`). It arrives here as a `Policy`
+  whose `grant` is set. A *written* rule is one of an ordinary policy. A grant's rule is *stopped* where a written rule leaves
+  it without effect.
+* A *guard* is a rule that restricts: a `deny`, a condition on parameters or wrapping, or a *control group*, which demands an
+  approval. A guard also holds at the *other routes* that serve the same request (`other_routes.py`).
+* A `Covering` is the merged rules of one path, and has lost their lines. `_rules_in` finds the original rules again.
+
+Two names have nothing to do with such grants. `Explanation.grant` is a suggested policy text, and `Query.is_granted` marks a
+route that every token may use.
 """
 
 import re
@@ -25,7 +37,7 @@ LOSERS_MAX: Final = 50
 """The most rules without effect that an explanation names."""
 NEEDED: Final = {operation: operation.value for operation in Operation}
 _TEMPLATE: Final = re.compile(r"\{\{.*?\}\}", re.DOTALL)
-_NEVER_GUARDED: Final = "sys/control-group/"
+_NEVER_GUARDED: Final = "sys/control-group/"  # The routes for approvals need none, or each approval would need another.
 _AT_DIRECTORIES: Final = frozenset({"list", "scan"})
 
 type _Rules = list[tuple[Policy, Rule]]
@@ -68,9 +80,9 @@ class Query(Struct, frozen=True):
     policies: Sequence[Policy]
     target: Target
     operation: Operation
-    fill: Callable[[str], str | None] | None = None
-    now_ns: int = 0
-    ahead_ns: int = 0
+    fill: Callable[[str], str | None] | None = None  # resolves the templates in a rule's path; see `Acl.compile`
+    now_ns: int = 0  # the cluster's time
+    ahead_ns: int = 0  # `now_ns` minus the wall clock, by which rules expire
     sudo_needed: bool = False
     parameters: dict[str, Any] = {}
     is_granted: bool = False  # the operation needs no capability
@@ -83,7 +95,7 @@ class Query(Struct, frozen=True):
 
 def explain(query: Query) -> Explanation:
     """Explain the decision on a request."""
-    acl = _compiled(query, [])
+    acl = _compiled(query, more=[])
     if acl.is_root:
         return Explanation(is_allowed=True, reason=f"the policy {ROOT!r} allows everything", deciding=[], outranked=[])
     if _is_allowed(acl, query, is_approved=True):
@@ -94,7 +106,7 @@ def explain(query: Query) -> Explanation:
 def _allowance(acl: Acl, query: Query) -> Explanation:
     """Explain a request that is allowed at once, or after an approval."""
     target = query.target.of(query.operation)
-    deciding, losers = _ranked_rules(acl, query, None)
+    deciding, losers = _ranked_rules(acl, query, refusing=None)
     reason = _why_allowed(query, target.path, deciding)
     group = None if target.path.startswith(_NEVER_GUARDED) else acl.control_group(target, query.operation)
     if group is not None:
@@ -113,12 +125,13 @@ def _denial(acl: Acl, query: Query) -> Explanation:
     target = query.target.of(query.operation)
     guard = _refusing_guard(acl, query)
     if guard is None:
-        deciding, losers = _ranked_rules(acl, query, None)
+        deciding, losers = _ranked_rules(acl, query, refusing=None)
         reason = _why_denied(query, target.path, deciding, acl.rule_for(target, query.operation))
-        suggestion = _grant(query, acl, [rule for _, rule in deciding])
+        suggestion = _suggested_policy(query, acl, [rule for _, rule in deciding])
     else:
         other, refusing = guard
         deciding, losers = _ranked_rules(acl, query, refusing)
+        # Another route with `fields` stands for a write that the request causes. Without them, it serves the same request.
         path = other.path if other.fields else target.path
         request = "the write that it causes" if other.fields else "the same request"
         reason = _why_denied(_at(query, other), path, deciding, refusing.permissions)
@@ -134,7 +147,10 @@ def _denial(acl: Acl, query: Query) -> Explanation:
 
 
 def _ranked_rules(acl: Acl, query: Query, refusing: Covering | None) -> tuple[_Rules, _Rules]:
-    """Return the rules that decide, and those that cover the path without effect. `refusing` is at another route."""
+    """Return the rules that decide, and those that cover the path without effect.
+
+    `refusing` is the guard at another route that denies the request, if there is one.
+    """
     target = query.target.of(query.operation)
     written = _written_rules(query)
     granted = _granted_rules(query)
@@ -144,16 +160,18 @@ def _ranked_rules(acl: Acl, query: Query, refusing: Covering | None) -> tuple[_R
     is_written = bool(covering) and query.operation in covering[0].permissions.capabilities
     deciding: _Rules = []
     if refusing is not None:
-        first = [refusing]
-    elif acl.is_added(target, query.operation):
-        first = list(effect.guards)
-        deciding = [each for each in _rules_in(effect.rules, granted) if query.operation in each[1].capabilities]
-    elif stopped and not is_written:
-        first = [stopped[0][1]]
+        deciding_written = [refusing]
+    elif acl.is_added(target, query.operation):  # Only grants give the right, under the written guards.
+        deciding_written = list(effect.guards)
+        adding = _rules_in(effect.rules, granted)
+        deciding = [(policy, rule) for policy, rule in adding if query.operation in rule.capabilities]
+    elif stopped and not is_written:  # A grant would give the right, so the written rule that stops it decides.
+        _, stopping = stopped[0]
+        deciding_written = [stopping]
     else:
-        first = covering[:1]
-    deciding += _rules_in(first, written)
-    losers = _rules_in([each for each in covering if each not in first], written)
+        deciding_written = covering[:1]  # the most specific rule
+    deciding += _rules_in(deciding_written, written)
+    losers = _rules_in([each for each in covering if each not in deciding_written], written)
     return deciding, losers + _rules_in([rule for rule, _ in stopped], granted)
 
 
@@ -195,6 +213,7 @@ def _refusing_guard(acl: Acl, query: Query) -> tuple[Target, Covering] | None:
 
 
 def _at(query: Query, other: Target) -> Query:
+    """Return a request as the rules at another route see it."""
     operation = other.operation or query.operation
     parameters = dict(other.fields or query.parameters)
     sudo = query.sudo_needed and other.needs_sudo
@@ -226,7 +245,10 @@ def _covering(rules: Sequence[Rule], targets: Sequence[Target]) -> tuple[Rule, .
 
 
 def data_targets(policy: Policy, query: Query) -> list[Target]:
-    """Return the other places whose written guards hold for what a grant adds to a request."""
+    """Return the paths of the secrets' data that a grant's rules for a request refer to.
+
+    A written guard on kv/data/app/x also holds for what a grant adds at kv/destroy/app/x. So `narrowed` must keep it.
+    """
     acl = Acl.compile([policy])
     target = query.target.of(query.operation)
     if acl.grants is None:
@@ -240,7 +262,11 @@ def data_targets(policy: Policy, query: Query) -> list[Target]:
 
 
 def for_any_entity(path: str) -> str:
-    """Return a pattern that covers a templated path with any values; these never contain a slash."""
+    """Return a pattern that covers a templated path with any values; these never contain a slash.
+
+    For example, "kv/user-{{identity.entity.name}}/*" becomes "kv/+/*".
+    """
+    # Each template first shrinks to "{{", so that a slash inside it does not split a segment.
     *inner, last = _TEMPLATE.sub("{{", path).split("/")
     if "{{" in last:
         last = "*" if last.endswith("*") else "+"
@@ -282,15 +308,15 @@ def _granted_rules(query: Query) -> dict[str, _Rules]:
 
 
 def _unexpired(query: Query) -> list[Policy]:
-    return [each for each in query.policies if not 0 < each.expires_ns <= query.now_ns]
+    return [each for each in query.policies if not 0 < each.expires_ns <= query.now_ns]  # 0 means no expiry.
 
 
 def _rules_in(found: Sequence[Covering], rules: dict[str, _Rules]) -> _Rules:
-    """Return the rules that were merged."""
+    """Return the original rules that were merged into `found`, with their policies. `rules` has them by path."""
     return [each for covering in found for path in covering.written for each in rules.get(path, ())]
 
 
-def _is_granted(policy: Policy, rule: Rule) -> bool:
+def _is_of_grant(policy: Policy, rule: Rule) -> bool:
     return policy.grant is not None and rule in policy.grant.rules
 
 
@@ -299,7 +325,7 @@ def _views(rules: _Rules) -> list[RuleView]:
 
 
 def _view(policy: Policy, rule: Rule) -> RuleView:
-    words = policy.grant.words if policy.grant and _is_granted(policy, rule) else ""
+    words = policy.grant.words if policy.grant and _is_of_grant(policy, rule) else ""
     return RuleView(policy.name, rule.line, rule.path, sorted(rule.capabilities), words)
 
 
@@ -314,12 +340,16 @@ def _why_allowed(query: Query, path: str, deciding: _Rules) -> str:
         return "every token may do this, unless a rule denies it"
     if not deciding:
         return f"no rule covers {path!r}"
-    of_grants = [each for each in deciding if _is_granted(*each)]
+    of_grants = [(policy, rule) for policy, rule in deciding if _is_of_grant(policy, rule)]
     return f"{NEEDED[query.operation]!r} is granted by {_named(of_grants or deciding)}"
 
 
 def _why_denied(query: Query, path: str, deciding: _Rules, result: Permissions | None) -> str:
-    """`result` is what the deciding rules give together. One that only restricts another gives nothing."""
+    """Return the reason of a denial.
+
+    `result` is what the deciding rules permit together. That can be less than their capabilities, because a rule that only
+    restricts another adds none of its own.
+    """
     if not deciding:
         return f"no rule covers {path!r}"
     where = _named(deciding)
@@ -350,8 +380,8 @@ def _needed(query: Query) -> list[str]:
 # -- what would grant access --
 
 
-def _grant(query: Query, acl: Acl, deciding: list[Rule]) -> str:
-    """Return rules for exactly this path that allow the request and leave every other right as it is."""
+def _suggested_policy(query: Query, acl: Acl, deciding: list[Rule]) -> str:
+    """Return rules for exactly this path that allow the request and leave every other right as it is; "" if none can."""
     target = query.target.of(query.operation)
     path = target.path
     if not _can_be_written(path) or _would_override(acl, query):
@@ -360,7 +390,9 @@ def _grant(query: Query, acl: Acl, deciding: list[Rule]) -> str:
     is_denied = any("deny" in rule.capabilities for rule in deciding)
     if is_denied and is_exact:  # Rules for one path are merged, and the denial wins.
         return ""
-    kept = [] if is_denied or is_exact else deciding  # An exact rule replaces a pattern's, conditions included.
+    # The new rule hides a deciding pattern, so it must repeat that pattern's capabilities and conditions. A denial is not
+    # repeated. Nor is a rule for exactly this path, because the new rule merges with it.
+    kept = [] if is_denied or is_exact else deciding
     capabilities = set(_needed(query)).union(*(rule.capabilities for rule in kept))
     rules = [_merged(path, capabilities, kept)]
     rules += _keeping_listings(query, acl, rules[0])
@@ -374,7 +406,11 @@ def _can_be_written(path: str) -> bool:
 
 
 def _would_override(acl: Acl, query: Query) -> bool:
-    """Tell whether a more specific rule would take the place of grants and outlast them, or lift a control group."""
+    """Tell whether a new rule for exactly this path would do more than allow the request.
+
+    Where a grant applies, the rule would take its place, and remain when the grant ends. Where a control group applies, the
+    rule would lift it.
+    """
     effect = acl.effect(query.target.of(query.operation))
     if effect.rules or effect.stopped:
         return True
@@ -382,7 +418,10 @@ def _would_override(acl: Acl, query: Query) -> bool:
 
 
 def _keeping_listings(query: Query, acl: Acl, new: Rule) -> list[Rule]:
-    """A rule also decides about listings of the directory of the same name. Return one that keeps those as they are."""
+    """Return a second rule if `new` would change the right to list; it keeps that right as it is.
+
+    A rule for "kv/app" also decides about listings of "kv/app/", unless that directory has a rule of its own.
+    """
     if new.path.endswith("/"):
         return []
     before = _at_directory(acl, new.path)

@@ -1,9 +1,11 @@
-"""Reads one byte of each offered base in turn. A listing shows neither a disabled KMS key nor a lost right to read.
+"""Finds the snapshots of an archive that still exist, but can no longer be read.
 
-A round takes hours. So each sample includes the oldest base, which a retired key affects first, and the newest, which a
-disaster needs. A new writer reads all bases before it offers them.
+A *base* is a snapshot that a restore starts from. It is *offered* if the archive's status shows its times as restorable;
+`status.py` has the other terms. A listing of the bucket shows neither a disabled KMS key nor a lost right to read. So each
+*sample* reads one byte of a few bases, which take turns.
 
-A base is *offered* if the archive's status shows its times as restorable.
+It takes hours until every base has had its turn. So each sample also includes the oldest base, which a retired key affects
+first, and the newest, which a disaster needs. A new writer of the archive reads all bases before it offers them.
 """
 
 import contextlib
@@ -37,13 +39,17 @@ class Sampler:
         self._status = status
         self._read_seconds: dict[str, float] = {}  # when each base last had its turn
         self._due_seconds = -math.inf
-        self._has_changed = False
+        self._has_changed = False  # whether the last `_read_all` has changed which bases are unreadable
 
     async def sample(self, store: ObjectStore, now_seconds: float) -> None:
-        """Try the next readable base and the next unreadable one. After a change, try more: most causes affect many."""
+        """Try the next readable base and the next unreadable one, if a sample is due.
+
+        If the last sample has found a change, the next is due at once and tries more bases: most causes affect many.
+        """
         status = self._status
         self.denied.clear()
         names = [it.base.name for it in status.whole_periods]
+        # Forget the bases that are gone. A new one gets the last turn.
         self._read_seconds = {name: self._read_seconds.get(name, now_seconds) for name in names}
         status.unreadable = {name: it for name, it in status.unreadable.items() if name in self._read_seconds}
         if self._has_changed or now_seconds >= self._due_seconds:
@@ -57,9 +63,12 @@ class Sampler:
         self._report()
 
     async def sample_new(self, store: ObjectStore, periods: list[Period], now_seconds: float) -> None:
-        """Try the bases that are not offered yet, newest first. A fault leaves the rest to `sample`: it may be a stall."""
+        """Try the bases that are not offered yet, newest first.
+
+        A change in which bases are unreadable stops this, because the store may have stalled. `sample` tries the rest later.
+        """
         names = [it.base.name for it in reversed(periods) if it.base.name not in self._read_seconds]
-        self._read_seconds |= dict.fromkeys(names, -math.inf)
+        self._read_seconds |= dict.fromkeys(names, -math.inf)  # Those that stay unread get the first turns.
         while names and not self._has_changed:
             await self._read_all(store, names[:READS_AT_ONCE], now_seconds)
             del names[:READS_AT_ONCE]
@@ -74,14 +83,17 @@ class Sampler:
 
     def _report(self) -> None:
         status = self._status
-        fault = next(map(UNREADABLE.format, status.unreadable.values()), "")
+        fault = ""
+        if status.unreadable:
+            first_error = next(iter(status.unreadable.values()))
+            fault = UNREADABLE.format(first_error)
         if fault and not status.faults.get("sampling"):
             log.error("archiving failed", extra={"reason": fault})
         status.faults["sampling"] = fault
 
     async def _read(self, store: ObjectStore, name: str) -> None:
         try:
-            with contextlib.suppress(InColdStorage):  # The survey reports it.
+            with contextlib.suppress(InColdStorage):  # The survey of the archive (`upkeep.py`) reports such a base.
                 await store.check_readable(name)
         except ObjectStoreError as error:
             self._status.unreadable[name] = str(error)

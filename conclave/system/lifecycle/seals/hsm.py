@@ -1,8 +1,12 @@
 """`seal "pkcs11"`: AES-GCM or RSA-OAEP with a key that stays in a hardware security module.
 
-The node logs in once. After a failure it initialises the library again, so that a module that was unreachable needs no
-restart. A rejected PIN is not sent again, because modules lock the user after a few attempts. Source: PKCS #11 version
-2.40.
+The terms are those of PKCS #11. The *library* is the vendor's driver. A *token* is a store of keys in the module, not a
+client's token; a *slot* holds one token. A login with the PIN opens a *session* on it.
+
+The node logs in once. After a failure it initialises the library again, so that the node needs no restart after the module
+was unreachable. A rejected PIN is not sent again, because modules lock the user after a few attempts.
+
+Source: PKCS #11 version 2.40.
 """
 
 import contextlib
@@ -24,20 +28,25 @@ _WRONG_PIN: Final = "the token rejected the PIN; it is not tried again until it 
 
 
 class _Login:
-    """The process's one session. A library's state is global, so the two seals of a migration take turns."""
+    """The process's one session.
+
+    A library's state is global to the process. During a migration from one HSM seal to another, the two seals therefore take
+    turns: each closes the other's session before it opens its own.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._open = contextlib.ExitStack()
-        self._owner: Hsm | None = None
+        self._open = contextlib.ExitStack()  # closing it ends the session, and finalises the library
+        self._owner: Hsm | None = None  # the seal that has opened the session
         self._session: Any = None
 
     def run[T](self, owner: Hsm, work: Callable[[Any], T]) -> T:
         """Run `work` in the seal's session; in a new one if there is none, or if it fails there."""
         with self._lock:
             if self._owner is owner:
-                with contextlib.suppress(pkcs11.PKCS11Error):
-                    self._session.generate_random(8)  # a search in a dead session would print a traceback
+                with contextlib.suppress(pkcs11.PKCS11Error):  # After an error, the code below logs in again.
+                    # This tests the session first, because a search for a key in a dead one would print a traceback.
+                    self._session.generate_random(8)
                     return work(self._session)
             self._owner = None
             with contextlib.suppress(pkcs11.PKCS11Error):  # a broken session cannot log out
@@ -51,7 +60,11 @@ _login = _Login()
 
 
 class Hsm(BlockingService):
-    """One key. The key id is "method:id:label", so that the old key is still found after the configuration changes."""
+    """The seal with one key of a token.
+
+    The key id that is stored with a ciphertext is "method:id:label", so that the old key is still found after the
+    configuration changes. The method is "gcm" for an AES key, and the name of OAEP's hash for an RSA key.
+    """
 
     def __init__(self, block: Pkcs11Seal) -> None:
         super().__init__(block, block.lib, block.slot, block.token_label, block.key_label, block.key_id)
@@ -65,6 +78,7 @@ class Hsm(BlockingService):
         except ValueError:
             raise SealFailed("slot must be a number, and key_id must be bytes in hex") from None
         self._block = block
+        # The classes of key to look for, in order. Without a mechanism, an AES key comes before an RSA key.
         self._classes = [_CLASSES[_mechanism(block.mechanism)]] if block.mechanism else list(_CLASSES.values())
         self._rejected_pin: str | None = None
 
@@ -82,12 +96,14 @@ class Hsm(BlockingService):
 
         def decrypt(session: Any) -> bytes:
             key = session.get_key(kind, label=label or None, id=bytes.fromhex(key_id) or None)
+            # Some keys demand the PIN again for each use.
             pin = secret_text(self._block.pin, "pin") if attribute(key, Attribute.ALWAYS_AUTHENTICATE) else None
             return decrypted(key, method, stored.ciphertext, pin=pin)
 
         return _login.run(self, decrypt)
 
     def _encryption_key(self, session: Any) -> Any:
+        """Return the AES key, or the public half of the RSA key. Without either, `generate_key` creates an AES key."""
         names = {"label": self._block.key_label or None, "id": self._id or None}
         for kind in self._classes:
             with contextlib.suppress(pkcs11.NoSuchKey):
@@ -119,6 +135,7 @@ class Hsm(BlockingService):
 
 
 def _mechanism(text: str) -> Mechanism:
+    """Parse a mechanism's number, such as "0x1087", or its name, such as "CKM_AES_GCM"."""
     with contextlib.suppress(KeyError, ValueError):
         found = Mechanism(int(text, 0)) if text[0].isdigit() else Mechanism[text.upper().removeprefix("CKM_")]
         if found in _CLASSES:

@@ -1,5 +1,9 @@
 """sys/replication/dr/secondary: pairing this cluster with a primary. `system/replication/activation.py` does the work.
 
+A *secondary* is a cluster that keeps a copy of its *primary*'s state, for disaster recovery (DR). It loads that state from
+the primary's archive. Pairing takes three requests: `generate-public-key` here, `primary/secondary-token` on the primary,
+and `enable` here, with the *activation token* that the primary has returned.
+
 Source: Vault's API page "/sys/replication/dr". The report of discarded writes is an addition.
 """
 
@@ -65,10 +69,11 @@ class SecondaryOperations:
     )
     async def enable_secondary(self, ctx: RequestContext, body: Activation) -> Response:
         """Make this single-node cluster a secondary. The primary's data and tokens replace its own; its seal stays."""
-        require_no_stop(ctx.view)
+        require_no_stop(ctx.view)  # A cluster that has stopped after losing writes accepts only repairs.
         if names := sorted(read_archives(ctx.view)):
             ctx.warn(OWN_ARCHIVES.format(names=", ".join(names)))
-        return Response(warnings=(await self._activate(ctx, body.token, Mode.DISABLED)).warnings)
+        report = await self._activate(ctx, body.token, required_mode=Mode.DISABLED)
+        return Response(warnings=report.warnings)
 
     @operation(
         "replication/dr/secondary/update-primary",
@@ -79,25 +84,29 @@ class SecondaryOperations:
     )
     async def update_primary(self, ctx: RequestContext, body: Activation) -> Response:
         """Follow another primary. Local writes that the new primary lacks are saved as a snapshot, reported and discarded."""
-        return await self._activate(ctx, body.token, Mode.SECONDARY)
+        return await self._activate(ctx, body.token, required_mode=Mode.SECONDARY)
 
     @operation("replication/dr/secondary/discarded", read=True, sudo=True, works=Works.ON_SECONDARY)
     def read_discarded(self, ctx: RequestContext) -> Response:
         """Repeat the last response of `update-primary` that reported discarded writes."""
         return last_discarded(ctx.view).response()
 
-    async def _activate(self, ctx: RequestContext, token: str, mode: Mode) -> Response:
+    async def _activate(self, ctx: RequestContext, token: str, *, required_mode: Mode) -> Response:
+        """Load the primary's state, and report the discarded writes. This cluster must be in `required_mode` beforehand."""
         if ctx.request.wrap_ttl_seconds:
             raise InvalidRequest(NOT_WRAPPED)
-        work: asyncio.Task[Discarded] = self.replication.vault.spawn(activate(self.replication, token, mode))
+        work: asyncio.Task[Discarded] = self.replication.vault.spawn(activate(self.replication, token, required_mode))
         work.add_done_callback(_log_failure)
-        try:  # A large state takes longer than a request may, so the work goes on.
+        try:  # A large state takes longer than a request may. The shield lets the work go on after the request's deadline.
             discarded = await asyncio.shield(work)
         except StorageError as error:
+            # The archive's store may recover, but a path outside `allowed_paths` needs another configuration.
             is_transient = isinstance(error, ObjectStoreError) and str(error) != NOT_ALLOWED
             raise (Unavailable if is_transient else InvalidRequest)(NOT_LOADED.format(error=error)) from error
         assert ctx.attempt is not None, "the leader executes writes"
-        ctx.attempt.is_concluded = True  # A further step would need the client's token, which the new state may lack.
+        # Usually the pipeline runs one last step after the handler, and adds the warnings. That step would need the client's
+        # token, which the new state may lack. So the request counts as concluded, and the warnings are added here.
+        ctx.attempt.is_concluded = True
         return structs.replace(discarded, warnings=[*discarded.warnings, *map(str, ctx.warnings)]).response()
 
 

@@ -1,4 +1,11 @@
-"""The pages People and Groups. People has the entities, and between them the users that have no entity yet."""
+"""The pages People and Groups. People has the entities, and between them the users that have no entity yet.
+
+A *user* is an account of a userpass method, which usually gets its entity at its first login. Entities and users come from
+different lists of the API, so this module merges them in the order of their *sort keys* (`_SORT_KEY`).
+
+A page has up to `PAGE_NAMES` rows. The query's `after` is the sort key of the previous page's last row, and `find` is a
+search.
+"""
 
 import heapq
 import re
@@ -22,7 +29,7 @@ from conclave.ui.routing import page
 
 _NEW_METHOD: Final = "sys/auth/userpass"
 _SORT_KEY: Final = re.compile(r"(.*) (~|[0-9a-f]{8}-[\w.-]+)", re.DOTALL)
-"""A display name, and an entity's id. A user has "~" instead, which sorts after every id."""
+"""A display name, a space, and an entity's id. A user has "~" in place of the id, which sorts after every id."""
 
 
 class Row(NamedTuple):
@@ -46,10 +53,12 @@ async def list_people(ctx: PageContext) -> Response:
     after = ctx.query.get("after", "")
     permissions = await ctx.api.permissions([PERSON])
     if permissions.allows(PERSON, "read") and not await identities.list_address(ctx, ENTITY):
+        # The token may not list entities, but it may look up one person.
         return ctx.redirect(ctx.url(PERSON))
     entities = await _rows(ctx, ENTITY, after, wanted)
     listed = await users.search(ctx, wanted)
     shown, next_after = _page_of(_with_users(entities, listed.found, after))
+    # A user's entity may be on another page. Finding out takes a call for each user, so only those of this page are checked.
     with_entities = await owners.of_users(ctx, [row.user for row in shown if row.user])
     return await _render(
         ctx,
@@ -69,10 +78,10 @@ async def list_groups(ctx: PageContext) -> Response:
     wanted = clean_value(ctx.query.get("find", ""))
     found = await _rows(ctx, GROUP, ctx.query.get("after", ""), wanted)
     before_grants = list(takewhile(lambda row: not row.summary["name"].lower().startswith(GRANT_GROUPS), found))
-    # The groups of grants can fill many pages, so only a search shows them.
+    # `access grant` creates groups with the prefix `GRANT_GROUPS`. They can fill many pages, so only a search shows them.
     skips_grants = not wanted and before_grants != found
     if skips_grants:  # "~" sorts last, so the list resumes after these groups.
-        found = before_grants + await _rows(ctx, GROUP, f"{GRANT_GROUPS}~", "")
+        found = before_grants + await _rows(ctx, GROUP, after=f"{GRANT_GROUPS}~", search="")
     shown, next_after = _page_of(found)
     return await _render(ctx, GROUP, shown, next_after, skips_grants=skips_grants)
 
@@ -96,7 +105,10 @@ def _with_users(entities: list[Row], found: list[User], after: str) -> list[Row]
 
 
 def _place_of(key: str) -> tuple[str, str]:
-    """Return what the API orders a key by. In a list of names, and with very many entities, the key is only a name."""
+    """Return the name and the id in a sort key, which compare in the API's order.
+
+    The key is only a name if the token may list only names, or if there are very many entities.
+    """
     parts = _SORT_KEY.fullmatch(key)
     return (parts[1].casefold(), parts[2]) if parts else (key.casefold(), "")
 
@@ -107,6 +119,7 @@ def _row_of(user: User) -> Row:
 
 
 def _page_of(rows: list[Row]) -> tuple[list[Row], str]:
+    """Return the rows to show, and the `after` of the next page; empty if this page is the last."""
     shown = rows[:PAGE_NAMES]
     next_after = shown[-1].key if len(rows) > len(shown) else ""
     return shown, next_after
@@ -115,6 +128,7 @@ def _page_of(rows: list[Row]) -> tuple[list[Row], str]:
 async def _new_user_links(ctx: PageContext) -> list[Link]:
     """Return where the token can create a user: at each userpass method, or else at a new one."""
     folders = {mount.path: users.folder_of(mount) for mount in await users.methods_of(ctx)}
+    # "new" stands for the name of any new user.
     permissions = await ctx.api.permissions([_NEW_METHOD, *(f"{each}new" for each in folders.values())])
     if not folders and permissions.allows_with_sudo(_NEW_METHOD, "update"):
         return [Link("", ctx.url("sys/guides/userpass"))]

@@ -1,4 +1,8 @@
-"""The values of secrets as text that people read and type, and their comparison. Pure."""
+"""The values of secrets as text that people read and type, and their comparison. Pure.
+
+A secret is a JSON object, and an edit must not alter the values that the person has left alone. So numbers keep their digits
+(`Number`), and a value that an HTML form would alter is edited as JSON.
+"""
 
 import json
 import re
@@ -19,7 +23,7 @@ UNKNOWN: Final = sentinel("UNKNOWN")
 
 DAMAGED: Final = "this form is damaged; reload the page"
 
-_ALTERED_BY_FORMS: Final = re.compile(r"[\r\0]")
+_ALTERED_BY_FORMS: Final = re.compile(r"[\r\0]")  # Browsers normalise line breaks, and replace NUL.
 _TOO_DEEP: Final = "this JSON is nested too deeply"
 _TYPOGRAPHIC_QUOTES: Final = re.compile(r"[\u2018-\u201f«»]")
 _TYPES: Final = {bool: "boolean", int: "number", Number: "number", list: "list", dict: "object", type(None): "null"}
@@ -34,7 +38,7 @@ class Changes(NamedTuple):
 
 
 def changes_between(before: Mapping[str, object], after: Mapping[str, object]) -> Changes:
-    """Compare two states whose values are fingerprints."""
+    """Compare two states of a secret. Each has a keyed hash in place of each value: see `fingerprint` in `draft.py`."""
     return Changes(
         added=[key for key in after if key not in before],
         changed=[key for key in after if key in before and before[key] != after[key]],
@@ -43,8 +47,10 @@ def changes_between(before: Mapping[str, object], after: Mapping[str, object]) -
 
 
 class ComparedKey(NamedTuple):
+    """One row in the comparison of two secrets or versions."""
+
     key: str
-    field: str
+    field: str  # the key as `key_field` encodes it
     change: str  # a field of `Changes`, "equal", or "unknown" if one of the values is `UNKNOWN`
 
 
@@ -107,7 +113,7 @@ def parse_typed_json(typed: str) -> Any:
         )
         if is_too_deep(text.encode(), DEPTH_MAX):
             raise ValueError(_TOO_DEEP)
-        canonical(value)
+        canonical(value)  # Only for its errors: the value must be one that can be stored.
     except json.JSONDecodeError as error:
         raise ValueError(f"line {error.lineno} is not valid JSON: {_cause(error)}") from None
     except UnicodeEncodeError:
@@ -120,14 +126,18 @@ def parse_typed_json(typed: str) -> Any:
 
 
 def _cause(error: json.JSONDecodeError) -> str:
-    found = error.doc[error.pos : error.pos + 1]
-    is_in_text = error.msg.startswith(("Invalid control", "Unterminated", "Expecting ','", "Expecting ':'"))
+    """Describe a syntax error. Pasted text often has typographic quotes or invisible characters, so these are named."""
+    found = error.doc[error.pos : error.pos + 1]  # empty at the end of the text
+    # A typographic quote at the end of a string does not close it. The parser then fails at another place, with one of these
+    # messages, so the whole line is searched.
+    may_be_unclosed = error.msg.startswith(("Invalid control", "Unterminated", "Expecting ','", "Expecting ':'"))
     line = error.doc.split("\n", error.lineno)[error.lineno - 1]
-    if _TYPOGRAPHIC_QUOTES.search(line if is_in_text else found):
+    if _TYPOGRAPHIC_QUOTES.search(line if may_be_unclosed else found):
         return 'it has typographic quotes; use straight ones (")'
     if found and not found.isascii() and not clean_value(found):
         return f"column {error.colno} has an invisible character or a special space (U+{ord(found):04X})"
-    return f"{error.msg[0].lower()}{error.msg[1:].removesuffix(' at')} at column {error.colno}"
+    message = error.msg.removesuffix(" at")  # as in "Invalid control character at"
+    return f"{message[0].lower()}{message[1:]} at column {error.colno}"
 
 
 def _no_constant(name: str) -> NoReturn:
@@ -147,14 +157,14 @@ def patch_between(before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[s
     """Return the merge patch (RFC 7396) from one state to another. A null in `after` becomes a removal."""
     patch: dict[str, Any] = {key: None for key in before if key not in after}
     for key, value in after.items():
-        old = before.get(key, UNKNOWN)
+        old = before.get(key, UNKNOWN)  # `UNKNOWN` differs from every real value, so a new key is in the patch.
         if canonical(value) != canonical(old):
             patch[key] = patch_between(old, value) if isinstance(old, dict) and isinstance(value, dict) else value
     return patch
 
 
 def key_field(key: str) -> str:
-    """Return a stored key for a hidden field, which would alter line breaks in it."""
+    """Encode a secret's key as JSON, for a hidden field of a form. A browser would alter line breaks in the plain key."""
     return json.dumps(key)
 
 

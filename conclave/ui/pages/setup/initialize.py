@@ -1,8 +1,15 @@
-"""The first page of a new node, and the creation of a cluster. Its keys are in one response, and nowhere else."""
+"""The first page of a new node, and the creation of a cluster.
+
+The first page offers to create a cluster or to join one. The form for a new cluster calls `sys/init`, which returns the key
+shares and the root token. They are shown in that one response, and are kept nowhere. With an automatic seal, the shares are
+recovery keys, and `sys/init` has other names for their fields.
+
+`Progress` tells how far this node's set-up has come. If a page does not fit that, `address_after` names the page that does.
+"""
 
 import re
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from starlette.responses import Response
 
@@ -27,8 +34,17 @@ THRESHOLD_DEFAULT: Final = 3
 WRAPPED_LINE_CHARACTERS_MAX: Final = 80
 """A longer line of Base64 is a whole key."""
 
-_SHAMIR_FIELDS: Final = ("secret_shares", "secret_threshold", "pgp_keys")
-_RECOVERY_FIELDS: Final = ("recovery_shares", "recovery_threshold", "recovery_pgp_keys")
+
+class _FieldNames(NamedTuple):
+    """The names of the fields of `sys/init` that depend on the kind of seal."""
+
+    shares: str
+    threshold: str
+    pgp_keys: str  # the public keys with which the shares are encrypted
+
+
+_SHAMIR_FIELDS: Final = _FieldNames("secret_shares", "secret_threshold", "pgp_keys")
+_RECOVERY_FIELDS: Final = _FieldNames("recovery_shares", "recovery_threshold", "recovery_pgp_keys")
 _TOKEN_FIELD: Final = "root_token_pgp_key"  # noqa: S105  (the name of a field)
 _ARMORED: Final = re.compile(r"(-----BEGIN PGP [A-Z ]+-----.*?(?:-----END PGP [A-Z ]+-----|\Z))", re.DOTALL)
 
@@ -54,16 +70,16 @@ async def init_page(ctx: PageContext) -> Response:
 async def initialize(ctx: PageContext) -> Response:
     progress = await progress_of(ctx)
     form = _form(progress)
-    shares, threshold, keys = _fields(progress)
+    names = _field_names(progress)
     values = form.take(ctx)
-    if values is None:
+    if values is None:  # A field is invalid, and the form now has its error.
         return _render_form(ctx, progress, form)
-    values[keys] = split_keys(values.get(keys, ""))
+    values[names.pgp_keys] = split_keys(values.get(names.pgp_keys, ""))
     values[_TOKEN_FIELD] = clean_value(values.get(_TOKEN_FIELD, ""))
     try:
         created = (await node_api(ctx).write(INIT_PATH, values)).data
     except InvalidRequest as error:
-        _reject(form, error, {"threshold": threshold, "shares": shares})
+        _reject(form, error, {"threshold": names.threshold, "shares": names.shares})
         return _render_form(ctx, progress, form)
     # No further call may come between the keys and their only display, because it could fail.
     return _render_keys(ctx, progress, created, values)
@@ -90,12 +106,12 @@ def _base64_keys(paragraph: str) -> list[str]:
     return lines
 
 
-def _fields(progress: Progress) -> tuple[str, str, str]:
+def _field_names(progress: Progress) -> _FieldNames:
     return _RECOVERY_FIELDS if progress.is_automatic else _SHAMIR_FIELDS
 
 
 def _form(progress: Progress) -> Form:
-    shares, threshold, keys = _fields(progress)
+    shares, threshold, keys = _field_names(progress)
     form = Form.of(
         SYSTEM,
         "init",
@@ -113,9 +129,14 @@ def _form(progress: Progress) -> Form:
 
 
 def _reject(form: Form, error: RequestError, fields: dict[str, str]) -> None:
-    """Show an error; one about the numbers starts with "shares" or "threshold" instead of a field's name."""
-    problem = filters.message(error).partition(" configuration: ")[2]
-    name = fields.get(problem.partition(" ")[0], "")
+    """Show an error beside its field.
+
+    An error about the numbers names no field. It reads "invalid seal configuration: threshold …", so `fields` has the name of
+    the field for the first word after the colon.
+    """
+    _, _, problem = filters.message(error).partition(" configuration: ")
+    first_word, _, _ = problem.partition(" ")
+    name = fields.get(first_word, "")
     form.reject(InvalidRequest(problem) if name else error, name)
 
 
@@ -125,13 +146,13 @@ def _render_form(ctx: PageContext, progress: Progress, form: Form) -> Response:
 
 
 def _render_keys(ctx: PageContext, progress: Progress, created: dict[str, Any], values: dict[str, Any]) -> Response:
-    _, threshold, keys = _fields(progress)
+    names = _field_names(progress)
     return ctx.render(
         "setup/keys.html",
         is_automatic=progress.is_automatic,
         shares=created.get("recovery_keys_base64") or created["keys_base64"],
-        threshold=values.get(threshold, 0),
+        threshold=values.get(names.threshold, 0),
         root_token=created["root_token"],
-        is_encrypted=bool(values[keys] or values[_TOKEN_FIELD]),
+        is_encrypted=bool(values[names.pgp_keys] or values[_TOKEN_FIELD]),
         file=filters.pretty_json(created),
     )

@@ -1,4 +1,8 @@
-"""The interface between the overlay and a cache that follows the keys of one directory."""
+"""The interface of a cache that follows the keys of one directory. It has nothing to do with a follower in Raft.
+
+The *overlay* (`state/overlay.py`) applies committed entries in memory. It tells each cache in `Overlay.followers` about the
+changes in the cache's *directory*: the keys with one 16-byte prefix.
+"""
 
 from typing import Protocol
 

@@ -1,7 +1,10 @@
-"""Reads and writes the records of a store (`records.py`) with a time limit, and remembers why the last call has failed.
+"""Reads and writes the records of an external store with a time limit, and remembers why the last call has failed.
 
-A store reads only ranges of keys, without their end. "!" sorts before every other visible character. So `key + "!"` ends a
-range that holds only `key`, and starts the range after it.
+`records.py` defines the records. The *head* describes the log, and every write to the log compares and replaces it. A *batch*
+holds the entries of one write. A *checkpoint* is the whole state at one index, stored in numbered *chunks*.
+
+A store reads only ranges of keys, and a range excludes its end. "!" sorts before every other visible character. So
+`key + "!"` ends a range that holds only `key`, and starts the range after it.
 """
 
 import asyncio
@@ -30,7 +33,7 @@ log = logging.getLogger(__name__)
 PAGE_KEYS_MIN: Final = 4
 PAGE_KEYS_MAX: Final = 128
 PAGE_BYTES: Final = 4 << 20
-"""A read asks for as many keys as would have this size, judging by the page before."""
+"""The intended size of a page, the result of one read. Its number of keys follows from the previous page's largest value."""
 RANGE_ENTRIES_MAX: Final = 2048
 """The widest range of the log in one read. etcd visits every key of a range, whatever the limit."""
 NODES_MAX: Final = 256
@@ -52,17 +55,20 @@ class StoredLog:
         return self._faults["read"] or self._faults["write"]
 
     def forget_failed_write(self) -> None:
-        """End the fault of the last write."""
+        """End the fault of the last write, for a node that will make no further write that could end it."""
         self._note("write", "")
 
     async def has_data(self) -> bool:
         """Tell whether there is any batch or chunk."""
-        return bool(await self._call("read", self._store.read(*DATA_KEYS, 1)))
+        return bool(await self._call("read", self._store.read(*DATA_KEYS, limit=1)))
 
     async def head(self) -> Head | None:
         """Return the head; None in an empty store."""
-        found = await self._call("read", self._store.read(HEAD_KEY, HEAD_KEY + "!", 1))
-        return records.decode(found[0][1], Head) if found else None
+        found = await self._call("read", self._store.read(HEAD_KEY, HEAD_KEY + "!", limit=1))
+        if not found:
+            return None
+        _, stored = found[0]
+        return records.decode(stored, Head)
 
     async def swap(
         self,
@@ -71,7 +77,11 @@ class StoredLog:
         puts: Sequence[tuple[str, bytes]] = (),
         deleted: tuple[str, str] | None = None,
     ) -> Head | None:
-        """Replace the head, together with other changes; return it as stored, or None if it is no longer `old`."""
+        """Replace the head with `new`, whose `serial` is raised by one; `puts` and `deleted` are as in `Change`.
+
+        Returns:
+            The new head as it is stored; None if the store's head is no longer `old`, and so nothing has changed.
+        """
         return await self.replace(old, structs.replace(new, serial=new.serial + 1), puts, deleted)
 
     async def replace(
@@ -81,7 +91,7 @@ class StoredLog:
         puts: Sequence[tuple[str, bytes]] = (),
         deleted: tuple[str, str] | None = None,
     ) -> Head | None:
-        """Do the same as `swap`, but store `new` with the serial that it has."""
+        """Do the same as `swap`, but leave the `serial` of `new` as it is, so that a write can keep the head unchanged."""
         change = Change(HEAD_KEY, None if old is None else records.encode(old), records.encode(new), puts, deleted)
         return new if await self.change(change) else None
 
@@ -119,12 +129,17 @@ class StoredLog:
             yield records.number_in(key), chunk
 
     async def checkpoint(self, checkpoint: Checkpoint) -> AsyncIterator[tuple[Manifest, Pairs]]:
-        """Yield the records of a checkpoint, chunk by chunk. They are valid only if the iteration ends."""
-        if not checkpoint.index:
+        """Yield the records of a checkpoint, chunk by chunk. They are valid only if the iteration ends without an error.
+
+        Raises:
+            Corrupt: a chunk is missing, or belongs to another checkpoint.
+        """
+        if not checkpoint.index:  # The store has no checkpoint yet.
             return
         progress = Progress()
         async for number, chunk in self.chunks(checkpoint.first_chunk, checkpoint.end_chunk):
-            if number != checkpoint.first_chunk + progress.position.sequence:
+            expected_number = checkpoint.first_chunk + progress.position.sequence
+            if number != expected_number:
                 break
             progress, pairs = advance(progress, chunk)
             if progress.manifest is None or progress.manifest.applied.index != checkpoint.index:
@@ -146,7 +161,8 @@ class StoredLog:
             if len(page) < limit:
                 return
             largest_bytes = max(len(value) for _, value in page) or 1
-            start = page[-1][0] + "!"
+            last_key, _ = page[-1]
+            start = last_key + "!"
             limit = max(PAGE_KEYS_MIN, min(PAGE_KEYS_MAX, PAGE_BYTES // largest_bytes))
 
     async def _call[T](self, kind: Literal["read", "write"], call: Awaitable[T]) -> T:
@@ -163,6 +179,7 @@ class StoredLog:
         return result
 
     def _note(self, kind: str, fault: str) -> None:
+        """Record the result of a read or a write; `fault` is empty after a success."""
         before = self.fault
         self._faults[kind] = fault
         if self.fault and not before:

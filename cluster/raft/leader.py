@@ -1,8 +1,17 @@
 """How a leader replicates, commits, and keeps or gives up leadership.
 
-Rules: The commit index advances only over an entry of the leader's own term (dissertation, section 3.6.2), counted by the
-voters alone. The leader's own copy counts once it is durable. A peer's `next` never falls to its `match`. A lost message
-never stops replication for good. Reads are served only after the first commit of the term.
+These functions act on the `Raft` of `core.py`. The leader has a `Progress` for each member: `match` is the last index known
+to be stored there, and `next` the next one to send. `progress.py` explains its states (probe, replicate, snapshot), and its
+*window* of unacknowledged messages. A *joint* configuration is the step of a membership change in which the old and the new
+voters each need a majority (`confchange.py`).
+
+Rules:
+
+* The commit index advances only over an entry of the leader's own term (dissertation, section 3.6.2), counted by the voters
+  alone. The leader's own copy counts once it is durable.
+* A peer's `next` always stays above its `match`.
+* A lost message never stops replication for good.
+* Reads are served only after the first commit of the term.
 """
 
 from collections.abc import Sequence
@@ -47,6 +56,7 @@ def tick(raft: Raft) -> None:
 
 
 def _check_quorum(raft: Raft) -> None:
+    """Step down unless a quorum has responded since the last check. Otherwise, start counting responses again."""
     if not raft.tracker.quorum_is_active(raft.id):
         raft.become_follower(raft.term, NO_NODE)
         return
@@ -93,12 +103,13 @@ def _checked_change(raft: Raft, entry: Entry, index: int) -> Entry:
     rejection = _rejection(raft, decode_conf_change(entry))
     if rejection and not raft.config.disable_conf_change_validation:
         raft.note(MessageIgnored(MessageKind.PROPOSE, raft.id, rejection))
-        return Entry(0, 0)
+        return Entry(0, 0)  # `append` sets the term and the index.
     raft.pending_conf_index = index
     return entry
 
 
 def _rejection(raft: Raft, change: ConfChangeV2) -> str:
+    """Return why a membership change is not allowed now; empty if it is."""
     is_joint = raft.tracker.configuration.is_joint
     if raft.pending_conf_index > raft.log.applied:
         return "possible unapplied membership change"
@@ -110,7 +121,10 @@ def _rejection(raft: Raft, change: ConfChangeV2) -> str:
 
 
 def append(raft: Raft, entries: Sequence[Entry]) -> bool:
-    """Append entries with term and index; return False if there is too much uncommitted data."""
+    """Give entries their term and index, and append them; return False if there is too much uncommitted data.
+
+    That limit never rejects empty entries, and accepts entries of any size while no data is uncommitted.
+    """
     size = payload_size(entries)
     if raft.uncommitted_bytes > 0 and size > 0 and raft.uncommitted_bytes + size > raft.config.max_uncommitted_bytes:
         return False
@@ -127,7 +141,7 @@ def applied(raft: Raft, entries: Sequence[Entry]) -> None:
     """Handle applied entries: they no longer count as uncommitted, and a joint configuration may end."""
     raft.uncommitted_bytes = max(0, raft.uncommitted_bytes - payload_size(entries))
     if raft.tracker.configuration.auto_leave and raft.log.applied >= raft.pending_conf_index:
-        kind, data = encode_conf_change(ConfChangeV2())
+        kind, data = encode_conf_change(ConfChangeV2())  # An empty change leaves the joint configuration.
         try:
             propose(raft, [Entry(0, 0, kind, data)])
         except ProposalDropped as dropped:  # retried with the next applied entry
@@ -180,7 +194,7 @@ def send_append(raft: Raft, peer: int, *, send_if_empty: bool = True) -> bool:
 
 
 def _send_snapshot(raft: Raft, peer: int, progress: Progress) -> bool:
-    if not progress.recently_active:
+    if not progress.recently_active:  # The snapshot waits until the peer responds again.
         return False
     try:
         snapshot = raft.log.snapshot()
@@ -234,9 +248,12 @@ def _handle_append_response(raft: Raft, message: Message) -> None:
 
 
 def _append_rejected(raft: Raft, message: Message, progress: Progress) -> None:
+    # The peer's log does not match at `message.index`. `reject_hint` is the highest index at which it may still match, and
+    # `log_term` is the term of the peer's entry there; 0 if that is unknown.
     hint = message.reject_hint
     if message.log_term > 0:
-        # Both sides skip whole terms, so there is at most one round per term.
+        # The leader's entries of a later term cannot match either, so they are skipped. The peer has skipped whole terms in
+        # the same way, so the search takes at most one round trip per term.
         hint, _ = raft.log.find_conflict_by_term(message.reject_hint, message.log_term)
     if progress.maybe_decrease(message.index, hint):
         if progress.state is ProgressState.REPLICATE:
@@ -247,6 +264,7 @@ def _append_rejected(raft: Raft, message: Message, progress: Progress) -> None:
 def _append_accepted(raft: Raft, message: Message, progress: Progress) -> None:
     peer = message.source
     is_news = progress.maybe_update(message.index)
+    # A response that does not advance `match` is ignored, unless it confirms the match of a probed peer: that ends the probe.
     if not is_news and not (progress.match == message.index and progress.state is ProgressState.PROBE):
         return
     if progress.state is ProgressState.PROBE:
@@ -263,7 +281,7 @@ def _append_accepted(raft: Raft, message: Message, progress: Progress) -> None:
         broadcast_append(raft)
     elif peer != raft.id and progress.may_lack_commit(raft.log.committed):
         send_append(raft, peer)
-    if peer != raft.id:
+    if peer != raft.id:  # The window may have room now, so fill it.
         while send_append(raft, peer, send_if_empty=False):
             pass
     if peer == raft.transferee and progress.match == raft.log.last_index():
@@ -285,7 +303,7 @@ def _handle_heartbeat_response(raft: Raft, message: Message) -> None:
     if progress is None:
         return
     progress.recently_active = True
-    progress.flow_paused = False
+    progress.flow_paused = False  # The appends that the leader waits for may be lost, so it may send another one.
     if progress.match < raft.log.last_index() or progress.state is ProgressState.PROBE:
         send_append(raft, peer)
     raft.reads.acknowledge(peer, message.sequence)
@@ -304,7 +322,7 @@ def snapshot_done(raft: Raft, peer: int, *, ok: bool) -> None:
     progress = raft.tracker.progress.get(peer)
     if progress is None or progress.state is not ProgressState.SNAPSHOT:
         return
-    if not ok:
+    if not ok:  # The probe then starts after `match`, and not after the snapshot.
         progress.pending_snapshot = 0
     progress.become_probe()
     progress.flow_paused = True
@@ -314,7 +332,10 @@ def snapshot_done(raft: Raft, peer: int, *, ok: bool) -> None:
 
 
 def read_index(raft: Raft, request: Message) -> None:
-    """Serve a read once this node's leadership is confirmed."""
+    """Respond to a read with the commit index, once this node's leadership is confirmed.
+
+    Usually, a quorum confirms it by acknowledging the next round of heartbeats (`reads.py`).
+    """
     if raft.tracker.is_singleton and raft.id in raft.tracker.configuration.incoming:
         # A single voter is its own quorum. It still waits for its first commit, see below.
         if raft.has_committed_own_term():
@@ -366,7 +387,7 @@ def _send_timeout_now(raft: Raft, target: int) -> None:
 
 
 def configuration_switched(raft: Raft) -> None:
-    """Adjust to a new configuration."""
+    """Adjust to a new configuration: it may exclude this node, or have a quorum for further entries and reads."""
     is_member = raft.id in raft.tracker.progress
     if not is_member or raft.tracker.is_learner(raft.id):
         if raft.config.step_down_on_removal:

@@ -1,15 +1,19 @@
-"""Sends the core's messages: each on the right connection, and plain commit notices with a short delay.
+"""Sends the messages of the *core*, the pure `Raft` object: each on the right connection, and notices with a short delay.
+
+A node has two connections to each peer: *bulk* for large messages, and *control* for small ones, such as heartbeats. A
+*notice* is an append without entries, which only tells a follower the commit index. The next append with entries carries
+that index, too, and so makes the notice unnecessary.
 
 Rules enforced here:
 
 * Appends and snapshot offers go on the bulk connection, one frame each, before all other messages. So the appends of one
   leader stay in order; one that overtakes another looks like a gap.
 * All other messages go on the control connection; those for one peer share a frame.
-* An append without entries only carries the commit index (a notice). It waits briefly for an append with entries, which
-  carries the same index. It does not wait if the peer lacks entries or has a waiting reader, or during a membership change.
+* A notice waits briefly for an append with entries. It does not wait during a membership change, if the peer has a waiting
+  reader, or if the leader does not know yet which entries the peer lacks (see `raft/progress.py` for the states of a peer).
 * The core learns of appends and offers that could not be sent; all other lost messages are repeated anyway.
 
-Responses that acknowledge durability arrive here only once they are true: see `append_jobs`.
+A response that acknowledges a write arrives here only once that write is durable: see `append_jobs.py`.
 """
 
 import asyncio
@@ -42,7 +46,7 @@ class Outbox:
         self._send = send
         self._may_change = may_change
         self._loop = asyncio.get_running_loop()
-        self._notices: dict[int, Message] = {}
+        self._notices: dict[int, Message] = {}  # by peer: its newest waiting notice
         self._held_since_seconds = 0.0  # when the oldest waiting notice was held back, by the loop's clock
         self._is_timer_set = False
         self._is_closed = False
@@ -55,7 +59,7 @@ class Outbox:
                 if self._can_wait(message):
                     self._hold_notice(message)
                     continue
-                self._notices.pop(message.to, None)  # this message includes it
+                self._notices.pop(message.to, None)  # This append has the commit index, too.
                 if not self._send(message.to, Channel.BULK, Messages([message])):
                     self._raft().report_unreachable(message.to)
             elif message.kind is MessageKind.SNAPSHOT:
@@ -63,17 +67,19 @@ class Outbox:
                     self._raft().report_snapshot(message.to, ok=False)
             else:
                 if message.kind is MessageKind.READ_INDEX_RESPONSE:
-                    self._send_notice(message.to)  # a reader there waits for it
+                    self._send_notice(message.to)  # A reader on that peer waits for the commit index.
                 control.setdefault(message.to, []).append(message)
         for peer, batch in control.items():
             for start in range(0, len(batch), MESSAGES_IN_FRAME_MAX):
                 self._send(peer, Channel.CONTROL, Messages(batch[start : start + MESSAGES_IN_FRAME_MAX]))
 
     def _can_wait(self, message: Message) -> bool:
-        """Tell whether an APPEND only carries the commit index, for a peer that has all committed entries."""
+        """Tell whether an APPEND is a notice that may be delayed."""
         raft = self._raft()
-        if message.entries or raft.role is not Role.LEADER or not self._may_change():
-            return False  # a removed member must learn of its removal while it is still connected
+        if message.entries or raft.role is not Role.LEADER:
+            return False
+        if not self._may_change():  # A removed member must learn of its removal while it is still connected.
+            return False
         progress = raft.tracker.progress.get(message.to)
         return progress is not None and progress.state is ProgressState.REPLICATE
 
@@ -101,9 +107,9 @@ class Outbox:
         self._is_timer_set = False
         if not self._notices:
             return
-        left = self._held_since_seconds + COMMIT_NOTICE_SECONDS - self._loop.time()
-        if left > EARLY_SECONDS:
-            self._set_timer(left)
+        seconds_left = self._held_since_seconds + COMMIT_NOTICE_SECONDS - self._loop.time()
+        if seconds_left > EARLY_SECONDS:  # The timer was set for earlier notices, which have left.
+            self._set_timer(seconds_left)
         else:
             self._send_notices()
 

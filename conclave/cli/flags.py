@@ -65,7 +65,7 @@ class Values:
 
     def __init__(self, values: dict[str, Value], given: Mapping[str, bool]) -> None:
         self._values = values
-        self._given = given  # True: on the command line; False: in the environment
+        self._given = given  # only the flags that were given; True: on the command line; False: in the environment
 
     def is_given(self, name: str) -> bool:
         """Tell whether the flag was given on the command line or in the environment."""
@@ -77,8 +77,8 @@ class Values:
 
     def with_defaults(self, defaults: Mapping[str, Value]) -> Values:
         """Return these flags with other values for those that are not on the command line."""
-        kept = {name: value for name, value in defaults.items() if not self.is_typed(name)}
-        return Values(self._values | kept, self._given)
+        replacements = {name: value for name, value in defaults.items() if not self.is_typed(name)}
+        return Values(self._values | replacements, self._given)
 
     def text(self, name: str) -> str:
         """Return a string; "" if it was not given."""
@@ -144,12 +144,12 @@ def parse_flags(
     while rest:
         word = rest[0]
         if word == "--":
-            return Parsed(reader.values(), rest[1:], [])
+            return Parsed(reader.values(), arguments=rest[1:], overlooked=[])
         if not _looks_like_flag(word):
             break
         rest = reader.take_flag(rest)
     if passes_arguments:
-        return Parsed(reader.values(), rest, [])
+        return Parsed(reader.values(), arguments=rest, overlooked=[])
     arguments: list[str] = []
     while rest:
         name = rest[0].lstrip("-").partition("=")[0]
@@ -169,7 +169,8 @@ def setting(environment: Mapping[str, str], name: str) -> str:
     Raises:
         TextError: the value is not UTF-8.
     """
-    return variable(environment, "BAO_" + name, "VAULT_" + name)[1]
+    _, value = variable(environment, "BAO_" + name, "VAULT_" + name)
+    return value
 
 
 def _looks_like_flag(word: str) -> bool:
@@ -229,6 +230,7 @@ class _Reader:
         """
         if not text and flag.kind in _NUMBERS:
             return
+        # The first value of a repeatable flag replaces its default.
         before = self._values[flag.name] if flag.name in self._given else None
         if flag.kind is Kind.STRINGS:
             self._values[flag.name] = [*(before if isinstance(before, list) else []), text]
@@ -264,7 +266,8 @@ def _convert(kind: Kind, name: str, text: str) -> Value:
             return SYSTEM_NS if text == "system" else parse_strict_duration_ns(text)
         except ValueError as error:
             raise UsageError(f'invalid value "{text}" for flag -{name}: {error}{DURATION_ADVICE}') from error
-    function, bits = ("ParseUint", 64) if kind is Kind.COUNT else ("ParseInt", 63)
+    # The messages name Go's function for the type. A signed 64-bit number has 63 bits without its sign.
+    go_function, bits = ("ParseUint", 64) if kind is Kind.COUNT else ("ParseInt", 63)
     digits = text.removeprefix("-") if kind is Kind.INTEGER else text
     if not (digits.isascii() and digits.isdigit()):
         problem = "invalid syntax"
@@ -272,4 +275,4 @@ def _convert(kind: Kind, name: str, text: str) -> Value:
         problem = "value out of range"
     else:
         return int(text)
-    raise UsageError(f'invalid value "{text}" for flag -{name}: strconv.{function}: parsing "{text}": {problem}')
+    raise UsageError(f'invalid value "{text}" for flag -{name}: strconv.{go_function}: parsing "{text}": {problem}')

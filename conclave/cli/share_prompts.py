@@ -12,7 +12,11 @@ TYPOS_MAX: Final = 3
 
 
 def prompt_shares(call: Call, owner: str, threshold: int) -> list[bytes]:
-    """Return so many different shares; raises `Unreadable` after too many typos."""
+    """Prompt until `threshold` different shares were entered. The prompts name the key's `owner`, such as "the cluster".
+
+    Raises:
+        Unreadable: `TYPOS_MAX` entries in a row were wrong.
+    """
     shares: list[bytes] = []
     typos = 0
     while len(shares) < threshold:
@@ -28,9 +32,9 @@ def prompt_shares(call: Call, owner: str, threshold: int) -> list[bytes]:
 
 
 def _add_share(shares: list[bytes], text: str) -> str:
-    """Add an entered share, or return what is wrong with it."""
+    """Add an entered share and return "", or else return what is wrong with it."""
     try:
-        share = share_of(text, "", "the input")
+        share = share_of(text, source="", place="the input")
     except TextError as error:
         return error.problem
     if share in shares:

@@ -1,4 +1,10 @@
-"""What routes, jobs and most parts of the core see of their node: no `Keys`. `node/vault.py` implements it."""
+"""The interface through which routes, jobs and most parts of the core use their node. `node/vault.py` implements it.
+
+It leaves out the node's `Keys` (`seal/keys.py`), which include the root key.
+
+A background job reads with `reading`. To write, it passes a step to `commit`, or changes the view from `writing` and passes
+that to `propose`. These take the scope of the job's level, so that a job cannot write after its level has ended.
+"""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -32,7 +38,7 @@ class Event(Enum):
     RULES_CHANGED = auto()  # keys, audit devices, rate limits or settings of HTTP
     ROLE_CHANGED = auto()  # in replication
     STATE_REPLACED = auto()  # by a snapshot
-    STATE_FAILED = auto()  # it is corrupt, or in dispute
+    STATE_FAILED = auto()  # it is corrupt, or differs from the state of other members
     CLOCK_STEERED = auto()  # the cluster's time, or its difference to the wall clock, may have changed
 
 
@@ -40,6 +46,9 @@ class LocalNode(Protocol):
     """This node. Every method runs on the event loop.
 
     Attributes:
+        store: the replicated state.
+        pacer: decides when the writes of this process start.
+        slices: the share of the event loop for searches and reports.
         role: the cluster's committed role in replication; disabled while this node is sealed.
         is_stopping: whether it rejects new requests, because it is about to cancel the running ones.
     """
@@ -100,7 +109,11 @@ class LocalNode(Protocol):
         """Run a step, and commit its changes; return False if that has failed, or is uncertain. Raises like `propose`."""
 
     async def confirm(self, scope: Scope) -> None:
-        """Raise `Unavailable` unless work of this scope may call an external system: no other node can have taken over."""
+        """Check, before work of this scope calls an external system, that no other node can have taken over that work.
+
+        Raises:
+            Unavailable: the call must not be made.
+        """
 
     def unavailable(self, reason: str) -> Unavailable:
         """Return the error for a request that the cluster could not serve; it names the fault of an external store."""

@@ -34,7 +34,8 @@ class Disclosure(Struct, frozen=True):
         area: the part of the request's path between the mount and the secret or folder: "data/".
         detail: what its response shows.
         needs_data: whether it treats a secret as missing until data has been written.
-        guarded_at: the area of another route whose guards hold for it; see `Engine.same_routes`.
+        guarded_at: the area of another route that serves the same request (`Engine.same_routes`). A policy's restrictions
+            there, such as a `deny`, also hold for this operation. In kv, "detailed-metadata/" is guarded at "metadata/".
     """
 
     operation: Operation
@@ -49,7 +50,7 @@ class Searchable(Struct, frozen=True):
 
     Attributes:
         directories: those of its storage with one record per secret, under the secret's path. A secret is in only one of
-            them, and may move to a later one.
+            them, and may move to a later one in this tuple, as during kv's upgrade from version 1 to 2.
         disclosures: all operations that show names, metadata or keys. A search shows a token no more than they do.
         version: of the engine's API, so that clients know how to read a result.
         succeeds: gets a directory and two records of a secret. It tells a restore whether the first is a later state of the

@@ -3,6 +3,10 @@
 Counters only grow, gauges are set or read on demand, summaries have a count, a sum, and the latest samples for quantiles. An
 increment takes well under a microsecond, without allocations. The names are Vault's, with dots: "core.handle_request" becomes
 `vault_core_handle_request` in Prometheus.
+
+The kinds of metrics come first, and then `Metrics`, the table. A metric with `follow` is read on demand: the part of the node
+that knows the number passes a function for it. Each worker has its own table. It sends the durations of its requests to the
+main process (`take_requests`), which adds them to the node's table (`add_requests`).
 """
 
 import re
@@ -18,12 +22,12 @@ SAMPLES: Final = 512
 """Number of samples in a summary; a power of two."""
 QUANTILES: Final = (0.5, 0.9, 0.99)
 ROUTE_SAMPLES: Final = 64
-"""The same for each route, because there may be many."""
+"""Number of samples in the summary of a route; fewer than `SAMPLES`, because there may be many routes."""
 SERIES_MAX: Final = 400
 """Limit of label combinations, and of routes. The event loop is blocked while a page with all of them is written, for about
 20 ms."""
 OTHER: Final = "other"
-"""The label for all further ones."""
+"""The label value, or the name of the route, that counts everything beyond `SERIES_MAX`."""
 
 
 class Counter:
@@ -135,7 +139,7 @@ class LabelledGauge:
 
 
 class Samples(NamedTuple):
-    """The content of a worker's summary."""
+    """The content of a worker's summary, for the main process. `observed` and `total` also count samples beyond `latest`."""
 
     name: str
     help: str
@@ -189,7 +193,8 @@ class Summary:
         """Add the samples of another process."""
         self.count += samples.observed
         self.total += samples.total
-        for number, duration in enumerate(samples.latest, self.count - len(samples.latest)):
+        first_number = self.count - len(samples.latest)  # They become the newest samples.
+        for number, duration in enumerate(samples.latest, first_number):
             self._latest[number & self._mask] = duration
 
     def latest(self) -> list[float]:
@@ -218,7 +223,7 @@ class FollowedSummary(Summary):
         self._read = read
 
     def refresh(self) -> None:
-        """Update it with the current numbers."""
+        """Update `count` and `total`, which are stale until then. Iterating over `Metrics` calls this."""
         timing = self._read()
         self.count = timing.count
         self.total = timing.total_seconds * 1e3
@@ -256,7 +261,7 @@ class Routes:
     """A summary for each combination of operation and mount that has occurred: "route.read.secret-".
 
     Args:
-        logins: all logins.
+        logins: the summary of all logins, for which the durations of login routes count, too.
 
     Attributes:
         prune: drops the series of deleted mounts and namespaces; awaited before the metrics are shown.
@@ -288,12 +293,12 @@ class Routes:
         return len(self._found) >= SERIES_MAX
 
     def mount_labels(self, count_min: int = 0) -> set[str]:
-        """Return the `mount_label` of each route with this many samples."""
-        return {name.split(".", 2)[-1] for name, each in self._found.items() if each.count >= count_min} - {OTHER}
+        """Return the `mount_label` of each route with at least this many samples."""
+        return {_mount_label_in(name) for name, each in self._found.items() if each.count >= count_min} - {OTHER}
 
     def drop(self, mount_labels: set[str]) -> None:
         """Remove the routes of some mounts. Their receivers must no longer be used."""
-        self._found = {name: each for name, each in self._found.items() if name.split(".", 2)[-1] not in mount_labels}
+        self._found = {name: each for name, each in self._found.items() if _mount_label_in(name) not in mount_labels}
 
     def __iter__(self) -> Iterator[Summary]:
         """Yield the summaries of all routes in use."""
@@ -396,12 +401,13 @@ class Metrics:
         self.external_key_calls = LabelledCounter(
             "external_key.calls", "Calls to the HSMs or servers that hold external keys.", "result"
         )
+        # These series start at 0, because Prometheus' rate() misses the first value of a series.
         self.external_key_calls.values = {("failure",): 0, ("rejected",): 0, ("success",): 0}
         self.external_key_duration = Summary(
             "external_key.duration", "Duration of a call to an external key's HSM or server, including queueing."
         )
         self.webhook_deliveries = LabelledCounter("webhook.deliveries", "Attempts to deliver a message.", "result")
-        self.webhook_deliveries.values = {("failure",): 0, ("success",): 0}  # A rate misses a series' first value.
+        self.webhook_deliveries.values = {("failure",): 0, ("success",): 0}  # as for `external_key_calls`
         self.webhook_duration = Summary("webhook.duration", "Duration of an attempt to deliver a message.")
         self.webhook_gaps = Counter("webhook.gaps", "Times that a webhook has missed events.")
         self.webhook_lag = LabelledGauge(
@@ -521,14 +527,15 @@ class Metrics:
         self.token_creation.add(*labels)
 
     def take_requests(self) -> list[Samples]:
-        """Return the durations of a worker's requests since the last call."""
+        """Return the durations of a worker's requests since the last call, and empty their summaries."""
         return [each.take() for each in (self.handle_request, self.handle_login_request, *self.routes) if each.count]
 
     def add_requests(self, taken: Iterable[Samples]) -> None:
         """Add the result of a worker's `take_requests`."""
         overall = {each.name: each for each in (self.handle_request, self.handle_login_request)}
         for samples in taken:
-            (overall.get(samples.name) or self.routes.named(samples.name, samples.help)).add(samples)
+            summary = overall.get(samples.name) or self.routes.named(samples.name, samples.help)
+            summary.add(samples)
 
     def __iter__(self) -> Iterator[Metric]:
         """Yield every metric, sorted by name."""
@@ -536,7 +543,10 @@ class Metrics:
         for each in vars(self).values():
             if isinstance(each, FollowedSummary):
                 each.refresh()
-            found.extend(each if isinstance(each, Routes) else (each,))
+            if isinstance(each, Routes):
+                found.extend(each)
+            else:
+                found.append(each)
         return iter(sorted(found, key=attrgetter("name")))
 
 
@@ -547,6 +557,11 @@ _TTL_LABELS: Final = ("1m", "10m", "20m", "1h", "2h", "1d", "2d", "7d", "30d", "
 def mount_label(mount_path: str) -> str:
     """Return a mount's part of the name of a route."""
     return mount_path.replace("/", "-")
+
+
+def _mount_label_in(route_name: str) -> str:
+    """Return "secret-" for "route.read.secret-", and `OTHER` for "route.other"."""
+    return route_name.split(".", 2)[-1]
 
 
 def ttl_label(ttl_seconds: int) -> str:

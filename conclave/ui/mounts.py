@@ -1,4 +1,8 @@
-"""The mounts that a token sees, from `sys/internal/ui/mounts`, and the declarations of their engines."""
+"""The mounts that a token sees, from `sys/internal/ui/mounts`, and the declarations of their engines.
+
+The API has two *tables* of mounts: "secret" for secrets engines, and "auth" for auth methods. A namespace can have very many
+mounts, so a page fetches only the first ones of each table, and others when it needs them.
+"""
 
 import ast
 from collections.abc import AsyncGenerator, Iterable, Mapping
@@ -71,14 +75,15 @@ class Mounts:
     """The mounts that a token sees in a namespace, fetched as a page needs them. There are none before `load`."""
 
     def __init__(self, api: ApiClient) -> None:
-        self.first: list[Mount] = []  # of each table
-        self.approvals: int | None = None  # the requests that wait for the token; None if it is no approver's
+        self.first: list[Mount] = []  # up to `FIRST_MOUNTS` of each table
+        # The number of requests that wait for this token's approval; None if the token is not an approver's.
+        self.approvals: int | None = None
         self._api = api
-        self._known: list[Mount] = []
-        self._are_all_known = True
+        self._known: list[Mount] = []  # `first`, and the mounts that `at` has fetched
+        self._are_all_known = True  # whether `first` has all mounts, so that no further request is needed
 
     async def load(self) -> None:
-        """Fetch the first mounts, and the count for the menu."""
+        """Fetch the first mounts. The same response has the number of waiting approvals, for the sidebar."""
         tables = await self._api.read(_VISIBLE, limit=FIRST_MOUNTS, approvals="true")
         self.approvals = tables.get("approvals")
         self.first = mounts_of(tables)
@@ -86,7 +91,7 @@ class Mounts:
         self._are_all_known = len(tables["auth"]) < FIRST_MOUNTS and len(tables["secret"]) < FIRST_MOUNTS
 
     def known_at(self, path: str) -> Mount | None:
-        """Return the result of an earlier `at`."""
+        """Return the mount that a path belongs to, without a request. It may miss the mount unless `at` has had that path."""
         return mount_at(self._known, path)
 
     async def at(self, path: str) -> Mount | None:
@@ -99,6 +104,7 @@ class Mounts:
         """Return the mount that a page is about: the one that it tunes, or else the one that its path belongs to."""
         containing = await self.at(path)
         if path.startswith(SYSTEM_PATH) and path.endswith("/tune"):
+            # "sys/mounts/kv/tune" tunes "kv/", and "sys/auth/ldap/tune" tunes "auth/ldap/".
             tuned = await self.at(path.removeprefix(SYSTEM_PATH).removeprefix("mounts/"))
             if tuned is not None and tuned.tuning_path == path:
                 return tuned
@@ -131,13 +137,16 @@ class Mounts:
 
 
 def summaries(registry: Registry[Engine]) -> dict[str, str]:
-    """Return one line about each type, without importing any. It reads source files, so call it in a thread."""
+    """Return one line about each type of engine or auth method, without importing any.
+
+    For a built-in type, that is the first line of its class's docstring. This reads source files, so call it in a thread.
+    """
     found = {}
     for name in list(registry):
         entry = registry.peek(name)
-        point = registry.plugins.get(name)
-        if point is not None:
-            found[name] = f"A plugin of {point.package} {point.version}."
+        plugin = registry.plugins.get(name)
+        if plugin is not None:
+            found[name] = f"A plugin of {plugin.package} {plugin.version}."
         elif isinstance(entry, str):  # the reference to a class that is not imported yet
             found[name] = _docstring(entry).partition("\n")[0]
         else:
@@ -147,9 +156,10 @@ def summaries(registry: Registry[Engine]) -> dict[str, str]:
 
 @cache
 def _docstring(reference: str) -> str:
-    """Return the docstring of a built-in class from its source."""
+    """Return the docstring of a built-in class from its source. `reference` is the module, a colon and the class's name."""
     module, _, name = reference.partition(":")
-    path = Path(engines.__file__).parents[2].joinpath(*module.split("."))
+    import_root = Path(engines.__file__).parents[2]  # the directory that contains `conclave/`
+    path = import_root.joinpath(*module.split("."))
     source_file = path / "__init__.py" if path.is_dir() else path.with_suffix(".py")
     for node in ast.parse(source_file.read_bytes()).body:
         if isinstance(node, ast.ClassDef) and node.name == name:

@@ -1,4 +1,8 @@
-"""Reads a state in short ranges, and checks what LMDB takes for granted: the order of its keys, and their number."""
+"""Helpers for a walk through a whole state in short ranges of keys, such as for a snapshot or the search for damage.
+
+LMDB trusts its file. If that is damaged, a walk may return keys out of order, or end early, without any error. So these
+functions check the order of the keys, and their number.
+"""
 
 import operator
 from collections.abc import Iterable, Iterator, Sequence
@@ -39,24 +43,31 @@ class RecordSource(Protocol):
 def first_records(
     pairs: Iterable[tuple[bytes, bytes]], after: bytes, count_max: int, bytes_max: int
 ) -> tuple[Pairs, bool]:
-    """Return records up to the one that reaches a limit, and whether there was such a one.
+    """Take records until there are `count_max`, or their keys and values have at least `bytes_max` bytes.
+
+    Returns:
+        The records, and whether a limit was reached. If not, `pairs` has no further records.
 
     Raises:
         Corrupt: their keys do not ascend from `after`.
     """
     taken: Pairs = []
+    bytes_left = bytes_max
     for pair in pairs:
         taken.append(pair)
-        bytes_max -= len(pair[0]) + len(pair[1])
-        if bytes_max <= 0 or len(taken) == count_max:
+        key, value = pair
+        bytes_left -= len(key) + len(value)
+        if bytes_left <= 0 or len(taken) == count_max:
             break
     check_order(after, [key for key, _ in taken])
-    return taken, bytes_max <= 0 or len(taken) == count_max
+    has_reached_limit = bytes_left <= 0 or len(taken) == count_max
+    return taken, has_reached_limit
 
 
 def check_order(after: bytes, keys: Sequence[bytes]) -> None:
     """Raise `Corrupt` unless the keys ascend from `after`."""
-    if not all(map(operator.lt, chain((after,), keys), keys, strict=False)):
+    predecessors = chain((after,), keys)  # one longer than `keys`
+    if not all(map(operator.lt, predecessors, keys, strict=False)):
         raise Corrupt("the records are not in order")
 
 

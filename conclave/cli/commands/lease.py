@@ -59,19 +59,22 @@ def revoke(call: Call) -> int:
     force, prefix, sync = (call.flags.boolean(name) for name in ("force", "prefix", "sync"))
     if force and not prefix:
         raise UsageError("-force needs -prefix")
-    path, body, done = revocation(lease_id, force=force, prefix=prefix, sync=sync)
-    with (
-        doing(f"Error revoking {'leases with prefix' if prefix else 'lease'} {lease_id}"),
-        noting_absence(call, partial(missing_leases if prefix else missing_lease, lease_id)),
-    ):
+    path, body, success_message = revocation(lease_id, force=force, prefix=prefix, sync=sync)
+    subject = "leases with prefix" if prefix else "lease"
+    # `noting_absence` looks for the leases before the request, and warns after it if there were none.
+    look_for_leases = partial(missing_leases if prefix else missing_lease, lease_id)
+    with doing(f"Error revoking {subject} {lease_id}"), noting_absence(call, look_for_leases):
         try:
             response = call.client.request("PUT", path, body=body)
-        except Rejected as error:  # Vault rejects a trailing slash, but a rule for `PREFIX/*` needs it at Conclave.
+        except Rejected as error:
+            # The first attempt keeps a trailing slash, because at Conclave a policy's rule for `PREFIX/*` needs it. Vault
+            # rejects such a path, so it gets the request again without the slash.
             if "path ending in '/'" not in error.cause:
                 raise
             response = call.client.request("PUT", path.rstrip("/"), body=body)
         show_warnings(call, response.json().get("warnings"))
-    call.out(QUEUED if response.status == 202 else done)  # The server waits only for a limited time.
+    # Even with -sync, the server waits only for a limited time. The status 202 means that the revocation goes on.
+    call.out(QUEUED if response.status == 202 else success_message)
     return EXIT_OK
 
 

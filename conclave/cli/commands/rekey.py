@@ -1,8 +1,11 @@
 """New key shares for the seal: `rotate-keys` as in OpenBao, and `rekey` as in Vault.
 
-Both commands run the same ceremony. Vault has it at `sys/rekey`, OpenBao at `sys/rotate/root`, and Conclave at both. So each
-request has two `Paths`: the second is tried if the server does not serve the first. `rekey` starts with Vault's path, except
-in a namespace, and `rotate-keys` with OpenBao's.
+Both commands run the same *ceremony*: -init starts it, and then each owner of an old share runs the command to enter that
+share. If it was started with -verify, the new shares take effect only after enough of them were entered with -verify, too.
+
+Vault has the ceremony at `sys/rekey`, OpenBao at `sys/rotate/root`, and Conclave at both. So each request has two `Paths`:
+the second is tried if the server does not serve the first. `rekey` starts with Vault's path, except in a namespace, and
+`rotate-keys` with OpenBao's.
 """
 
 import contextlib
@@ -64,7 +67,7 @@ def rotate_keys(call: Call) -> int:
         $ conclave operator rotate-keys -target=recovery -init
     """
     base, backup = _paths(call)
-    return _run(call, _ROTATION, Paths(base.other, base.first), Paths(backup.other, backup.first))
+    return _run(call, _ROTATION, _openbao_first(base), _openbao_first(backup))
 
 
 @command("operator rekey [options] [KEY]", *_FLAGS, arguments=(0, 1))
@@ -78,8 +81,13 @@ def rekey(call: Call) -> int:
         $ conclave operator rekey -nonce=...
     """
     if call.client.settings.namespace:  # Vault's paths reject a namespace.
-        return _run(call, _REKEY, *(Paths(each.other, each.first) for each in _paths(call)))
+        base, backup = _paths(call)
+        return _run(call, _REKEY, _openbao_first(base), _openbao_first(backup))
     return _run(call, _REKEY, *_paths(call))
+
+
+def _openbao_first(vault_first: Paths) -> Paths:
+    return Paths(first=vault_first.other, other=vault_first.first)
 
 
 def _paths(call: Call) -> tuple[Paths, Paths]:
@@ -94,6 +102,7 @@ def _paths(call: Call) -> tuple[Paths, Paths]:
 
 
 def _run(call: Call, words: _Words, base: Paths, backup: Paths) -> int:
+    """Perform the one step that the flags select; by default, enter a share."""
     flags = call.flags
     is_verification = flags.boolean("verify") and not flags.boolean("init")
     state = base.below("verify" if is_verification else "init")
@@ -125,10 +134,10 @@ def _run(call: Call, words: _Words, base: Paths, backup: Paths) -> int:
             fetch_data(call, "DELETE", backup)
         call.out("Success! Deleted the stored shares (if there were any)")
         return EXIT_OK
-    at = Endpoints(state, base.below("verify" if is_verification else "update"))
+    update = base.below("verify" if is_verification else "update")
     data = submit_share(
         call,
-        at,
+        Endpoints(state, update),
         failure=f"Error posting {words.noun} key",
         not_started=f"No {words.noun} is in progress; start one with -init",
     )
@@ -138,6 +147,7 @@ def _run(call: Call, words: _Words, base: Paths, backup: Paths) -> int:
 def _cancel_body(call: Call, state: Paths) -> dict[str, Any] | None:
     """Return the nonce, without which Vault does not cancel a recent rekeying."""
     nonce = call.flags.text("nonce")
+    # With `show`, the client prints its first request instead of sending it, and that must be the cancellation.
     if not nonce and not call.client.settings.show:
         with contextlib.suppress(Rejected):  # a policy may allow only the cancellation
             nonce = fetch_data(call, "GET", state).get("nonce", "")
@@ -156,6 +166,7 @@ def _start_body(call: Call) -> dict[str, Any]:
 
 
 def _state(data: dict[str, Any]) -> Fields:
+    # `n` is the number of new shares, and `t` their threshold. `progress` of the `required` old shares have been entered.
     return record(
         nonce=data.get("nonce", ""),
         started=bool(data.get("started")),
@@ -178,8 +189,9 @@ def _show_state(call: Call, data: dict[str, Any]) -> int:
         return EXIT_OK
     rows = [["Nonce", shown["nonce"]], ["Started", scalar(shown["started"], none="")]]
     if shown["started"]:
+        required = data.get("required", shown["t"])  # A verification has no such field: it needs the new threshold.
         rows += [
-            ["Progress", f"{shown['progress']}/{data.get('required', shown['t'])}"],
+            ["Progress", f"{shown['progress']}/{required}"],
             ["New Shares", cell(shown["n"])],
             ["New Threshold", cell(shown["t"])],
             ["Verification Required", scalar(shown["verification_required"], none="")],
@@ -212,8 +224,10 @@ def _show_keys(call: Call, data: dict[str, Any]) -> int:
         return EXIT_OK
     fingerprints = shown["pgp_fingerprints"] or []
     for number, key in enumerate(keys, 1):
-        holder = f" fingerprint: {fingerprints[number - 1]}; value" if len(fingerprints) == len(keys) else ""
-        call.out(f"Key {number}{holder}: {key}")
+        if len(fingerprints) == len(keys):
+            call.out(f"Key {number} fingerprint: {fingerprints[number - 1]}; value: {key}")
+        else:
+            call.out(f"Key {number}: {key}")
     call.out(f"\nOperation nonce: {shown['nonce']}")
     if shown["backup"]:
         call.out("\nThe server keeps a copy of the encrypted shares: see -backup-retrieve and -backup-delete.")

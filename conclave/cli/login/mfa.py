@@ -1,4 +1,12 @@
-"""Logins that need a second factor: prompts for the codes at a terminal, or explains how to send them."""
+"""Logins that need a second factor: prompts for the codes at a terminal, or explains how to send them.
+
+The response to such a login has a *requirement* instead of a token. It lists the server's *enforcements* that match the
+login. Each needs the code of any one of its *methods*:
+
+    {"mfa_request_id": "…", "mfa_constraints": {"ENFORCEMENT": {"any": [{"id": "…", "name": "METHOD"}, …]}}}
+
+A request to `sys/mfa/validate` with that id and the codes returns the token.
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -21,7 +29,8 @@ def with_codes(call: Call, secret: Secret) -> Secret:
         return secret
     codes: dict[str, list[str]] = {}
     for methods in _choices(requirement).values():
-        if not any(method["id"] in codes for method in methods):
+        is_satisfied = any(method["id"] in codes for method in methods)  # by the code for an earlier enforcement
+        if not is_satisfied:
             codes |= _prompt_for_code(call, methods)
     body = {"mfa_request_id": requirement["mfa_request_id"], "mfa_payload": codes}
     with doing("Error validating the second factor"):
@@ -29,7 +38,11 @@ def with_codes(call: Call, secret: Secret) -> Secret:
 
 
 def show_requirement(call: Call, secret: Secret) -> int:
-    """Print an unfinished login, and the command that finishes it. Requesting its token is an error."""
+    """Print an unfinished login, and the command that finishes it.
+
+    Raises:
+        CommandError: the flags ask for the token, or for another field that the requirement lacks.
+    """
     requirement = requirement_of(secret)
     request_id = requirement["mfa_request_id"]
     if call.flags.text("field") or call.flags.boolean("token-only"):
@@ -38,7 +51,8 @@ def show_requirement(call: Call, secret: Secret) -> int:
     if show_document(call, secret.document()):
         return EXIT_OK
     choices = _choices(requirement)
-    payload = ",".join(dict.fromkeys(f"{methods[0]['id']}:CODE" for methods in choices.values()))
+    first_method_ids = dict.fromkeys(methods[0]["id"] for methods in choices.values())  # without duplicates
+    payload = ",".join(f"{method_id}:CODE" for method_id in first_method_ids)
     call.out("A second factor is required. Send it with:\n")
     call.out(f"    conclave write sys/mfa/validate mfa_request_id={request_id} mfa_payload={payload}\n")
     rows = [[f"mfa_constraint_{name}", " or ".join(map(_label, methods))] for name, methods in choices.items()]
@@ -47,6 +61,7 @@ def show_requirement(call: Call, secret: Secret) -> int:
 
 
 def _choices(requirement: Mapping[str, Any]) -> dict[str, list[dict[str, Any]]]:
+    """Return the methods of each enforcement, by the enforcement's name."""
     return {name: each["any"] for name, each in (requirement.get("mfa_constraints") or {}).items()}
 
 
@@ -55,7 +70,7 @@ def _label(method: Mapping[str, Any]) -> str:
 
 
 def _prompt_for_code(call: Call, methods: list[dict[str, Any]]) -> dict[str, list[str]]:
-    """Return the code for one of an enforcement's methods, by its id."""
+    """Ask for the code of one of an enforcement's methods; return it as an entry of `mfa_payload`."""
     for method in methods:
         hint = "" if method is methods[-1] else "; leave empty for another method"
         code = call.prompt_hidden(f'One-time code for "{_label(method)}" (will be hidden{hint}): ')

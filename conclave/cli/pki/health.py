@@ -1,4 +1,7 @@
-"""The list of health checks with their default settings, the user's configuration, and a run of all checks.
+"""The checks of `pki health-check` with their default settings, the user's configuration, and a run of all checks.
+
+A check is a function that examines a pki mount through the API, and yields findings (`findings.py`). The function's name is
+also the check's name in the report, and in the configuration: `{"too_many_certs": {"count_warning": 1000}}`.
 
 Source: Vault's page on `pki health-check`; the defaults are those that a real client lists.
 """
@@ -40,12 +43,17 @@ CHECKS: Final[dict[Check, dict[str, Any]]] = {
     mount_checks.enable_acme_issuance: {},
     mount_checks.allow_acme_headers: {},
 }
-"""In the order of the report. The form of a default decides the type of its setting."""
+"""In the order of the report. A default decides the type of its setting: a boolean, a list, a number if it has only digits,
+and otherwise a duration."""
 DEFAULTS: Final = {check.__name__: defaults for check, defaults in CHECKS.items()}
 
 
 def configured(config: object, *, is_default_enabled: bool) -> dict[Check, Options]:
     """Return the enabled checks with their settings.
+
+    Args:
+        config: the user's configuration, as decoded JSON.
+        is_default_enabled: whether a check runs if neither `config` nor its own defaults have `enabled`.
 
     Raises:
         UsageError: the configuration has an unknown name or an invalid value.
@@ -62,6 +70,7 @@ def configured(config: object, *, is_default_enabled: bool) -> dict[Check, Optio
 
 
 def _section(value: object, known: Mapping[str, Any], where: str) -> dict[str, Any]:
+    """Check that an object of the configuration has only known names, and return it without its nulls."""
     if not isinstance(value, dict):
         raise UsageError(f"{where} must be a JSON object")
     if unknown := value.keys() - known.keys():
@@ -70,12 +79,15 @@ def _section(value: object, known: Mapping[str, Any], where: str) -> dict[str, A
 
 
 def _option(name: str, value: object, default: object) -> object:
+    """Convert the value of a setting to the type that its default stands for."""
     try:
         if isinstance(default, bool):
             return {"true": True, "false": False}[str(value).lower()]
         if isinstance(default, list):
             return value if isinstance(value, list) else [each.strip() for each in str(value).split(",")]
-        return max(0, int(str(value))) if str(default).isdigit() else mount_checks.duration(value)
+        if str(default).isdigit():
+            return max(0, int(str(value)))
+        return mount_checks.duration(value)
     except KeyError, ValueError:
         raise UsageError(f"invalid value for {name}: expected one like {str(default).lower()}") from None
 
@@ -88,7 +100,7 @@ def examine(mount: Mount, checks: Mapping[Check, Options]) -> dict[str, list[Fin
     """
     try:
         has_issuers = bool(mount.issuers)
-    except Unreadable:  # A pki mount shows its issuers without a token.
+    except Unreadable:  # A pki mount shows its issuers even without a token, so this is no pki mount.
         has_issuers = False
     if not has_issuers:
         raise CommandError(f"Failed to run health check: {mount.path} is not a pki mount, or has no issuers")

@@ -1,4 +1,8 @@
-"""One cluster, as the routes below sys/replication/dr/ show it."""
+"""The client through which the replication commands read and change one cluster, with the routes below sys/replication/dr/.
+
+A primary writes its changes to an *archive*, in numbered *segments*, and each secondary replays them. A *pairing* links the
+primary with one secondary. A cluster that is promoted writes a *claim*: a segment that makes it the archive's only writer.
+"""
 
 from contextlib import suppress
 from http import HTTPStatus
@@ -77,6 +81,7 @@ class Cluster:
         self._client = Client(settings._replace(address=address, token=token or settings.token, namespace=""))
 
     def status_fields(self) -> dict[str, Any]:
+        """Return all fields of the route `status`, which needs no token."""
         fields = self._client.replaced(token="").fetch("GET", ROUTES + "status").get("data")
         if not isinstance(fields, dict) or not fields.get("mode"):
             raise ServerError(f"The response of {self.address} has no replication mode")
@@ -91,7 +96,8 @@ class Cluster:
     def readiness(self, requirements: object = None, *, tries_archive: bool = False) -> Any:
         """Return the server's report on whether this cluster has what its data needs, such as plugins and audit devices.
 
-        To check it for another cluster's data instead, pass the field `requirements` of that cluster's report.
+        To check it for another cluster's data instead, pass the field `requirements` of that cluster's report. With
+        `tries_archive`, the server also writes small test objects to the archive.
         """
         method = "POST" if requirements else "GET"
         params = {"try_archive": "true"} if tries_archive else None
@@ -108,7 +114,11 @@ class Cluster:
         return response.get("data") or {}
 
     def promote(self, *, is_forced: bool = False, ignores_claim: bool = False) -> dict[str, Any]:
-        """Return the position of the promotion; empty if the claim of an earlier attempt has just completed it."""
+        """Promote this secondary; return the server's report of how far it had replayed the archive.
+
+        An earlier attempt may have stored its claim although it has failed. The cluster then completes that promotion by
+        itself, and rejects this request because it is the primary already. That counts as a success, with an empty report.
+        """
         try:
             return self.write("secondary/promote", force=is_forced, ignore_claim=ignores_claim)
         except Rejected as error:
@@ -117,7 +127,10 @@ class Cluster:
             return {}
 
     def discarded(self) -> Any:
-        """Return the last report of discarded writes; None if there is none, or the token cannot read it."""
+        """Return the last report of writes that this cluster has discarded because its new primary lacked them.
+
+        The result is None if there is no such report, or the token cannot read it.
+        """
         with suppress(Rejected):
             report = self._client.fetch("GET", ROUTES + "secondary/discarded")["data"]
             if report["snapshot"]:
@@ -125,6 +138,7 @@ class Cluster:
         return None
 
     def only_archive(self) -> str:
+        """Return the name of the cluster's archive; raise an error if it has none, or several."""
         with doing(f"Error listing the archives of {self.address}"):
             found = self._client.list_names("sys/storage/raft/snapshot-auto/config")
         names: list[str] = found.data["keys"] if found else []

@@ -1,6 +1,9 @@
-"""Renews the token and the leases by the agent's rules, and reads secrets again for -watch.
+"""While `conclave run` runs a program, renews its token and leases, and reads its secrets again for -watch.
 
-Each has a thread, so that a slow one delays no other. A failure never removes a reading: the program keeps running.
+Renewals follow the agent's rules (`conclave/agent/leases.py`). A *reading* is the latest result of one -path (`sources.py`).
+A failure never removes a reading: the program keeps running.
+
+The token and each -path have a thread, so that a slow request delays no other.
 The threads are the agent's `Worker`s (`conclave/agent/threads.py`): `step` does the work that is due, and returns the Unix
 time of its next call, or `NEVER`.
 """
@@ -30,7 +33,7 @@ HALT_SECONDS_MAX: Final = 5.0
 
 @contextmanager
 def upkeep(sources: Sources, watch_seconds: float) -> Iterator[None]:
-    """Keep the sources alive within a block; with `watch_seconds`, also current."""
+    """Renew the token and the leases during a block. Unless `watch_seconds` is 0, also read the secrets again."""
     logging.basicConfig(format="Warning: %(message)s: %(reason)s")
     settings = sources.client.settings
     proxy = proxy_for(settings.address, dict(settings.proxy_variables))
@@ -51,21 +54,21 @@ class _Token(Worker):
     def __init__(self, upstream: Upstream) -> None:
         super().__init__()
         self._upstream = upstream
-        self._lease: Lease | None = None
-        self._is_known = False
+        self._lease: Lease | None = None  # After the lookup, None means that there is nothing to renew.
+        self._is_looked_up = False
 
     @override
     def step(self) -> float:
         token = self._upstream.settings.token
         now = time.time()
-        if not self._is_known:
+        if not self._is_looked_up:
             try:
                 self._lease = lease_of(look_up(self._upstream, token), token, now)
             except CommandError as error:
                 if not is_final(error):
                     return now + RETRY_SECONDS
                 log.warning("the token is not renewed", extra={"reason": str(error)})
-            self._is_known = True
+            self._is_looked_up = True
         if self._lease and now >= self._lease.due_at:
             self._lease = _renewed_or_warn(self._lease, self._upstream, "the token")
         return self._lease.due_at if self._lease else NEVER
@@ -101,8 +104,9 @@ class _Secret(Worker):
             try:
                 self._adopt(self._sources.read_again(self._position))
             except CommandError as error:
-                is_guarded = NEEDS_APPROVAL in str(error)  # OpenBao would store a request for each attempt.
-                self._read_at = NEVER if is_guarded else time.time() + self._watch_seconds
+                # A read that needs an approval is not repeated: OpenBao would store a request for approval each time.
+                needs_approval = NEEDS_APPROVAL in str(error)
+                self._read_at = NEVER if needs_approval else time.time() + self._watch_seconds
                 if str(error) != self._failure:
                     self._failure = str(error)
                     log.warning("the program keeps its values", extra={"reason": " ".join(self._failure.split())})
@@ -114,13 +118,14 @@ class _Secret(Worker):
         self._read_at = reading.read_at + self._pause_seconds(reading)
 
     def _pause_seconds(self, reading: Reading) -> float:
+        """Return the time from a reading to the next read of its path."""
         if not self._watch_seconds:
             return NEVER
         if self._lease:
-            return 0  # as soon as it cannot be renewed
+            return 0  # `step` reads the path again as soon as the lease cannot be renewed.
         if reading.place.is_kv or reading.place.key.partition("/")[0] in STATIC_SECTIONS:
             return self._watch_seconds
-        # Other paths may create a new value with each read.
+        # Other paths may create a new value with each read, so the value's own lifetime decides, and not -watch.
         return current_seconds(reading.response, reading.read_at, is_static=False)
 
 

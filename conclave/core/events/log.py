@@ -1,10 +1,12 @@
 """The rows of the event log, and cursors into it.
 
-The log has one row for each entry with events. Its time is that of the entry, and is later than that of every earlier row.
-So the rows are in the order of the commits on every node, and need no counter that all writes would share.
+The event log keeps recent events (`emitting.py`) in the replicated state, so that a subscriber can continue where it stopped.
+A *row* is one record with all events of one entry of the consensus log. Its key has the time of that entry
+(`storage/state/event_rows.py`), which is later than that of every earlier row. So the rows are in the order of the commits on
+every node, and need no counter that all writes would share.
 
-A cursor names an event by its row, and is valid while that row exists. Rows are only deleted from the front, and all of them
-when the recording stops or a snapshot is restored. So no event is missing after a valid cursor.
+A *cursor* names an event by its row, and is valid while that row exists. Rows are only deleted from the front, or all at
+once when the recording stops or a snapshot is restored. So no event is missing after a valid cursor.
 """
 
 import re
@@ -47,7 +49,7 @@ class CursorExpired(InvalidRequest):
 
 
 class EventLog:
-    """The log as one transaction sees it. Its events are stored ones, for `emitting.opened`."""
+    """The log as one transaction sees it. It returns events in their stored form, which `emitting.opened` decodes."""
 
     def __init__(self, view: StateView) -> None:
         self._transaction = view.transaction
@@ -64,10 +66,14 @@ class EventLog:
         return None if key is None else Cursor(time_of(key), len(self.row(key)))
 
     def after(self, cursor: Cursor, rows_max: int) -> list[tuple[Cursor, bytes]]:
-        """Return the next events in order; none at the end of the log. No row is added once there are `rows_max` events.
+        """Return the events after a cursor, in order; none at the end of the log.
+
+        The result has the rest of the cursor's row, and then at most `rows_max` whole rows. It ends earlier, at the end of a
+        row, once it has `rows_max` events.
 
         Raises:
-            CursorExpired: see there. A node that may lag behind the cursor must wait for a read barrier first.
+            CursorExpired: the log lacks the cursor's event. A node that lags behind the cursor lacks it, too, so such a node
+                must wait for a read barrier first.
         """
         keys = self._transaction.keys(EVENT_TABLE, row_key(cursor.time_ns), rows_max + 1)
         if not keys or time_of(keys[0]) != cursor.time_ns:
@@ -83,9 +89,10 @@ class EventLog:
         return events
 
     def at(self, key: bytes) -> list[tuple[Cursor, bytes]]:
-        """Return the events of the row that the feed of `EVENT_TABLE` has reported; none if it was deleted.
+        """Return the events of the row with this key; none if it was deleted.
 
-        This is much faster than `after`, which looks at all unflushed rows.
+        A caller that subscribes to the overlay's changes of `EVENT_TABLE` knows the keys of new rows. For it, this is much
+        faster than `after`, which looks at all unflushed rows.
         """
         time_ns = time_of(key)
         return [(Cursor(time_ns, place), stored) for place, stored in enumerate(self.row(key), 1)]
@@ -96,4 +103,5 @@ class EventLog:
         if encrypted is None:
             return []
         events = _decode_row(self._barrier.decrypt_record(key, encrypted))
+        # `START` is no event. It only gives an empty log a row, so that there is a cursor.
         return [stored for stored in events if stored != START] if START in events else events

@@ -1,11 +1,17 @@
 """Login MFA: a login that matches an enforcement gets its token only with a one-time code.
 
-The code comes with the login (`X-Vault-MFA`), or in a second request (`sys/mfa/validate`). No token exists in between.
+`core/identity/mfa.py` has the records. A *method* holds the settings of one kind of code, and an *authenticator* is an
+entity's key for one method. An *enforcement* selects logins by their mount, entity or groups, and lists the methods that it
+accepts.
+
+The code comes with the login (`X-Vault-MFA`), or in a second request (`sys/mfa/validate`). No token exists in between:
+the *unfinished login* is stored as a ticket, a record that can be redeemed once (`tickets.py`).
 
 * Every matching enforcement must be satisfied, each by one of its methods.
 * The use of a code shares a log entry with the token, so a code works once in the whole cluster.
 * The second request checks the mount, the user, the entity and the enforcements again.
-* The enforcements of the entities of the account's other names (`accounts.py`) apply, too, with these entities' codes.
+* An account can have several names, each with its own entity (`accounts.py`). The enforcements of all these entities apply,
+  with these entities' codes.
 * The leader limits the unfinished logins of an entity; a further one ends the oldest.
 * Wrong codes are counted in the leader's memory, like failed logins (`core/login/lockout.py`), because a rejection writes
   nothing.
@@ -47,7 +53,8 @@ WATCHED_NAMES_MAX: Final = 1000
 """Limit of a directory that `Login.confirm` lists, because both requests read it in one step: about 15 milliseconds."""
 UNFINISHED_MAX: Final = 32
 """Limit of an entity's unfinished logins, because a password alone must not fill the storage."""
-_VALID_STEPS_MAX: Final = 3  # with the largest skew
+# A time step is the number of a code's period. With the largest skew, the previous, the current and the next one are valid.
+_VALID_STEPS_MAX: Final = 3
 _TICKET: Final = "mfa-login"
 _UNFINISHED: Final = "This login is subject to MFA validation. Finish it with a request to sys/mfa/validate."
 
@@ -96,10 +103,13 @@ class SecondFactors:
         Raises:
             PermissionDenied: the codes in the header do not suffice, or the login has no valid entity.
         """
-        storage = WatchedRecords(view.mount_storage(mount.uuid))  # `confirm` itself cannot be stored.
+        # `confirm` is the auth method's check that the login is still valid. A function cannot be stored for the second
+        # request. So the paths that it reads are noted, and the second request checks that their records are unchanged.
+        storage = WatchedRecords(view.mount_storage(mount.uuid))
         if login.confirm is not None:
             login.confirm(storage)
-        if not any(each.is_personal or each.covers(mount) for each in _records(view).enforcements().values()):
+        may_match = any(each.is_personal or each.covers(mount) for each in _records(view).enforcements().values())
+        if not may_match:
             return None
         warnings = [_UNFINISHED]
         entity_id, _, groups = issue.entity_of(view, mount.accessor, login, warnings)
@@ -117,7 +127,8 @@ class SecondFactors:
             return None
         kept = structs.replace(login, confirm=None, groups=groups)
         watched = storage.paths
-        if login.role and login.confirm is None:  # Even then, the deletion of its role must end the login.
+        # Even without `confirm`, the deletion of its role must end the login.
+        if login.role and login.confirm is None:
             watched = [role_path(login.role)]
         digests = _digests(view, mount, watched)
         unfinished = UnfinishedLogin(kept, mount.accessor, request.path, request.remote_address, entity_id, digests)
@@ -146,6 +157,7 @@ class SecondFactors:
         return mount, structs.replace(unfinished, login=issue.ResumedLogin(**structs.asdict(unfinished.login)))
 
     def _satisfy(self, view: StateView, demands: Demands, codes: Codes) -> None:
+        """Spend the codes, and raise `PermissionDenied` unless each enforcement has a method with a valid one."""
         if len(codes) > RECORDS_MAX:
             raise InvalidRequest(f"a login has at most {RECORDS_MAX} codes")
         passed = set()
@@ -165,6 +177,7 @@ class SecondFactors:
                 raise PermissionDenied(f"failed to satisfy enforcement {name}. error: {reasons}")
 
     def _spend(self, view: StateView, entity_id: str, method: Method, given: Sequence[str]) -> None:
+        """Check the one code that was given for a method, and store it as used; raises `_BadCode`."""
         if len(given) != 1:
             raise _BadCode("found multiple passcodes" if given else "MFA credentials not supplied")
         records = _records(view)
@@ -173,30 +186,32 @@ class SecondFactors:
             raise _BadCode(f'MFA secret not present in entity "{entity_id}"')
         key = authenticator.key
         now_ns = view.now_ns
-        counter = hashlib.sha256(key.secret).digest()
-        _, paused_until_ns = self._failures.get(view.namespace.id, counter) or (0, 0)
+        secret_hash = hashlib.sha256(key.secret).digest()
+        _, paused_until_ns = self._failures.get(view.namespace.id, secret_hash) or (0, 0)
         if now_ns < paused_until_ns:
             seconds = -((now_ns - paused_until_ns) // NANOSECONDS)  # rounded up
             raise _BadCode(f"maximum TOTP validation attempts exceeded; try again in {seconds} seconds")
-        step = key.matching_step(one_word(given[0]).removeprefix("passcode="), view.wall_ns, method.skew)
+        code = one_word(given[0]).removeprefix("passcode=")
+        step = key.matching_step(code, view.wall_ns, method.skew)
         if step is None:
-            self._count_failure(view, counter, method)
+            self._count_failure(view, secret_hash, method)
             raise _BadCode("failed to validate TOTP passcode")
         if step in authenticator.used_steps:
             raise _BadCode("code already used; wait for the next one")
-        self._failures.remove(view.namespace.id, counter)
-        # In the order of their use: steps from a clock that was ahead must not displace the present ones.
+        self._failures.remove(view.namespace.id, secret_hash)
+        # The steps that were used last are kept, not the highest ones. Otherwise, steps from a time when the clock was ahead
+        # would displace the present ones, whose codes could then be used again.
         used_steps = [*authenticator.used_steps, step][-2 * _VALID_STEPS_MAX :]
         records.set_authenticator(entity_id, method.id, Authenticator(key, used_steps))
 
-    def _count_failure(self, view: StateView, counter: bytes, method: Method) -> None:
-        earlier_count, _ = self._failures.get(view.namespace.id, counter) or (0, 0)
+    def _count_failure(self, view: StateView, secret_hash: bytes, method: Method) -> None:
+        earlier_count, _ = self._failures.get(view.namespace.id, secret_hash) or (0, 0)
         count = earlier_count + 1
         full_rounds, attempts_in_round = divmod(count, method.max_validation_attempts)
         pause_seconds = 0
         if attempts_in_round == 0:  # This failure was the last attempt of a round.
             pause_seconds = min(method.period_seconds << (full_rounds - 1), PAUSE_SECONDS_MAX)
-        self._failures.put(view.namespace.id, counter, (count, view.now_ns + pause_seconds * NANOSECONDS))
+        self._failures.put(view.namespace.id, secret_hash, (count, view.now_ns + pause_seconds * NANOSECONDS))
 
 
 def _records(view: StateView) -> MfaRecords:
@@ -208,15 +223,15 @@ def _demands(view: StateView, mount: Mount, login: Login, own_id: str) -> Demand
     identities = Identities.of(view)
     records = _records(view)
     methods = records.methods()
-    holders = dict[str, str]()
+    first_entity_by_method = dict[str, str]()
     demands = dict[str, dict[Method, str]]()
     for entity_id in dict.fromkeys((own_id, *accounts.entities_of(view, mount.accessor, login))):
         entity = identities.entity(entity_id)
-        naming = set() if entity is None else records.naming(identities.ids_of(entity))
+        personal_enforcements = set() if entity is None else records.naming(identities.ids_of(entity))
         for name, enforcement in records.enforcements().items():
-            if enforcement.covers(mount) or name in naming:
+            if enforcement.covers(mount) or name in personal_enforcements:
                 demands[name] = {
-                    methods[method_id]: holders.setdefault(method_id, entity_id)
+                    methods[method_id]: first_entity_by_method.setdefault(method_id, entity_id)
                     for method_id in enforcement.mfa_method_ids
                 }
     return demands
@@ -255,6 +270,7 @@ def _is_current(view: StateView, mount: Mount, unfinished: UnfinishedLogin) -> b
 
 
 def _digests(view: StateView, mount: Mount, paths: Iterable[str]) -> dict[str, bytes]:
+    """Return a hash for each path of an auth method: of its record, or for a directory, of its listing."""
     storage = view.mount_storage(mount.uuid)
 
     def content(path: str) -> bytes:
@@ -264,6 +280,7 @@ def _digests(view: StateView, mount: Mount, paths: Iterable[str]) -> dict[str, b
             raise PermissionDenied(f"a login that depends on more than {WATCHED_NAMES_MAX} records needs X-Vault-MFA")
         return "\0".join(storage.list(path)).encode()
 
-    # A recovered mount has the old accessor and records, but must not finish the old logins.
+    # A mount that was recovered from a snapshot has the old accessor and records, but must not finish the old logins. This
+    # entry makes its digests differ from theirs.
     recovery_mark = {"recovered-as": mount.uuid.encode()} if mount.is_recovered else {}
     return {path: hashlib.sha256(content(path)).digest() for path in paths} | recovery_mark

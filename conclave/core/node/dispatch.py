@@ -4,7 +4,8 @@
     cannot write                     this node, from the committed state                  reads.py
     may write                        the leader, as one atomic step; standbys forward     writes.py
 
-A node that may not serve from its state (`core/state/gate.py`) treats reads like writes.
+A node must not serve from its own state while that is being checked or is corrupt. Its *gate* is then closed
+(`core/state/gate.py`), and it treats reads like writes.
 
 This package does not know HTTP, LMDB or Raft messages.
 """
@@ -38,7 +39,8 @@ class Dispatcher:
     def __init__(self, node: CoreNode, runner: Runner, rate_limiter: RateLimiter, writes: Writes) -> None:
         self._node = node
         self._runner = runner
-        self._rate_limiter = node.pipeline.rate_limiter = rate_limiter
+        self._rate_limiter = rate_limiter
+        node.pipeline.rate_limiter = rate_limiter
         self._writes = writes
         self.reads = Reads(node, runner, writes, self.handle)
         self._local = LocalOperations(node, runner, writes)
@@ -50,6 +52,7 @@ class Dispatcher:
     def _dispatch(self, request: Request, done: Done) -> None:
         node = self._node
         planner = self._node.pipeline.planner
+        # A few routes work in any state of the node, even while it is sealed. They need no plan from the state.
         match = self._plan_without_keys(request) if node.keys is None else planner.plan_sealed(request)
         if match is not None:
             self._local.serve_sealed(match, request, done)
@@ -58,17 +61,23 @@ class Dispatcher:
         if node.store.clock_gate.holds():
             node.store.clock_gate.hold(partial(self.handle, request, done))
             return
+        # A cluster with replication, or one that has stopped because it lacks writes, accepts a DR operation token in the
+        # body (`core/tokens/operation_tokens.py`).
         if node.role.archive or planner.is_stopped:
             take_token_field(request, planner.places)
-        root = node.pipeline.committed(node.store.overlay, node.serving_keys().barrier, node.store.now_ns())
+        keys = node.serving_keys()  # raises if this node is sealed or removed
+        root = node.pipeline.committed(node.store.overlay, keys.barrier, node.store.now_ns())
+        # A request that was read before the unseal lacks its audited headers, because their names were not known yet.
         if request.arrived_sealed:
             raise Sealed(VAULT_IS_SEALED)
+        # `routed` is the request with its path within its namespace, and `view` has the records of that namespace.
         plan, routed, view = planner.route(request, root)
         if node.pipeline.observer is not None:
             node.pipeline.observer.planned(plan, request)
-        if plan.is_loading:
+        if plan.is_loading:  # The mount's engine is still being imported.
             self._runner.run_when_loaded(plan, self._dispatch, request, done)
             return
+        # No other node can serve a request about this one, so it waits at a closed gate.
         if plan.is_local and not node.store.gate.admits(routed, planner.places):
             node.store.gate.hold(partial(self.handle, request, done))
             return
@@ -82,7 +91,7 @@ class Dispatcher:
             raise Unavailable(STOPPING)
         else:  # The batch of reads may dispatch the request again, which must not count it twice.
             counted = structs.replace(request, is_counted=True) if self._rate_limiter.has_limits else request
-            self.reads.add(Read(counted, done, (plan, routed, view), view.transaction.revision.number))
+            self.reads.add(Read(counted, done, route=(plan, routed, view), revision=view.transaction.revision.number))
 
     def _plan_without_keys(self, request: Request) -> Match | None:
         """Return the route of a request that a sealed node serves. One that was never initialised serves a few more."""
@@ -91,8 +100,10 @@ class Dispatcher:
         if match is not None:
             return match
         match = planner.plan_before_init(request)
-        is_blank = match is not None and self._node.store.overlay.get(KEYRING_KEY, uncommitted=False) is None
-        return match if is_blank else None
+        if match is None:
+            return None
+        is_initialized = self._node.store.overlay.get(KEYRING_KEY, uncommitted=False) is not None
+        return None if is_initialized else match
 
     def count(self, request: Request) -> Mapping[str, str]:
         """Count a request that a worker serves; see `_within_limits`."""

@@ -9,8 +9,11 @@ ordinary characters. Of several matching rules, the most specific one has preced
 A node is filled when a path first reaches it, so a token's first request does not pay for all of its rules.
 
 The tree is built over one sorted list of all paths. The rules below a folder are neighbours in that list, so an unfilled node
-is only a `Span` of it. A *stem* is a rule's last segment without its `*`: "app" in `kv/app*`. A *fold* normalises the
-spelling of a segment (`targets.py`).
+is only a `Span` of it. A rule is represented by its path. An *open* rule ends in `*`, and its *stem* is its last segment
+without the `*`: "app" in `kv/app*`.
+
+Some routes accept several spellings of a name, such as "Ann" and "ann", and a rule may use any of them. A *fold* turns a
+segment into its *normal* spelling (`targets.py`).
 
 Source: Vault's page "Policies"; precedence measured on a real server, and compared with it by `tests/compat/policies.py`.
 """
@@ -39,6 +42,7 @@ def has_segment_wildcard(path: str) -> bool:
 def precedence(path: str) -> Precedence:
     """Return the sort key of a rule's path; the greatest has precedence.
 
+    Its parts follow the order in the module's docstring. An exact path has its "first wildcard" at `sys.maxsize`.
     In a pattern with `+` as a segment, the first `+` counts as the first wildcard even if it is an ordinary character.
     """
     segments = path.split("/").count("+") if "+" in path else 0
@@ -75,7 +79,11 @@ class Span(Struct, frozen=True, gc=False):
     offset: int
 
     def split(self, paths: Sequence[str]) -> Iterator[tuple[str, int, Span | None]]:
-        """Yield each next segment, the index of its first path, and for a folder its span. A path precedes its folder."""
+        """Group the paths by their next segment. Yield that segment, the index of its first path, and for a folder its span.
+
+        A path that ends with a segment precedes the folder of the same name. For example, the paths "a", "a/b", "a/c" and
+        "b*" yield `("a", 0, None)`, `("a", 1, Span(1, 3, 2))` and `("b*", 3, None)`.
+        """
         start = self.start
         end = self.end
         offset = self.offset
@@ -86,6 +94,7 @@ class Span(Struct, frozen=True, gc=False):
             if slash < 0:
                 yield path[offset:], start, None
             else:
+                # Find the end of the folder. No search is needed if it has all remaining paths, or only this one.
                 if paths[end - 1].startswith(path[offset : slash + 1], offset):
                     stop = end
                 elif paths[stop].startswith(path[offset : slash + 1], offset):
@@ -100,7 +109,8 @@ class _Node:
     Attributes:
         names: the nodes after each literal segment.
         wildcard: the node after `+`.
-        stems: the rules that end in `*` here, by the length of their last segment without it, and by that text.
+        stems: the open rules that end here, by the length of their stem, and then by the stem. So a segment needs one lookup
+            for each length, however many rules there are.
         rule: the rule that ends here.
         span: the rules that go on below it.
         is_filled: whether `names`, `wildcard` and `stems` have those rules yet.
@@ -121,6 +131,7 @@ class _Node:
         self.folded: dict[Fold, _Folded] | None = None
 
     def fill(self, paths: Sequence[str]) -> None:
+        """Create the branches from the rules in `span`. The nodes below stay unfilled."""
         names: dict[str, _Node] = {}
         stems: dict[int, dict[str, str]] = {}
         for segment, index, span in self.span.split(paths) if self.span else ():
@@ -141,19 +152,25 @@ class _Node:
         return [rule for length, rules in (self.stems or {}).items() if (rule := rules.get(segment[:length]))]
 
     def in_spelling(self, fold: Fold) -> _Folded:
+        """Return the branches by their normal spellings under a fold; they are built at the first call."""
         self.folded = self.folded or {}
         return self.folded.get(fold) or self.folded.setdefault(fold, _Folded(self, fold))
 
 
 class _Folded:
-    """The branches of a node by their normal spellings."""
+    """The branches of a node by their normal spellings. Several branches can have the same one, so the values are lists.
+
+    The end of a name can be normalised differently than its middle: a fold may trim it. A stem can be either the start of a
+    longer name, or the whole name. So `stems` has its spelling as a start, and `whole_stems` its spelling as a whole name,
+    if that differs.
+    """
 
     __slots__ = ("names", "stems", "whole_stems")
 
     def __init__(self, node: _Node, fold: Fold) -> None:
         self.names: dict[str, list[_Node]] = {}
         self.stems: dict[int, dict[str, list[str]]] = {}
-        self.whole_stems: dict[str, list[str]] = {}  # The end of a name can be normalised differently than its middle.
+        self.whole_stems: dict[str, list[str]] = {}
         for name, below in (node.names or {}).items():
             self.names.setdefault(fold(name), []).append(below)
         for rules in (node.stems or {}).values():
@@ -165,7 +182,7 @@ class _Folded:
                     self.whole_stems.setdefault(whole, []).append(rule)
 
     def open_rules(self, segment: str) -> Iterator[tuple[str, str]]:
-        """Yield the rules that end in `*` and cover a normal segment, each after its normal stem."""
+        """Yield a pair of the normal stem and the rule, for each open rule that covers a normal segment."""
         for length, rules in self.stems.items():
             yield from ((segment[:length], rule) for rule in rules.get(segment[:length], ()))
         yield from ((segment, rule) for rule in self.whole_stems.get(segment, ()))
@@ -210,9 +227,14 @@ class RuleIndex:
         return found + [node.rule for node in nodes if node.rule is not None]
 
     def spelled_matches(self, path: str, folds: Mapping[int, Fold]) -> dict[str, list[str]]:
-        """Return the rules that cover a normal path in any spelling, by their own normal spellings."""
+        """Return the rules that cover a normal path in any spelling, by their own normal spellings.
+
+        `folds` has the fold of each segment with several spellings, by the segment's index. For example, if segment 1 ignores
+        case, "users/ann" may give `{"users/ann": ["users/Ann", "users/ann"], "users/a*": ["users/A*"]}`.
+        """
         found: dict[str, list[str]] = {}
-        nodes = [("", self._root)]  # each after the normal spelling of the way to it
+        # Each node is paired with its *way*: the normal spelling of the segments that lead to it, such as "users/".
+        nodes = [("", self._root)]
         for index, segment in enumerate(path.split("/")):
             below = []
             for way, node in nodes:
@@ -251,6 +273,7 @@ class RuleIndex:
         return bool(nodes)
 
     def _grants(self, node: _Node) -> bool:
+        """Whether a rule at or below a node grants something. The node keeps the result."""
         if node.grants is None:
             below = range(node.span.start, node.span.end) if node.span else ()
             is_granted = node.rule is not None and self._is_granting(node.rule)

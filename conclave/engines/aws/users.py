@@ -8,7 +8,8 @@ a `Claim` of the name, and deletes the user only while that claim is its own. A 
     claimed   IAM did not find the user at its revocation; it is eventually consistent, so a task looks again
     (gone)    the user was deleted, or has not appeared within `SETTLE_SECONDS`
 
-Creation and removal hold the lock of the name.
+The *task* is a scheduled call of `clean_up`, and has the path of the claim as its name. It deletes the user of a request that
+has failed halfway. Creation and removal hold the lock of the name.
 """
 
 from contextlib import AbstractAsyncContextManager
@@ -89,22 +90,25 @@ async def issue(ctx: MountContext, name: str, role: Role) -> Step:
         step.unschedule(user.path)
 
     async with _lock(ctx, user.path):
-        is_absent = await _check_absent(client_of(ctx), user)
+        is_known_absent = await _check_absent(client_of(ctx), user)
         lease = await ctx.begin_lease(
             user, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds, target=TARGET
         )
-        seconds = int(seconds_left()) + RESUME_SECONDS
-        await ctx.atomically(lambda step: _claim(step, user, seconds, is_absent=is_absent))
+        # The task is due after this request's deadline, once IAM lists the effects of its calls.
+        cleanup_seconds = int(seconds_left()) + RESUME_SECONDS
+        await ctx.atomically(lambda step: _claim(step, user, cleanup_seconds, is_known_absent=is_known_absent))
         await _create(ctx, user, role)
-        # If the mount's rights are limited to a path, IAM denies calls for a user that it does not know yet.
-        key = await _equip(ctx, user, name, role, _NOT_YET if is_absent else (*_NOT_YET, "AccessDenied"))
+        # If the mount's rights are limited to a path, IAM denies calls for a user that it does not know yet. It has then also
+        # denied the calls of `_check_absent`.
+        retry_on = _NOT_YET if is_known_absent else (*_NOT_YET, "AccessDenied")
+        key = await _equip(ctx, user, name, role, retry_on)
         await ctx.atomically(mark_issued)
     data = {"access_key": key.access_key, "secret_key": key.secret_key, "session_token": None}
     return lambda _: Response(data, lease=lease)
 
 
 async def revoke(ctx: MountContext, user: User) -> None:
-    """Delete the user of a lease."""
+    """Delete the user of a lease, unless another lease has claimed its name since."""
     async with _lock(ctx, user.path):
         claim = await latest(ctx, user.path, Claim)
         is_imported = not user.claim_id
@@ -123,7 +127,7 @@ async def clean_up(ctx: MountContext, task: str) -> None:
 
 
 def plan_removal(ctx: MountContext, claim: Claim, seconds: int) -> None:
-    """Store a claim that no client holds, with the task that deletes its user."""
+    """Store a claim as not issued, and schedule the task that deletes its user in `seconds`."""
     ctx.storage.put(claim.user.path, replace(claim, is_issued=False))
     ctx.schedule(claim.user.path, ctx.now_ns + seconds * NANOSECONDS, target=TARGET, is_cleanup=True)
 
@@ -133,7 +137,7 @@ def _lock(ctx: MountContext, path: str) -> AbstractAsyncContextManager[None]:
 
 
 async def _check_absent(client: AwsClient, user: User) -> bool:
-    """Reject the name of an existing user; return False if the mount has no right to look.
+    """Reject the name of an existing user. Return True if IAM has no such user, and False if the mount has no right to look.
 
     It is safe to go on without that right. A removal begins with `ListAccessKeys`, too. So if IAM denies that call for
     somebody else's user, no rollback can change that user.
@@ -157,13 +161,14 @@ def _taken(user: User) -> InvalidRequest:
     )
 
 
-def _claim(ctx: MountContext, user: User, seconds: int, *, is_absent: bool) -> None:
+def _claim(ctx: MountContext, user: User, cleanup_seconds: int, *, is_known_absent: bool) -> None:
+    """Claim a name. Another lease's claim is replaced only if its user was issued long ago, and IAM no longer has it."""
     other = ctx.storage.get(user.path, Claim)
     if other is not None:
-        is_other_user_gone = is_absent and _age_seconds(ctx, other) > SETTLE_SECONDS and other.is_issued
+        is_other_user_gone = is_known_absent and _age_seconds(ctx, other) > SETTLE_SECONDS and other.is_issued
         if not is_other_user_gone:
             raise _taken(user)
-    plan_removal(ctx, Claim(user, ctx.now_ns), seconds)
+    plan_removal(ctx, Claim(user, ctx.now_ns), cleanup_seconds)
 
 
 def _release(ctx: MountContext, user: User) -> None:
@@ -183,18 +188,19 @@ async def _create(ctx: MountContext, user: User, role: Role) -> None:
     }
     try:
         await client_of(ctx).iam("CreateUser", fields, may_repeat=True)
-    except AwsError, NotSent:
+    except AwsError, NotSent:  # The call has created nothing. After any other error, the claim stays for the task.
         await ctx.atomically(lambda step: _release(step, user))
         raise
 
 
-async def _equip(ctx: MountContext, user: User, name: str, role: Role, retry_on: tuple[str, ...]) -> Key:
+async def _equip(ctx: MountContext, user: User, role_name: str, role: Role, retry_on: tuple[str, ...]) -> Key:
     """Give a new user its rights, and then its key."""
     calls: list[tuple[str, dict[str, object]]] = [
         ("AttachUserPolicy", {"PolicyArn": arn}) for arn in role.policy_arns or ()
     ]
     if role.policy_document:
-        calls.append(("PutUserPolicy", {"PolicyName": normalized(name)[:128], "PolicyDocument": role.policy_document}))
+        policy_name = normalized(role_name)[:128]
+        calls.append(("PutUserPolicy", {"PolicyName": policy_name, "PolicyDocument": role.policy_document}))
     calls += [("AddUserToGroup", {"GroupName": group}) for group in role.iam_groups or ()]
     if role.iam_tags:
         calls.append(("TagUser", {"Tags": tag_list(role.iam_tags)}))
@@ -206,12 +212,14 @@ async def _equip(ctx: MountContext, user: User, name: str, role: Role, retry_on:
 async def _remove(ctx: MountContext, claim: Claim) -> None:
     """Delete a claimed user, and release the claim or plan another look."""
     age_seconds = _age_seconds(ctx, claim)
-    is_expected = claim.is_issued and age_seconds < RESUME_SECONDS
-    was_deleted = await _delete(ctx, claim.user.name, _NOT_YET if is_expected else ())
+    # An issued user was certainly created. If that was just now, IAM may not find it yet, so the calls are repeated.
+    is_just_issued = claim.is_issued and age_seconds < RESUME_SECONDS
+    was_deleted = await _delete(ctx, claim.user.name, retry_on=_NOT_YET if is_just_issued else ())
     if was_deleted or age_seconds > SETTLE_SECONDS:
         await ctx.atomically(lambda step: _release(step, claim.user))
     else:
-        await ctx.atomically(lambda step: plan_removal(step, claim, max(RECHECK_SECONDS_MIN, age_seconds // 2)))
+        recheck_seconds = max(RECHECK_SECONDS_MIN, age_seconds // 2)
+        await ctx.atomically(lambda step: plan_removal(step, claim, recheck_seconds))
 
 
 async def _delete(ctx: MountContext, name: str, retry_on: tuple[str, ...] = ()) -> bool:
@@ -219,18 +227,19 @@ async def _delete(ctx: MountContext, name: str, retry_on: tuple[str, ...] = ()) 
     backoff = Backoff(PROPAGATION_ATTEMPTS)
     while True:
         try:
-            await _strip(ctx, name, retry_on)
+            await _remove_belongings(ctx, name, retry_on)
             await client_of(ctx).iam("DeleteUser", {"UserName": name})
         except AwsError as error:
             if error.code == "NoSuchEntity":
                 return False
-            if error.code != "DeleteConflict" or not await backoff.pause():  # IAM may not have listed everything yet.
+            # A conflict means that the user still has a belonging, which IAM may not have listed yet.
+            if error.code != "DeleteConflict" or not await backoff.pause():
                 raise
         else:
             return True
 
 
-async def _strip(ctx: MountContext, name: str, retry_on: tuple[str, ...]) -> None:
+async def _remove_belongings(ctx: MountContext, name: str, retry_on: tuple[str, ...]) -> None:
     for kind in _BELONGINGS:
         items = await client_of(ctx).iam_list(kind.list_action, {"UserName": name}, kind.items_path, retry_on=retry_on)
         for item in items:

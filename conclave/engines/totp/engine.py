@@ -1,7 +1,10 @@
 """Time-based one-time passwords: generates codes for the keys of other services, and validates codes for its own keys.
 
+A code depends on the key's secret and on the *time step*, the number of periods since 1970. With a *skew* of 1, the codes of
+the previous and the next time step are valid, too.
+
 Accepted codes are in the replicated state, so a code works once in the whole cluster (RFC 6238, section 5.2). Each key has
-one small record of them. Wrong codes write nothing.
+one small record of them, `used/<name>`. Wrong codes write nothing.
 
 Source: Vault's API for the TOTP secrets engine; messages and JSON measured on a real server.
 """
@@ -132,11 +135,11 @@ class Totp(Engine):
     def read_code(self, ctx: Context, name: str) -> Response:
         """Return the current code of a key."""
         codes = _key(ctx, name).codes
-        step = codes.step_at(ctx.wall_ns)
+        time_step = codes.step_at(ctx.wall_ns)
         return Response(
             {
-                "code": codes.code(step),
-                "expire_time": (step + 1) * codes.period_seconds,
+                "code": codes.code(time_step),
+                "expire_time": (time_step + 1) * codes.period_seconds,
                 "generated": ctx.wall_ns // NANOSECONDS,
                 "period": format_duration(codes.period_seconds),
             }
@@ -156,14 +159,14 @@ class Totp(Engine):
         expiries = {each: expiry for each, expiry in used.expiries.items() if expiry > ctx.now_ns // NANOSECONDS}
         if code in expiries:
             raise InvalidRequest("code already used; wait until the next time period")
-        step = key.codes.matching_step(code, ctx.wall_ns, key.skew)
-        if step is not None:
-            # Here `step` is the number of the code's period since 1970. With skew, the code is also valid in the next
-            # period, so it counts as used until that one ends. The expiry is in the cluster's time, rounded up to a second.
-            end_ns = (step + 1 + SKEW_MAX) * key.codes.period_seconds * NANOSECONDS
+        time_step = key.codes.matching_step(code, ctx.wall_ns, key.skew)
+        if time_step is not None:
+            # With skew, the code is also valid in the next period, so it counts as used until that one ends. The expiry is
+            # in the cluster's time, rounded up to a second.
+            end_ns = (time_step + 1 + SKEW_MAX) * key.codes.period_seconds * NANOSECONDS
             expiries[code] = -(-ctx.from_wall(end_ns) // NANOSECONDS)
             ctx.storage.put(f"used/{name}", UsedCodes(expiries))
-        return Response({"valid": step is not None})
+        return Response({"valid": time_step is not None})
 
 
 def _key(ctx: Context, name: str) -> Key:
@@ -174,7 +177,10 @@ def _key(ctx: Context, name: str) -> Key:
 
 
 def _with_url(body: CreateKey) -> CreateKey:
-    """Return the fields with the values of their URL. It holds the secret, so no message quotes it."""
+    """Return the fields with the values of their URL, which looks like `otpauth://totp/ISSUER:ACCOUNT?secret=…&digits=6`.
+
+    The URL holds the secret, so no message quotes it.
+    """
     try:
         url = urlsplit(clean_value(body.url))
     except ValueError:
@@ -183,8 +189,9 @@ def _with_url(body: CreateKey) -> CreateKey:
         raise InvalidRequest("the url is for counter-based codes (hotp); only time-based codes are supported")
     query = dict(parse_qsl(url.query))
     label = url.path.removeprefix("/")
-    # The separator may be escaped, but so are colons within the names.
-    issuer, colon, account = (label if ":" in label else label.replace("%3A", ":").replace("%3a", ":")).partition(":")
+    # An escaped colon can be the separator, or a part of a name. It counts as the separator only if there is no plain colon.
+    separated = label if ":" in label else label.replace("%3A", ":").replace("%3a", ":")
+    issuer, colon, account = separated.partition(":")
     if not colon:
         issuer = ""
         account = label

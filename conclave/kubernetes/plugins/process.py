@@ -1,4 +1,8 @@
-"""Runs a plugin in the agent's process: auto-auth, the health of the nodes, the socket, and listeners for monitoring."""
+"""Runs a plugin of kube-apiserver: a gRPC server on a Unix socket, which uses keys in the vault.
+
+The plugin runs in the same kind of process as `conclave agent`, and reuses its parts: *auto-auth* logs in and keeps the token
+valid, and `Failover` watches the health of the nodes. The configured listeners serve only metrics and health probes.
+"""
 
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
@@ -25,8 +29,9 @@ class Plugin(NamedTuple):
     """What a plugin adds to the process.
 
     Attributes:
+        socket: the path at which it listens.
         services: the full names of its gRPC services; each has all `methods`.
-        workers: its background work.
+        workers: its background threads.
         problem: says, without waiting, why the plugin is not ready; "" if it is.
         close: ends the waits of its methods before the exit.
     """
@@ -35,12 +40,14 @@ class Plugin(NamedTuple):
     services: Sequence[str]
     methods: Sequence[Method]
     workers: Sequence[Worker] = ()
-    problem: Callable[[], str] = str
+    problem: Callable[[], str] = lambda: ""
     close: Callable[[], object] = lambda: None
 
 
 def serve(options: Options, title: str, build: Callable[[Config, Vault, Metrics], Plugin]) -> int:
-    """Run the plugin that `build` returns, and return the exit code. The block that `options` names is in the configuration.
+    """Run the plugin that `build` returns, and return the exit code.
+
+    `build` can rely on the configuration having the plugin's own block, the one with the name `options.name`.
 
     Raises:
         CommandError: it cannot start.
@@ -57,17 +64,23 @@ def serve(options: Options, title: str, build: Callable[[Config, Vault, Metrics]
     metrics.add_gauge(
         "nodes.available",
         "Addresses whose node is unsealed and responds.",
-        lambda: sum(node.state <= State.STANDBY for node in failover.nodes.members),
+        lambda: sum(node.state in (State.ACTIVE, State.STANDBY) for node in failover.nodes.members),
     )
     auth = AutoAuth(config.auto_auth, upstreams.auth, metrics, is_urgent=True)
     vault = Vault(failover, auth)
-    process = Process(options, config, upstreams, lambda: load(options)[0])
+
+    def reload_config() -> Config:
+        reloaded, _warnings = load(options)
+        return reloaded
+
+    process = Process(options, config, upstreams, reload_config)
 
     def assemble() -> None:
         plugin = build(config, vault, metrics)
         process.workers += [auth, *plugin.workers]
         server = Server(plugin.socket, plugin.services, plugin.methods, metrics)
         server.start()
+        # These run in reverse order at the exit: the waits and retries of the calls end before the server closes.
         process.cleanup.callback(server.close)
         process.cleanup.callback(plugin.close)
         process.cleanup.callback(vault.close)
@@ -86,7 +99,8 @@ class _Monitoring:
 
     def respond(self, listener: Listener, request: Request) -> Reply:
         path = request.target.partition("?")[0]
-        if path not in (("/metrics",) if listener.role == "metrics_only" else ("/healthz", "/readyz", "/metrics")):
+        served_paths = ("/metrics",) if listener.role == "metrics_only" else ("/healthz", "/readyz", "/metrics")
+        if path not in served_paths:
             return _text(404, "not found")
         if request.method not in ("GET", "HEAD"):
             return _text(405, "method not allowed")

@@ -1,4 +1,12 @@
-"""What the declarations of engines cannot tell: what stays behind, and reads that differ from their writes."""
+"""The special cases of an import from a running server, the *source*, into the *target*.
+
+The import reads each object through the source's API, and writes it to the target. `kinds.py` derives from an engine's
+declarations how to do that for each *kind* of object, such as roles. This file adds what the declarations cannot tell:
+
+* `LEFTOVERS`: objects that cannot be copied, and so stay behind. The report names each, with a reason and a remedy.
+* `_ADJUSTMENTS`: kinds that need more than a plain read and write. A `_read_…` function returns an object of either server
+  in the form of a write. A `_prepare_…` function changes the source's object in place, or adds to its report (`outcome`).
+"""
 
 import json
 import secrets
@@ -30,7 +38,7 @@ _NO_KEY: Final = "The API does not return private keys."
 _ROTATES: Final = "Creating it would change the account's password while the source still manages it."
 _AFTER_SWITCH: Final = f"Create it after the source has stopped, {OR_SNAPSHOT}"
 _NO_TOKEN: Final = Leftover("config/access", "The API does not return its token.", f"Write it again, {OR_SNAPSHOT}")
-_NO_CEL: Final = ("Conclave has no CEL roles.", "Write an ordinary role with the same restrictions.")
+_NO_CEL: Final = ("Conclave has no CEL roles.", "Write an ordinary role with the same restrictions.")  # reason, remedy
 LEFTOVERS: Final = {
     "aws": [
         Leftover("config/root", "The API does not return the secret key.", f"Write it again, {OR_SNAPSHOT}"),
@@ -84,11 +92,11 @@ _NOT_COPIED: Final = {
     "ssh": ("config/issuers",),
     "transit": ("cache-config",),
 }
-"""These name objects that stay behind, or have no effect."""
+"""Paths that are neither copied nor reported: they only name objects that stay behind, or have no effect."""
 _ACCOUNTED_FOR: Final = {"identity": ("mfa/method",), "token": ("accessors",)}
 """Other steps copy or report the objects in these listings."""
 _WITH_LEFTOVERS: Final = {"pki": ("certs", "keys"), "ssh": ("issuers",)}
-"""The finding about a mount's CA includes these."""
+"""Listings that need no entry of their own if the report says that the mount's CA stays behind."""
 _DIVISIBLE: Final = frozenset(
     {
         *((engine, "config") for engine in ("cert", "kv")),
@@ -97,7 +105,7 @@ _DIVISIBLE: Final = frozenset(
         ("transit", "config/keys"),
     }
 )
-"""See `Kind.is_divisible`."""
+"""Settings that may be copied without some of their fields, as pairs of a type and a path; see `Kind.is_divisible`."""
 
 
 RESTRICTED_BY_SETTINGS: Final = frozenset({"aws"})
@@ -105,22 +113,24 @@ RESTRICTED_BY_SETTINGS: Final = frozenset({"aws"})
 
 
 def kinds_of(engine: type[Engine]) -> dict[str, Kind]:
-    """Return what is copied of a mount."""
+    """Return the kinds of objects that are copied from a mount, by their paths."""
     not_copied = {
         *_NOT_COPIED.get(engine.type, ()),
         *(each.path.rstrip("/") for each in LEFTOVERS.get(engine.type, ())),
     }
-    return {
-        path: structs.replace(
-            kind, is_divisible=(engine.type, path) in _DIVISIBLE, **_ADJUSTMENTS.get((engine.type, path), {})
-        )
-        for path, kind in declared_kinds(engine).items()
-        if path not in not_copied
-    }
+    kinds = {}
+    for path, kind in declared_kinds(engine).items():
+        if path not in not_copied:
+            adjustments = _ADJUSTMENTS.get((engine.type, path), {})
+            kinds[path] = structs.replace(kind, is_divisible=(engine.type, path) in _DIVISIBLE, **adjustments)
+    return kinds
 
 
 def known_paths(engine: type[Engine], *, has_leftovers: bool = False) -> list[str]:
-    """Return the paths of a mount whose objects are copied or reported, or have no effect."""
+    """Return the paths of a mount whose objects are copied or reported, or have no effect.
+
+    The caller reports objects at other paths as unknown. `has_leftovers` tells whether it has reported any `LEFTOVERS` here.
+    """
     tables = (_NOT_COPIED, _ACCOUNTED_FOR, _WITH_LEFTOVERS if has_leftovers else {})
     leftovers = [each.path for each in LEFTOVERS.get(engine.type, ())]
     return [*declared_kinds(engine), *leftovers, *(path for table in tables for path in table.get(engine.type, ()))]
@@ -188,8 +198,10 @@ def _read_gcp_role(remote: Remote, path: str) -> Fields | None:
 
 def _prepare_gcp_role(role: Fields, outcome: Outcome) -> None:
     names_accounts = role.get("bound_service_accounts") not in (None, [], ["*"])
+    # Conclave accepts a gce role without projects and accounts only with `allow_strangers`. With it, the role admits the same
+    # logins as on the source, and `conclave report` lists it.
     if role.get("type") == "gce" and not role.get("bound_projects") and not names_accounts:
-        role["allow_strangers"] = True  # as on the source; `conclave report` lists it
+        role["allow_strangers"] = True
     outcome.note("It gets a new role_id.", "Rename the entity alias that has the old one, if there is any.")
 
 
@@ -197,7 +209,7 @@ def _read_provider(remote: Remote, path: str) -> Fields | None:
     provider = remote.fields(path)
     if not provider:
         return provider
-    return provider | {"issuer": None}  # A read does not show whether it is the default.
+    return provider | {"issuer": None}  # A read does not show whether the issuer is the default one.
 
 
 def _prepare_provider(_provider: Fields, outcome: Outcome) -> None:
@@ -213,12 +225,17 @@ def _prepare_client(_client: Fields, outcome: Outcome) -> None:
 def _prepare_jwt_role(role: Fields, _outcome: Outcome) -> None:
     if role.get("callback_mode") == "client":  # OpenBao's default, and what Conclave does
         del role["callback_mode"]
-    # The role admits the same logins as on the source; `conclave report` lists it if that is unsafe.
+    # Conclave has two safeguards that the source lacks. They are turned off where they could apply, so that the role admits
+    # the same logins as on the source. `conclave report` lists the role if that is unsafe.
     bound = role.get("bound_claims") or {}
     if role.get("user_claim") != "sub" or any(name.endswith("email") for name in bound):
         role["allow_unverified_email"] = True
-    kind = role.get("bound_claims_type") or "string"
-    if not binds_owner(Role(bound_subject=role.get("bound_subject") or "", bound_claims=bound, bound_claims_type=kind)):
+    bindings = Role(
+        bound_subject=role.get("bound_subject") or "",
+        bound_claims=bound,
+        bound_claims_type=role.get("bound_claims_type") or "string",
+    )
+    if not binds_owner(bindings):
         role["allow_strangers"] = True
 
 
@@ -242,17 +259,19 @@ _JWT: Final[dict[str, dict[str, Any]]] = {
     "config": {"described": frozenset({"status"})},
     "role": {"prepare": _prepare_jwt_role},
 }
+# By the type of the engine or method, and the path of the kind: the attributes of `Kind` that are replaced.
 _ADJUSTMENTS: Final[dict[tuple[str, str], dict[str, Any]]] = {
     ("approle", "role"): {"read": _read_approle, "prepare": _prepare_approle},
     ("aws", "config/client"): {"prepare": _prepare_aws_client},
-    # With other ids, the names would admit other users and roles than on the source.
+    # A write resolves the names of the bound IAM principals to ids. These are `derived`, and so must come out as on the
+    # source: with other ids, the same names would admit other users and roles.
     ("aws", "role"): {
         "prepare": _prepare_aws_role,
         "described": frozenset({"role_id"}),
         "derived": ("bound_iam_principal_id",),
     },
     ("azure", "config"): {"read": _read_azure_config, "described": frozenset({"root_password_expiration_date"})},
-    # Without its password, the connection cannot work yet.
+    # The API does not return a connection's password, so the target cannot verify the connection yet.
     ("database", "config"): {
         "read": databases.read_connection,
         "prepare": databases.prepare_connection,
@@ -275,7 +294,8 @@ _ADJUSTMENTS: Final[dict[tuple[str, str], dict[str, Any]]] = {
     ("pki", "roles"): {"prepare": _prepare_pki_role},
     ("rabbitmq", "roles"): {"read": _read_rabbitmq_role},
     ("ssh", "roles"): {"prepare": _prepare_certificate_role},
-    # Nobody knows these secrets, so the other settings are kept, but no login succeeds yet.
+    # The API does not return these two secrets, so they get random values that nobody knows. The other settings are kept,
+    # but no login succeeds yet.
     ("radius", "config"): {
         "prepare": _prepare_radius_config,
         "options": lambda _: {"secret": secrets.token_urlsafe(32)},

@@ -1,5 +1,8 @@
 """The settings of a connection to AWS, and the endpoints that follow from them.
 
+AWS consists of *partitions*: separate groups of regions, such as China or GovCloud, each with its own IAM. The start of a
+region's name tells its partition. IAM has one endpoint in each partition, and STS has one in each region.
+
 Source: AWS General Reference, "Service endpoints and quotas" of IAM and STS.
 """
 
@@ -22,7 +25,7 @@ KEY_TEXT: Final = re.compile(r"[!-~]{1,16384}")
 """Any part of a key. It goes into a header."""
 _BOTH_OR_NEITHER: Final = "set both access_key and secret_key, or neither"
 _REGION: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
-_ENDPOINT: Final = re.compile(r"(?ai)https?://(\[[0-9a-f:.]+\]|[\w.-]{1,253})(:\d{1,5})?(/[\w./~-]{0,1024})?")
+_ENDPOINT: Final = re.compile(r"(?ai)https?://(\[[0-9a-f:.]+\]|[\w.-]{1,253})(:(?P<port>\d{1,5}))?(/[\w./~-]{0,1024})?")
 
 
 class Key(Struct, frozen=True, array_like=True):
@@ -91,7 +94,7 @@ _PARTITIONS: Final = (
     _Partition("aws-iso-b", "us-isob-", "sc2s.sgov.gov", "iam.us-isob-east-1", "us-isob-east-1"),
     _Partition("aws-iso-f", "us-isof-", "csp.hci.ic.gov", "iam.us-isof-south-1", "us-isof-south-1"),
     _Partition("aws-iso-e", "eu-isoe-", "cloud.adc-e.uk", "iam.eu-isoe-west-1", "eu-isoe-west-1"),
-    _Partition("aws", "", "amazonaws.com", "iam", DEFAULT_REGION),
+    _Partition("aws", "", "amazonaws.com", "iam", DEFAULT_REGION),  # last, because its prefix matches every region
 )
 
 
@@ -112,6 +115,7 @@ def sts_endpoint(region: str) -> Endpoint:
     if region == "aws-global":
         return GLOBAL_STS
     plain = region.removesuffix("-fips")
+    # A region with the suffix "-fips" has a host of its own, except in GovCloud.
     service = "sts" if plain == region or plain.startswith("us-gov-") else "sts-fips"
     return Endpoint(f"https://{service}.{plain}.{_partition(plain).domain}", plain)
 
@@ -119,12 +123,12 @@ def sts_endpoint(region: str) -> Endpoint:
 def sts_endpoints(settings: AwsSettings) -> list[Endpoint]:
     """Return the endpoints of STS, in the order in which they are tried."""
     found = []
-    for address, given in (Endpoint(settings.sts_endpoint, settings.sts_region), *settings.sts_fallbacks):
-        region = given or _region(settings)
-        if address == GLOBAL_STS.address:
+    for address, given_region in (Endpoint(settings.sts_endpoint, settings.sts_region), *settings.sts_fallbacks):
+        if address == GLOBAL_STS.address:  # Its signatures always name the default region.
             found.append(GLOBAL_STS)
         else:
-            found.append(Endpoint(address, sts_endpoint(region).region) if address else sts_endpoint(region))
+            default = sts_endpoint(given_region or _region(settings))
+            found.append(Endpoint(address or default.address, default.region))
     return found
 
 
@@ -190,7 +194,11 @@ def check_settings(settings: AwsSettings) -> AwsSettings:
 
 
 def check_key_pair(ctx: Context, settings: AwsSettings, *, is_strict: bool) -> None:
-    """Let a write store an access key before its secret, as Vault does. One that would drop a secret must be strict."""
+    """Warn of an access key without its secret key; with `is_strict`, reject it.
+
+    As in Vault, an operator may write the access key first, and the secret key in a second request. But a write that would
+    drop a stored secret key must pass `is_strict`.
+    """
     if settings.access_key and not settings.secret_key:
         if is_strict:
             raise InvalidRequest(_BOTH_OR_NEITHER)
@@ -211,6 +219,6 @@ def _checked_address(text: str, name: str) -> str:
         return ""
     address = check_address(given if "://" in given else f"https://{given}", name)
     found = _ENDPOINT.fullmatch(address)
-    if found is None or (found[2] and int(found[2][1:]) > 65535):
+    if found is None or (found["port"] and int(found["port"]) > 65535):
         raise InvalidRequest(f"{name} must be an address like https://host:port, without a login or a query")
     return address

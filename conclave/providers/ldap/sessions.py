@@ -1,8 +1,10 @@
-"""The calls of one request or job to a directory, with the blocking client.
+"""A *session*: the connection through which one request or job calls an LDAP directory.
 
-* Each LDAP request is an external call of its own. So a cancelled request, or a former leader, sends no further change.
-* A request is repeated if the directory is busy, and an idempotent one also after a broken connection.
-* A login is repeated if `bindpass` was rotated meanwhile.
+The LDAP client blocks, so each of its calls runs in a thread.
+
+* Each LDAP request is an `external_call` of its own. So a cancelled request, or a former leader, sends no further change.
+* An LDAP request is repeated if the directory is busy, and an idempotent one also after a broken connection.
+* A rejected login is repeated if the settings have changed meanwhile, as they do when `bindpass` is rotated.
 """
 
 import asyncio
@@ -65,6 +67,7 @@ async def open_session(
 
 @asynccontextmanager
 async def _slot(ctx: MountContext, name: str, count: int) -> AsyncIterator[None]:
+    """Wait until fewer than `count` blocks of this mount hold a slot with this name, and hold one during the block."""
     slots = ctx.resource(name, _Limit(count), _Slots)
     try:
         async with asyncio.timeout(seconds_left()):
@@ -85,8 +88,8 @@ class Session:
         self._settings = settings
         self._secrets = secrets
         self._directory: Directory | None = None
-        self._opened = ExitStack()
-        self._in_use = threading.Lock()
+        self._opened = ExitStack()  # closes the current connection
+        self._in_use = threading.Lock()  # held by the thread of a call, which goes on even if the call is cancelled
         self._is_closed = False
 
     async def read[T](self, search: Callable[[Directory], T]) -> T:
@@ -105,11 +108,13 @@ class Session:
         backoff = Backoff()
         while self._directory is None:
             settings = self._settings()
+            # If the password may be wrong, parallel logins could lock the account. So they then run one at a time.
+            turn = _slot(self._ctx, "logins", count=1) if settings.is_unsure else nullcontext()
             try:
-                async with _slot(self._ctx, "logins", 1) if settings.is_unsure else nullcontext():
+                async with turn:
                     self._directory = await self._call(self._open, settings)
             except DirectoryRejection as rejection:
-                if self._settings() == settings:
+                if self._settings() == settings:  # Otherwise, the loop tries the new settings.
                     raise LoginRejected(str(rejection), rejection.code) from None
             except DirectoryBusy:
                 if not await backoff.pause():
@@ -130,9 +135,12 @@ class Session:
             try:
                 return await self._call(send, directory)
             except (DirectoryBusy, ConnectionLost) as error:
-                if is_lost := isinstance(error, ConnectionLost):
+                if isinstance(error, ConnectionLost):  # The request may have had its effect.
                     self._directory = None
-                may_repeat = not is_lost or (is_idempotent and backoff.failures + 1 < ATTEMPTS_MAX)
+                    attempts = backoff.failures + 1  # `pause` has not counted this one yet.
+                    may_repeat = is_idempotent and attempts < ATTEMPTS_MAX
+                else:
+                    may_repeat = True
                 if not (may_repeat and await backoff.pause()):
                     raise type(error)(hidden(str(error), self._secrets)) from None
 
@@ -146,13 +154,14 @@ class Session:
                 with self._in_use:
                     return work(argument)
             finally:
-                if self._is_closed:
+                if self._is_closed:  # `close` could not close the connection while this thread was using it.
                     self.close()
 
         async with external_call("ldap", "session"):
             return await self._ctx.call(run)
 
 
+# `ctx.resource` keeps the semaphores of a mount between requests. It needs a struct as their settings, and their `aclose`.
 class _Limit(Struct, frozen=True):
     count: int
 

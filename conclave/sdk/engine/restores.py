@@ -1,12 +1,17 @@
 """What an engine declares in `Engine.compared`, so that a restore names the credentials and keys that it sets back.
 
+Restoring a snapshot replaces today's records, the *live* ones, with older ones. That can do harm outside the cluster. If the
+mount has changed a password in a database since the snapshot, the restored record has one that no longer works. The record is
+*set back*. An engine declares such records, and the values in them that matter:
+
     from conclave.sdk.engine.restores import Compared, Loss
 
     class Tickets(Engine):
         compared = (Compared(Loss.ROOT_CREDENTIALS, "config", Config, lambda config: [config.password]),)
 
-A record is set back if it has a value today that the snapshot's record lacks. For a credential that works again, it is
-the other way round. Values are compared, and never shown. All other records that differ are only counted.
+Usually, a record is set back if the live one has a value that the snapshot's lacks. For a `Loss` with `works_again`, it is
+the other way round: the snapshot has a value that has ended since, such as a used secret id, and the restore makes it valid
+again. Values are compared, and never shown. All other records that differ are only counted.
 
 If the engine rotates the credential, add `rotated`, so that a restore keeps the newer one. `engines/database/restores.py` is
 an example.
@@ -36,7 +41,7 @@ class Loss(StrEnum):
 
     @property
     def works_again(self) -> bool:
-        """Whether the end of a value is lost, so that only the snapshot has the value."""
+        """Whether the harm is that a value works again: it has ended since the snapshot, so only the snapshot has it."""
         return self in _WORKING_AGAIN
 
 
@@ -50,11 +55,11 @@ class Rotated(Struct, frozen=True):
 
     Attributes:
         logins: gets the storage and the record; returns each pair of a user and an address that the secret is for.
-            It is kept only if the snapshot has some, and the live state has them all.
+            The live secret is kept only if the snapshot's record has such pairs, and the live record has them all.
         merge: gets the live record and the snapshot's; returns the snapshot's with the live secret. See `taking`.
         tasks: gets the record's path below the directory, and the record; returns the tasks that finish its rotation, or
             their directory. They run after the restore, and records with their names are kept.
-        unfinished: returns those of the record's values that mean a change in progress.
+        unfinished: returns those of the record's values that belong to a rotation in progress, such as the next password.
         rotated_ns: returns the time of the record's last rotation. None for a `RootCredential`, whose schedule has it.
         descends: for a record that names no user. It gets the live storage, the snapshot's, and the snapshot's record,
             and tells whether only rotations have replaced that secret.
@@ -77,6 +82,7 @@ class Compared(Struct, frozen=True):
     """Records that clients or external systems depend on.
 
     Attributes:
+        loss: the kind of harm if such a record is set back.
         path: of one record in the mount's storage, or of a directory ("key/") with records at any depth.
         values: returns the values of a record that matter; empty ones do not count.
         name: gets the record's path below the directory, and the record; returns its API path. By default, its storage path.
@@ -101,7 +107,10 @@ class Compared(Struct, frozen=True):
 
     def values_of(self, record: object, now_ns: int) -> set[Hashable]:
         """Return the values that count; `record` is None if it does not exist."""
-        if record is None or (self.expires_ns and 0 < self.expires_ns(record) <= now_ns):
+        if record is None:
+            return set()
+        expires_ns = self.expires_ns(record) if self.expires_ns else 0
+        if 0 < expires_ns <= now_ns:
             return set()
         return set(filter(None, self.values(record)))
 

@@ -1,6 +1,7 @@
 """What an engine declares in `Engine.reviewed`, so that `conclave report` lists its unsafe objects.
 
-A new object gets the safe value of a field, but a stored or imported one keeps its own. The report says how to mend it.
+An *object* is a role, a configuration or the like. A new object gets the safe default of each field, but a stored or imported
+one keeps its own value, which may be unsafe. The report lists each such `Risk`, with the command that mends it.
 
     def risks_of_role(ctx: MountContext, name: str) -> Iterator[Risk]:
         role = ROLES.get(ctx, name)
@@ -42,17 +43,22 @@ class Risk(Struct, frozen=True):
 
 
 class Named(Struct, frozen=True):
-    """A few objects that have no records of their own. `area` is the part of their paths between the mount and the name."""
+    """A few objects that have no records of their own, so that a function lists their names.
+
+    Attributes:
+        area: the part of their paths between the mount and the name, such as "oidc/provider/".
+    """
 
     area: str
     names: Callable[[MountContext], Iterable[str]]
 
 
 class Reviewed(Struct, frozen=True):
-    """Objects that can be unsafe. A token gets the risks of those that it may read.
+    """Objects that can be unsafe. A report shows a token only the risks of the objects that it may read.
 
     Attributes:
-        objects: those of a directory or a function, or the path of a single one, such as "config".
+        objects: `Stored` for those with one record each in a directory, `Named` for those that a function lists, or the path
+            of a single one, such as "config".
         risks: gets the name of an object, or that path. It only reads, and yields nothing for a missing object.
     """
 

@@ -1,7 +1,16 @@
 """Finds the writes that a cluster has and its new primary lacks, and saves them before a reload discards them.
 
-The cluster's state is compared with the archive's at the new primary's claim. After a forced or a second promotion, or once
-retention has deleted that state, the differences also include later writes of the other clusters.
+For example, primary A fails before it has archived its last writes, and secondary B is promoted. When A becomes B's
+secondary, it reloads its state from the archive, and so loses those writes. `activation.py` first asks `has_replayed`
+whether B has had A's whole state. If that is not certain, `save_diverged` counts the differences, and saves A's state as a
+snapshot.
+
+An archive consists of *bases*, which are snapshots, and numbered *segments* with the writes after them
+(`storage/archive/segment.py`). Its *owner* is the one cluster that writes to it. A *claim* is the segment with which a
+cluster becomes the owner, and the *generation* rises with each claim.
+
+The cluster's state is compared with the archive's state at the new primary's claim. After a forced or a second promotion, or
+once retention has deleted that state, the differences also include later writes of the other clusters.
 """
 
 import contextlib
@@ -58,38 +67,46 @@ def last_discarded(view: StateView) -> Discarded:
 
 
 async def has_replayed(archive: Archive, head: Segment, progress: Progress, followed: str) -> bool:
-    """Tell whether the archive proves that its owner has had the state at a position. It may have lost that segment.
+    """Tell whether the archive proves that its owner has had this cluster's state. If in doubt, return False.
 
     Args:
         head: the archive's last segment.
-        progress: the position, which is this cluster's.
+        progress: this cluster's position in the archive. The archive may no longer have the segment at that position.
         followed: the cluster that owned the archive at that position.
     """
     try:
-        later = [(await archive.require(number)).header for number in head.header.claims if number > progress.claim]
-        if not progress.checksum or not all(map(_follows_a_replay, later)):
+        later_numbers = [number for number in head.header.claims if number > progress.claim]
+        later_claims = [(await archive.require(number)).header for number in later_numbers]
+        if not progress.checksum or not all(map(_follows_a_replay, later_claims)):
             return False
-        if progress.generation and head.header.generation != progress.generation + len(later):
+        if progress.generation and head.header.generation != progress.generation + len(later_claims):
             return False  # The archive has lost claims.
-        first = await archive.require(head.header.base.segment)
-        is_continued = head.header.owner == followed and not lacks(first.header, progress.time_ns)
-        # If there are later claims, the first one must directly follow the position. Otherwise, the same primary must still
-        # own the archive, and its newest base must not lack writes up to the position.
-        if later[0].previous == progress.checksum if later else is_continued:
-            return True  # without that segment, which retention may have deleted
+        base_segment = await archive.require(head.header.base.segment)  # the first one that names the newest base
+        # Retention may have deleted the segment at the position, so the proofs that do not need it come first.
+        if later_claims:  # The first one directly follows the position.
+            is_proven = later_claims[0].previous == progress.checksum
+        else:  # The same primary still owns the archive, and its newest base lacks no write up to the position.
+            is_proven = head.header.owner == followed and not lacks(base_segment.header, progress.time_ns)
+        if is_proven:
+            return True
         return (await archive.require(progress.number)).checksum == progress.checksum
-    except Corrupt:
+    except Corrupt:  # A segment is missing or damaged.
         return False
 
 
 def _follows_a_replay(claim: Header) -> bool:
+    """Tell whether a claim's owner had replayed all segments before it: it neither brought its own base, nor was forced."""
     return not (claim.is_reset or claim.is_forced)
 
 
 async def save_diverged(
     vault: Vault, snapshots: Snapshots, archive: Archive, head: Segment, keyring: Keyring, *, is_same_primary: bool
 ) -> Discarded:
-    """If the state differs from the one that the primary has taken over, store it beside the archive's bases."""
+    """If this cluster's state differs from the one that the primary has taken over, store it beside the archive's bases.
+
+    With `is_same_primary`, the archive's owner has not changed since this cluster followed it. The state is then compared
+    with the archive's newest one, at `head`.
+    """
 
     async def copy_at(segment: Segment) -> StateCopy:
         async with fetched(vault, snapshots.spool_directory, archive, segment, keyring) as replay:
@@ -97,13 +114,15 @@ async def save_diverged(
 
     try:
         claim = await archive.require(head.header.claims[-1])
-        first = await archive.require(claim.header.number + 1) if claim.header.is_forced else claim  # with its state
-        copy = await copy_at(head if is_same_primary else first)
+        # A forced claim does not have its owner's state. The owner's next segment has it, in a new base.
+        taken_over = await archive.require(claim.header.number + 1) if claim.header.is_forced else claim
+        copy = await copy_at(head if is_same_primary else taken_over)
         is_exact = _follows_a_replay(claim.header) and not is_same_primary
-    except StorageError:
+    except StorageError:  # The state at the claim cannot be read, for example because retention has deleted it.
         copy = await copy_at(head)
         is_exact = False
     try:
+        # The *setbacks* are the records that would change if the copy replaced this cluster's state.
         setbacks = await find_setbacks(vault, copy, is_failback=True)
     finally:
         vault.store.in_thread_later(copy.scratch.close)
@@ -112,10 +131,14 @@ async def save_diverged(
         raise Unavailable(NOT_COUNTED)
     if not count:
         return Discarded()
-    name = f"{archive.file_prefix}-discarded-{os.urandom(8).hex()}.snap"  # Retention knows only the names of bases.
+    # This is not the name of a base, so retention never deletes it.
+    name = f"{archive.file_prefix}-discarded-{os.urandom(8).hex()}.snap"
     with contextlib.closing(await snapshots.save()) as saved:
         await archive.store.upload(name, (piece async for piece in saved if piece))
     url = archive.store.url(name)
     log.warning("saved the writes that the new primary lacks", extra={"url": url, "records": count})
-    warnings = [DISCARDED.format(count=count, url=url), *([] if is_exact else [INEXACT]), *setbacks.warnings()]
+    warnings = [DISCARDED.format(count=count, url=url)]
+    if not is_exact:
+        warnings.append(INEXACT)
+    warnings += setbacks.warnings()
     return Discarded(count, url, rfc3339(vault.store.wall_ns()), warnings)

@@ -1,6 +1,8 @@
 """Spans, their nesting, and the `traceparent` header that connects them across processes.
 
-A span has only what its creator passes, and of an error only the name of its class. Callers pass no text of a client.
+A span is one timed piece of a request's work, and `Span` wraps OpenTelemetry's. Spans are exported, so they must reveal
+nothing secret. A span has only the attributes that its creator passes, and of an error only the name of its class. Callers
+must pass no text that a client has sent.
 
 The current span is a context variable, which tasks inherit. A task may outlive the request that started it, so a span counts
 as current only while its request is open.
@@ -64,7 +66,7 @@ class Span:
         return f"00-{ids.trace_id:032x}-{ids.span_id:016x}-{ids.trace_flags.sampled:02x}"
 
     def child(self, name: str, kind: SpanKind = SpanKind.INTERNAL) -> Span:
-        """Start a span within this one."""
+        """Start a span within this one. It is not recorded if its request is not, or has reached `CHILDREN_MAX`."""
         self.root._children += 1  # noqa: SLF001  (the same class)
         inner: trace.Span
         if self.root.is_recorded and self.root._children <= CHILDREN_MAX:  # noqa: SLF001
@@ -81,7 +83,10 @@ class Span:
                 self._inner.update_name(name)
 
     def end(self, error: type[BaseException] | None = None, *, has_failed: bool = False) -> None:
-        """End this span, unless it has ended. An error need not be a failure: it may be the right response."""
+        """End this span, unless it has ended.
+
+        `error` is only named in an attribute, because it may be the right response. `has_failed` marks the span as failed.
+        """
         self.is_open = False
         if not self.is_recorded:
             return
@@ -116,8 +121,9 @@ def current() -> Span | None:
 def parent_in(traceparent: str, *, is_from_client: bool) -> SpanContext | None:
     """Return the span that a header names; None if it is malformed. Later versions may have more fields.
 
-    Only a client's span counts as remote. `sampling.py` follows the decision of a parent from another process or node of the
-    cluster, but applies its rate limit to a client's.
+    The header also says whether the parent is recorded. `sampling.py` follows that decision if the parent is from another
+    process or node of the cluster, but applies its rate limit to a client's. So that it can tell them apart, only a client's
+    span is marked as remote.
     """
     found = _TRACEPARENT.match(traceparent)
     if found is None:
@@ -172,8 +178,11 @@ class Within[T](Coroutine[Any, Any, T], Generator[Any, Any, T]):
 
 
 def add_ids(record: logging.LogRecord) -> bool:
-    """Add the ids of the current request and trace to a log line; a filter for handlers."""
+    """Add the ids of the current request and trace to a log line. It is a filter for handlers that keeps every line."""
     span = current()
-    if span is not None and span.request_id and getattr(record, "request_id", span.request_id) == span.request_id:
+    if span is None or not span.request_id:
+        return True
+    is_about_other_request = getattr(record, "request_id", span.request_id) != span.request_id
+    if not is_about_other_request:
         record.__dict__ |= {"request_id": span.request_id, "trace_id": span.trace_id}
     return True

@@ -1,5 +1,8 @@
 """The field `chain` of an audit record, its keyed hash, and checkpoints. Pure.
 
+A change to an audit log must be detectable. So each record ends with a MAC that also covers the MAC of the previous record,
+which reveals a changed or missing record. A `Checkpoint` in the cluster's state reveals a missing end.
+
     {"time":…,"chain":"LOG.NODE.RUN.NUMBER.LENGTH.PREVIOUS.MAC"}
 
     LOG       a device with its destination; starts with "s" if a syslog daemon adds headers, otherwise with "r"
@@ -10,7 +13,8 @@
     PREVIOUS  the MAC of the previous record; in record 1, the node's previous run and its number of records
     MAC       keyed BLAKE2s of the SHA-256 digest of everything before it
 
-A verifier computes the digests, and the server compares the MACs. So the key and the records stay where they are.
+To verify a log, a client sends the server a *claim* for each record: the digest that the client has computed, followed by the
+record's MAC. The server checks that they belong together. So the key never leaves the server, and no record is sent to it.
 """
 
 import hmac
@@ -28,6 +32,7 @@ CLAIMS_MAX: Final = 1000
 """Limit of records in one request for verification; comparing them takes about 1 ms."""
 FIELD_START: Final = b',"chain":"'
 NO_PREVIOUS: Final = b"0" * 32
+# The id of a run has 20 hex digits, of which the first 12 are its time (`run_id`).
 _TIME_DIGITS: Final = 12
 _RUN_DIGITS: Final = 20
 _FIELD: Final = re.compile(
@@ -56,7 +61,7 @@ class Checkpoint(Struct, array_like=True, frozen=True):
     records: int
     mac: str
     time_ns: int
-    epoch: str = ""  # of the run's key
+    epoch: str = ""  # names the run's key; see `storage/barrier/derived_keys.py`
     is_final: bool = False  # the run has certainly no further record
 
     @property
@@ -66,11 +71,11 @@ class Checkpoint(Struct, array_like=True, frozen=True):
 
 
 class Link(NamedTuple):
-    """The field of one line.
+    """The parsed field `chain` of one line.
 
     Attributes:
-        start: the offset of the hashed text in the line.
-        claim: its digest and its MAC, for `valid_claims`.
+        start: the offset of the hashed text in the line. Text before it, such as a syslog header, is not covered.
+        claim: the digest of the hashed text, and the MAC, for `valid_claims`.
     """
 
     log: str
@@ -96,7 +101,7 @@ class Link(NamedTuple):
 
 
 class Linker:
-    """Adds the field to the records of a device with this prefix."""
+    """Adds the field to the records of a device. The device writes `prefix` before each record, so that is hashed, too."""
 
     def __init__(self, key: bytes, prefix: bytes) -> None:
         self._new_mac = keyed_hash(key).copy
@@ -106,12 +111,19 @@ class Linker:
     def linked(
         self, lines: list[bytes], label: bytes, tail: tuple[int, bytes]
     ) -> tuple[list[bytes], tuple[int, bytes]]:
-        """Return JSON objects with the field, and the new tail. `label` is LOG.NODE.RUN; a tail is NUMBER and MAC."""
+        """Return the lines with the field, and the new tail.
+
+        Args:
+            lines: JSON objects, without the device's prefix and without a line break.
+            label: LOG.NODE.RUN.
+            tail: NUMBER and MAC of the record before these lines.
+        """
         number, mac = tail
         linked = []
         for line in lines:
             number += 1
-            hashed = line[:-1] + b',"chain":"%b.%d.%d.%b.' % (label, number, self._prefix_bytes + len(line) - 1, mac)
+            length = self._prefix_bytes + len(line) - 1  # The field takes the place of the closing brace.
+            hashed = line[:-1] + b',"chain":"%b.%d.%d.%b.' % (label, number, length, mac)
             digest = self._new_digest()
             keyed = self._new_mac()
             digest.update(hashed)
@@ -130,11 +142,11 @@ def link_of(line: bytes) -> Link | None:
     log, node, run, number, length, previous, mac = map(bytes.decode, found.groups())
     start = max(0, at - int(length))
     digest = sha256(memoryview(line)[start : found.start("mac")]).digest()
-    return Link(log, node, run, int(number), previous, mac, start, digest + bytes.fromhex(mac))
+    return Link(log, node, run, int(number), previous, mac, start, claim=digest + bytes.fromhex(mac))
 
 
 def valid_claims(key: bytes, claims: bytes, positions: Iterable[int]) -> list[int]:
-    """Return those of the positions whose claim, of `CLAIM_BYTES`, has the MAC of its digest under this key."""
+    """Return those of the positions whose claim is valid under this key. `claims` has `CLAIM_BYTES` for each position."""
     keyed = keyed_hash(key)
     valid = []
     for position in positions:
@@ -163,7 +175,10 @@ def node_tag(node_id: str) -> str:
 
 
 def run_id(now_ns: int, random: bytes, previous: Checkpoint | None) -> str:
-    """Return the id of a new run: its time in milliseconds, but after that of the previous run, and 4 random bytes."""
+    """Return the id of a new run: the time in milliseconds and 4 random bytes, both in hex.
+
+    If the clock is not ahead of the previous run's time, that time plus 1 ms is used, so that the ids ascend.
+    """
     earliest_ms = int(previous.run[:_TIME_DIGITS], 16) + 1 if previous else 0
     return f"{max(now_ns // 10**6, earliest_ms):012x}{random.hex()}"
 

@@ -1,4 +1,11 @@
-"""The validity of a new certificate, from its request, role, mount and issuer. Times are seconds since 1970."""
+"""The validity of a new certificate, from its request, role, mount and issuer. Times are seconds since 1970.
+
+The start is the role's `not_before`, else the request's, else shortly before now. The end is the role's `not_after`, else the
+request's, else now plus a lifetime. The role's *bounds*, `not_before_bound` and `not_after_bound`, limit these times.
+Finally, the end is checked against the issuer's own expiry.
+"""
+
+from typing import Final
 
 from conclave.engines.pki.encoding.fields import CertificateFields
 from conclave.engines.pki.encoding.formats import parse_time
@@ -6,6 +13,8 @@ from conclave.engines.pki.issuance.roles import Role
 from conclave.engines.pki.store.catalog import Issuer
 from conclave.sdk import Context, InvalidRequest
 from conclave.sdk.formats import NANOSECONDS, format_duration, rfc3339
+
+_BACKDATING_SECONDS: Final = 30  # for a role whose `not_before_duration` is 0
 
 
 def validity(
@@ -18,13 +27,15 @@ def validity(
         role: its lifetimes and bounds.
         fields: the request.
         issuer: None for a root.
-        behavior: overrides the issuer's `leaf_not_after_behavior`, unless that is `always_enforce_err`.
+        behavior: what happens if the certificate would outlive its issuer: "truncate", "permit", or else an error. It
+            overrides the issuer's `leaf_not_after_behavior`, unless it is empty or that setting is `always_enforce_err`.
     """
     now = ctx.wall_ns // NANOSECONDS
     if (role.not_before and fields.not_before) or (role.not_after and fields.not_after):
         ctx.warn("the role's not_before and not_after override those of the request")
     start = _start(role, fields, now)
-    end = now + ctx.within_grant(_end(ctx, role, fields, now) - now)
+    lifetime = _end(ctx, role, fields, now) - now
+    end = now + ctx.within_grant(lifetime)  # If a temporary grant permits this request, the certificate ends with it.
     if issuer is not None and end > issuer.not_after:
         if not behavior or issuer.settings.leaf_not_after_behavior == "always_enforce_err":
             behavior = issuer.settings.leaf_not_after_behavior
@@ -43,11 +54,13 @@ def validity(
 
 
 def _start(role: Role, fields: CertificateFields, now: int) -> int:
-    backdated = max(0, now - (role.not_before_duration or 30))
+    backdated = max(0, now - (role.not_before_duration or _BACKDATING_SECONDS))
     if fields.not_before and role.not_before_bound == "forbid":
         raise InvalidRequest("not_before_bound is set to forbid. not_before cannot be provided.")
-    if role.not_before or not fields.not_before:
-        return parse_time(role.not_before, "not_before") if role.not_before else backdated
+    if role.not_before:
+        return parse_time(role.not_before, "not_before")
+    if not fields.not_before:
+        return backdated
     start = parse_time(fields.not_before, "not_before")
     if role.not_before_bound == "duration" and start < backdated:
         raise InvalidRequest(f"not_before_bound is set to duration. not_before cannot be before {_shown(backdated)}.")
@@ -81,6 +94,7 @@ def _fixed_end(role: Role, fields: CertificateFields, now: int, *, longest: int,
     if role.not_after:
         return parse_time(role.not_after, "not_after")
     end = parse_time(fields.not_after, "not_after")
+    # `Role.of` stores the bound "max-ttl" as "permit" with `is_within_max_ttl`.
     if role.is_within_max_ttl and end > now + longest:
         raise InvalidRequest(
             f"not_after exceeds the role's max_ttl of {format_duration(longest)}. The certificate cannot end after "

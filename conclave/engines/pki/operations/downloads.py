@@ -1,7 +1,8 @@
 """Certificates, chains and CRLs for everybody: any node serves them, without a token.
 
 Paths that end in `pem`, `der` or `raw`, and the short ones (`ca`, `crl`), return a file; a missing one is a 204. The
-others return JSON.
+others return JSON. A path without an issuer means the default one. An *authority* is the set of issuers with one subject and
+key, which share a CRL (`engines/pki/store/catalog.py`).
 """
 
 import asyncio
@@ -46,7 +47,7 @@ _CERTIFICATE_TYPES: Final = {"der": "application/pkix-cert", "pem": "application
 _CRL_TYPES: Final = {"der": "application/pkix-crl", "pem": "application/x-pem-file"}
 _TRIMMED: Final = "trimmed pem"
 """A third form of CRLs, besides "der" and "pem": PEM without the last newline, for the paths without an issuer."""
-_PEM_PIECE_BYTES: Final = 48 * 1024  # whole lines
+_PEM_PIECE_BYTES: Final = 48 * 1024  # 48 bytes fill one line of PEM, so each piece has whole lines.
 _PEM_PIECES_AT_ONCE: Final = 8
 
 
@@ -103,9 +104,8 @@ class DownloadOperations(Engine):
         """Return the chain of the default issuer."""
         issuer = catalog_of(ctx.storage).issuer(DEFAULT, InvalidRequest)
         chain = _chain(ctx, issuer)
-        return Response(
-            _described(issuer.certificate) | {"certificate": chain, "ca_chain": chain, **revocation_times(0)}
-        )
+        chain_fields = {"certificate": chain, "ca_chain": chain}
+        return Response(_described(issuer.certificate) | chain_fields | revocation_times(revoked_ns=0))
 
     @_public("issuer/{issuer_ref}/crl/der", "issuer/{issuer_ref}/crl/pem")
     @_public("crl", "crl/pem", "cert/crl/raw", "cert/crl/raw/pem")
@@ -134,7 +134,8 @@ class DownloadOperations(Engine):
         """Return a stored certificate, and the time of its revocation."""
         stored = or_not_found(find_certificate(ctx.storage, serial))
         certificate = stored.certificate
-        data = _described(certificate) | revocation_times(0)
+        data = _described(certificate) | revocation_times(revoked_ns=0)
+        # Revocations are stored by serial number alone, so one counts only if it is of the certificate's authority.
         revocation = REVOCATIONS.get(ctx.storage, certificate.serial_number)
         if revocation is not None and revocation.authority == stored.authority:
             data |= revocation_times(revocation.revoked_ns)
@@ -169,6 +170,7 @@ def crl_pem(der: bytes, form: str = "pem") -> Iterator[bytes]:
 
 
 def _chosen(ctx: Context, issuer_ref: str) -> Issuer | None:
+    """Return the named issuer, which must exist. Without a name, return the default one; None if there is none."""
     catalog = catalog_of(ctx.storage)
     return catalog.issuer(issuer_ref) if issuer_ref else catalog.find_issuer(DEFAULT)
 
@@ -201,7 +203,7 @@ def _crl_file(ctx: MountContext, issuer_ref: str, kind: str) -> Response | Later
     if issuer is None:
         return _file(b"", _CRL_TYPES[form])
     crl_form = _TRIMMED if form == "pem" and not issuer_ref else form
-    return _CrlDownload(ctx, issuer, kind, crl_form, lambda crl: _file(crl, _CRL_TYPES[form])).respond()
+    return _CrlDownload(ctx, issuer, kind, form=crl_form, show=lambda crl: _file(crl, _CRL_TYPES[form])).respond()
 
 
 def _crl_json(ctx: MountContext, issuer_ref: str, kind: str) -> Response | Later:
@@ -214,9 +216,12 @@ def _crl_json(ctx: MountContext, issuer_ref: str, kind: str) -> Response | Later
 
     def show(pem: bytes) -> Response:
         text = pem.decode()
-        return Response({"crl": text} if issuer_ref else {"certificate": text.rstrip(), **revocation_times(0)})
+        if issuer_ref:
+            return Response({"crl": text})
+        # The paths without an issuer lie below `cert/`, and return the CRL in the fields of a certificate.
+        return Response({"certificate": text.rstrip(), **revocation_times(revoked_ns=0)})
 
-    return _CrlDownload(ctx, issuer, kind, "pem", show).respond()
+    return _CrlDownload(ctx, issuer, kind, form="pem", show=show).respond()
 
 
 class _CrlDownload:
@@ -253,8 +258,8 @@ class _CrlDownload:
         if crl is None:
             age_seconds = ctx.wall_ns // NANOSECONDS - catalog_of(ctx.storage).modified
             return self._issuer.can(CRL_SIGNING) and age_seconds <= REBUILD_SECONDS_MAX
-        is_restored = ctx.now_ns - ctx.restored_ns < RECENT_RESTORE_NS
-        return is_restored and crl.number < lowest_number(ctx)
+        is_restore_recent = ctx.now_ns - ctx.restored_ns < RECENT_RESTORE_NS
+        return is_restore_recent and crl.number < lowest_number(ctx)  # A lower number is from before the restore.
 
     async def _respond_after_build(self) -> Response:
         for _ in range(int(REBUILD_SECONDS_MAX / _POLL_SECONDS)):
@@ -264,6 +269,7 @@ class _CrlDownload:
         return result if isinstance(result, Response) else await result
 
     def _respond_with_published(self) -> Response | Later:
+        """Respond with the stored CRL. A small one is assembled at once, and a large one in a coroutine."""
         form = self._form
         crl = self._store.published(self._kind)
         if crl is None:

@@ -3,10 +3,15 @@
     catalog      all issuers, the public facts of all keys, and the defaults
     keys/<id>    a private key, unless the key is external
 
-Issuers with the same subject and key (reissued or cross-signed ones) form one *authority*. It has one CRL. Certificates refer
-to their authority, so their revocations survive the deletion and a later import of an issuer.
+An *issuer* is a CA certificate with its settings. Issuers with the same subject and key (reissued or cross-signed ones) form
+one *authority*, whose id is a hash of both. It has one CRL. Certificates refer to their authority, so their revocations
+survive the deletion and a later import of an issuer.
 
-Parsed certificates and keys are cached on the recalled records. They leave memory when a record changes or the node is
+An *external* key stays in an HSM or another server, and the mount only has a reference to it. Routes name an issuer or a key
+by a *reference*, too: its id, its name, or "default".
+
+`storage.recall` caches a decoded record while it stays the same. So parsed certificates and keys are cached as
+`cached_property` values of the records, which needs `dict=True`. They leave memory when a record changes or the node is
 sealed.
 """
 
@@ -65,7 +70,8 @@ NAME: Final = re.compile(r"\w([\w.-]{0,254}\w)?", re.ASCII)
 _CATALOG: Final = "catalog"
 
 Error = type[InvalidRequest]
-"""The error for a wrong reference. Vault has 500 on most routes; those with 400 pass `InvalidRequest`."""
+"""The error for a wrong reference. The default, `InvalidReference`, has the status 500, as Vault has on most routes. Routes
+on which Vault responds with 400 pass `InvalidRequest`."""
 
 
 @common("issuer_name", "usage", "leaf_not_after_behavior")
@@ -106,6 +112,8 @@ class IssuerSettings(Locations):
 
 
 class _References(Struct):
+    """The last result of `Issuer.references`, and the URLs that it was built for."""
+
     urls: Locations | None = None
     encoded: list[extensions.Extension] = []
 
@@ -168,12 +176,13 @@ class Issuer(Struct, array_like=True, dict=True):
 
     @cached_property
     def key_id_text(self) -> str:
-        """The `authority_key_id` of its certificates."""
+        """The `authority_key_id` of the certificates that it signs."""
         return self._own_identifier.digest.hex(":")
 
     def ocsp_hashes(self, algorithm: HashAlgorithm) -> tuple[bytes, bytes]:
         """Return the hashes of its name and its key, by which OCSP requests refer to it."""
         if algorithm.name not in self._ocsp_hashes:
+            # `cryptography` computes the key's hash as a part of a request, so one is built only to read that hash.
             view = self.certificate.view
             example = OCSPRequestBuilder().add_certificate(view, view, algorithm).build()
             name_hash = hashlib.new(algorithm.name, self.certificate.subject_der).digest()
@@ -186,7 +195,7 @@ class Issuer(Struct, array_like=True, dict=True):
 
     @property
     def reference(self) -> str:
-        """The `signer_reference` of its certificates."""
+        """The `signer_reference` of the certificates that it signs."""
         return _reference(self.subject, self._own_identifier.digest)
 
     @property
@@ -204,7 +213,7 @@ class Issuer(Struct, array_like=True, dict=True):
 
     @cached_property
     def spare_keys(self) -> SpareKeys:
-        """The keys for its next certificates."""
+        """The keys that are generated in advance for the next certificates that it signs."""
         return SpareKeys()
 
     @cached_property
@@ -270,7 +279,7 @@ class Catalog(Struct, array_like=True):
     default_key: str = ""
     default_follows_latest_issuer: bool = False
     modified: int = 0  # seconds since 1970
-    absent_authorities: list[str] = []  # signers of imported certificates that the old server had deleted
+    absent_authorities: list[str] = []  # stand-ins for the unknown signers of imported certificates; see `add_issuer`
 
     def find_issuer(self, reference: str) -> Issuer | None:
         """Return the issuer with this id or name, or the default one."""
@@ -341,11 +350,15 @@ class Catalog(Struct, array_like=True):
         return chain
 
     def check_constraints(self, issuer: Issuer, subject: x509.Name, own: Sequence[extensions.Extension]) -> None:
-        """Reject a certificate unless one path from its issuer to a topmost known ancestor allows its names."""
+        """Reject a new certificate, with this subject and its `own` extensions, if name constraints forbid its names.
+
+        Cross-signing can give an issuer several paths to a root, or to a topmost ancestor that the mount knows. It is enough
+        if all issuers on one of these paths allow the names.
+        """
         if not any(each.constraints for each in self.issuers.values()):
             return
         names = constrained_names(subject, own)
-        budget = Budget()
+        budget = Budget()  # limits the work for all candidates together
         candidates = [issuer]
         seen_parents = set()
         first_violation = ""
@@ -395,26 +408,27 @@ class Catalog(Struct, array_like=True):
     def add_issuer(self, issuer_id: str, certificate: Certificate, name: str = "") -> tuple[Issuer, bool]:
         """Add an issuer, unless the mount has it, and link it to its key and relatives; result as for `add_key`."""
         der = certificate.der
-        key = fingerprint(supported(certificate.public_key()))
+        key_fingerprint = fingerprint(supported(certificate.public_key()))
         for known in self.issuers.values():
             if known.der == der:
                 return known, False
         check_name(self.issuers, "issuer", name)
         _check_capacity(self.issuers, "issuer")
-        authority = hashlib.sha256(key + certificate.subject_der).hexdigest()[:32]
-        issuer = Issuer(issuer_id, der, authority, key, IssuerSettings(issuer_name=name))
-        # Imported certificates whose signer the old server had deleted are stored under a stand-in, their
-        # `signer_reference`. If this issuer is that signer, it takes the stand-in as its authority, so that their
-        # revocations reach its CRL.
+        authority = hashlib.sha256(key_fingerprint + certificate.subject_der).hexdigest()[:32]
+        issuer = Issuer(issuer_id, der, authority, key_fingerprint, IssuerSettings(issuer_name=name))
+        # An import from Vault or OpenBao can have certificates whose signer that server had deleted. They are stored under a
+        # stand-in, their `signer_reference`. If this issuer is that signer, it takes the stand-in as its authority, so that
+        # their revocations reach its CRL.
         if self.absent_authorities and issuer.reference in self.absent_authorities:
             issuer.authority = authority = issuer.reference
-        issuer.key_id = next((each.id for each in self.keys.values() if each.fingerprint == key), "")
+        issuer.key_id = next((each.id for each in self.keys.values() if each.fingerprint == key_fingerprint), "")
         if not issuer.is_fit_for_crls:
             issuer.settings.usage.remove(CRL_SIGNING)
         self.issuers[issuer_id] = issuer
-        for orphan in self.issuers.values():
-            if not orphan.parent and issuer.has_signed(orphan.certificate):
-                orphan.parent = authority
+        # Link the issuers that this one has signed. A root has signed itself, and so becomes its own parent here.
+        for other in self.issuers.values():
+            if not other.parent and issuer.has_signed(other.certificate):
+                other.parent = authority
         issuer.parent = issuer.parent or self.authority_of(certificate)
         if issuer.key_id and not self.default_issuer:
             self.default_issuer = issuer_id
@@ -447,7 +461,9 @@ def editable_catalog(storage: Storage) -> Catalog:
 def signing_key_of(storage: Storage, key_id: str) -> SigningKey:
     """Return a key that the catalog lists."""
     secret = storage.recall(f"keys/{key_id}", _Secret)
-    return catalog_of(storage).keys[key_id].linked if secret is None else secret.key
+    if secret is None:  # Only an external key has no record of its own.
+        return catalog_of(storage).keys[key_id].linked
+    return secret.key
 
 
 def locations_of(storage: Storage, issuer_id: str, own: IssuerSettings) -> Locations:
@@ -480,6 +496,7 @@ def check_name(others: Mapping[str, Issuer | Key], kind: str, name: str, own_id:
 
 
 def _id_of(entries: Mapping[str, Issuer | Key], reference: str) -> str:
+    """Return the id of the entry with this id or name; empty if there is none. An empty name matches no entry."""
     if not reference or reference in entries:
         return reference
     return next((entry.id for entry in entries.values() if entry.name == reference), "")

@@ -2,6 +2,12 @@
 
 A *provider* is the external system behind an auth method, such as an LDAP directory. One of its groups joins as an external
 group with an alias, which is created if it is missing.
+
+The change consists of inner writes to `identity/`. Each is `Planned`: a function that works out the write's fields in the
+step that performs it, so that the list of members is the newest one.
+
+The response has a *preview* (`preview.py`) of the rights that the member gains or loses. It compares each of the member's
+*holders* before and after the change: the sets of policies that apply together, such as those of one login (`holders.py`).
 """
 
 from functools import partial
@@ -32,7 +38,7 @@ from conclave.system.access.reader import Reader, Unrestricted
 class _Member(NamedTuple):
     """A person or a provider's group, before the change."""
 
-    words: str
+    words: str  # its name at the start of a sentence
     holders: list[Holder]
     group_ids: list[str]  # of which it is a direct member
     writes: list[Planned]  # that make it join or leave
@@ -52,7 +58,19 @@ class Membership:
     async def run(
         self, node: inner_writes.Node, ctx: RequestContext, name: str, provider: str, *, creates: bool, is_dry: bool
     ) -> dict[str, Any]:
-        """Return the response; raises `InvalidRequest` if a name is unknown. `ctx` is that of the request."""
+        """Make the change, and return the data of the response.
+
+        Args:
+            node: performs the writes.
+            ctx: of the request.
+            name: of the person, or with `provider`, of the provider's group.
+            provider: the path of an auth method; empty for a person.
+            creates: whether a missing group is created.
+            is_dry: whether to write nothing, and only check and preview the change.
+
+        Raises:
+            InvalidRequest: a name is unknown.
+        """
         if not self._name or not name.strip():
             raise InvalidRequest("missing group or name")
         group = await self._find_group(creates=creates)
@@ -61,7 +79,7 @@ class Membership:
         is_member = group is not None and group.id in member.group_ids
         is_as_requested = is_member if self._joins else not is_member
         changes = [] if is_as_requested else member.writes
-        for each in (*creation, *changes):
+        for each in (*creation, *changes):  # A missing right is found before the first write, and in a dry run, too.
             inner_writes.require(self._ctx, each(self._ctx))
         writes: list[Planned] = [*creation, *(partial(self._unless_deleted, each) for each in changes)]
         if not is_dry:
@@ -103,7 +121,11 @@ class Membership:
         return _Member(person.name, await holders_of(reader, person), group_ids, writes)
 
     def _write_entity(self, person: Person, ctx: RequestContext) -> Write:
-        """Return the write of the entities in the group's record. A large group has more, which `OneMember` keeps."""
+        """Return the write that adds or removes a person's entity.
+
+        The record of a large group lists only some of its entities. So the write has the supplement `OneMember`, with which
+        the handler changes only this membership, and keeps the entities that the list lacks.
+        """
         entity_id = entity_id_of(person, ctx)
         members = [each for each in _group(ctx, self._name).member_entity_ids if each != entity_id]
         if self._joins:
@@ -134,7 +156,7 @@ class Membership:
         writes.append(partial(self._write_groups, mount, name))
         return _Member(
             words=f"The group {name} of {mount.path}",
-            holders=[Holder(reader, "group", name, "", ())],
+            holders=[Holder(reader, kind="group", name=name, path="", assigned=())],
             group_ids=[] if is_new else reader.identities.groups.parent_ids(external_id),
             writes=writes,
             when=" Its members follow at their next login." if is_new else "",
@@ -149,6 +171,7 @@ class Membership:
 
     def _external(self, mount: Mount, name: str) -> list[Planned]:
         """Return the writes of an external group and its alias."""
+        # The group "ops" of auth/ldap/ gets the name "ldap-ops", or if that is taken, one like "ldap-ops-1f2e3d4c".
         unique = new_name("", f"{mount.path.removeprefix('auth/')} {name}", self._ctx.random(4))
         short = unique.rpartition("-")[0]
         is_short_taken = short == self._name.lower() or self._reader.identities.groups.has_name(short)
@@ -168,7 +191,7 @@ class Membership:
         return Write(f"identity/group/name/{self._name}", {"member_group_ids": members})
 
     def _unless_deleted(self, planned: Planned, ctx: RequestContext) -> Write:
-        """Return a write for the group's members. Its route would create a deleted group again."""
+        """Return a planned write, unless the group was deleted meanwhile: a write to its members would create it again."""
         if not Identities.of(ctx.view).groups.has_name(self._name):
             raise InvalidRequest(f"the group {self._name} was deleted meanwhile")
         return planned(ctx)
@@ -176,6 +199,7 @@ class Membership:
     # -- the preview --
 
     async def _compare(self, member: _Member, group_id: str) -> None:
+        """Give the preview the member's holders before and after the change, and the policies that differ."""
         reader = self._reader
         others = [each for each in member.group_ids if each != group_id]
         before = await reader.groups(member.group_ids)
@@ -198,7 +222,10 @@ class Membership:
             return []
         remarks = []
         async for row in case.comparison.steps(case.rows):
-            covering = case.after.covering(target_at(self._reader.view, examples(row["path"])[0]))
+            # A row has the gains and losses for one pattern of paths. Of the rules that cover a typical path of it, the first
+            # decides alone. If that rule only grants, it lifts the `deny` or the condition of a wider rule, a *guard*.
+            typical_path = examples(row["path"])[0]
+            covering = case.after.covering(target_at(self._reader.view, typical_path))
             outranked_guard = next((each for each in covering[1:] if not each.permissions.only_grants), None)
             if row["gains"] and outranked_guard and covering[0].permissions.only_grants:
                 deciding = preview.named(case.after, covering[0])
@@ -228,6 +255,7 @@ async def _doubt_about_groups(reader: Reader, mount: Mount) -> str:
 
 
 def _in_groups(holder: Holder, groups: list[GroupHead]) -> Holder:
+    """Return a holder as it would be in these groups instead of its own."""
     inherited = set(of_groups(holder.reader, holder.groups))
     direct = tuple(each for each in holder.assigned if each not in inherited)
     return structs.replace(holder, assigned=direct + of_groups(holder.reader, groups), groups=groups)
@@ -239,5 +267,6 @@ def _group(ctx: RequestContext, name: str) -> Group:
 
 
 def _external_id(ctx: RequestContext, mount: Mount, name: str) -> str:
+    """Return the id of the external group for a provider's group; empty if there is none."""
     alias = Identities.of(ctx.view).group_aliases.named(mount.accessor, name)
-    return alias.entity_id if alias else ""
+    return alias.entity_id if alias else ""  # In the alias of a group, this field has the group's id.

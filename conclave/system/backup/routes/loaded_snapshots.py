@@ -1,6 +1,12 @@
 """sys/storage/raft/snapshot-load and snapshot-auto/snapshot-load: snapshots to read and recover from.
 
-Only the active node has them (`system/backup/recovery/`), so it also serves the reads here.
+A *loaded* snapshot is an older state that is opened beside the live one. It comes from an uploaded file, or from an
+*archive*, a continuous backup that consists of *base* snapshots and the writes after each. A request only starts the
+loading, and the client then reads the snapshot's status.
+
+Only the active node has the loaded snapshots (`system/backup/recovery/`). So the reads here are declared with `writes=True`,
+which sends them to that node.
+
 Source: Vault's API page "sys/storage/raft/snapshot-load".
 """
 
@@ -48,7 +54,7 @@ class LoadedSnapshotOperations:
     vault: Vault
     recovery: Recovery
     snapshots: Snapshots
-    unlisted = ("storage/raft/snapshot",)
+    unlisted = ("storage/raft/snapshot",)  # see `Engine.unlisted`
 
     @operation(
         "storage/raft/snapshot-load",
@@ -108,9 +114,11 @@ class LoadedSnapshotOperations:
         return Response()
 
     async def _find(self, archive: Archive, wanted: ArchivedState) -> _Download:
+        """Return the function that downloads the wanted state of an archive as a stream."""
         if wanted.url is not None and wanted.time is not None:
             raise InvalidRequest("give either url or time")
-        if wanted.url is not None:  # It is only compared, so it cannot lead anywhere else.
+        if wanted.url is not None:
+            # The client's URL is never fetched. It only selects one of the archive's bases, so it cannot lead anywhere else.
             base = next((each for each in await archive.bases() if archive.store.url(each) == wanted.url), None)
             if base is None:
                 raise InvalidRequest("url is not that of a base snapshot in this archive")
@@ -119,11 +127,11 @@ class LoadedSnapshotOperations:
             date_ns = None if wanted.time is None else parse_rfc3339(wanted.time)
         except ValueError as error:
             raise InvalidRequest(f"invalid time: {error}") from None
-        await self.archives.flush()
+        await self.archives.flush()  # so that the archive has the latest writes
         return partial(fetch_or_advise, archive, await archive.find(date_ns))
 
     async def _download(self, name: str, download: _Download) -> StateCopy:
-        with self.archives.reading(name), _archive_errors():
+        with self.archives.reading(name), _archive_errors():  # `reading` postpones the deletion of old objects.
             async with aclosing(download()) as pieces:
                 file = await receive(self.vault, pieces, self.snapshots.spool_directory)
         return await self._copy_of(file)

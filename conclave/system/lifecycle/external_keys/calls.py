@@ -1,4 +1,11 @@
-"""What a holder is asked, and the messages of a PKCS#11 library's process. Pure; it imports little, for that process."""
+"""The calls to the *holder* of an external key: the HSM, or the other server's transit engine, that keeps the key. Pure.
+
+A node reaches an HSM through a PKCS#11 library, which runs in a child process (`hsm_process.py`). The node sends that process
+`Login` and `Call` messages, and gets a `Result` for each. This module imports little, because the child process imports it.
+
+The terms of PKCS#11 apply: a *token* is the device with the keys, a *slot* is the place of a token, and a *mechanism* is an
+algorithm.
+"""
 
 from typing import Annotated, Final, Literal, Protocol
 
@@ -7,13 +14,14 @@ from msgspec import Meta, Struct, msgpack
 CALL_SECONDS_MAX: Final = 8.0
 """The limit of a call, including its wait."""
 LOGIN_SECONDS_MAX: Final = 30
-"""The limit for loading a library and logging in. That goes on after its caller has given up."""
+"""The limit for loading a library and logging in. A login goes on even if the call that started it has given up."""
 LENGTH_BYTES: Final = 4
+"""The size of the length before each message; see `framed`."""
 type Fault = Literal["", "call", "key", "pin", "session", "unclear"]
 """Why a call to a PKCS#11 library has failed; "" for a success.
 
 * "call": the input does not fit the key.
-* "key": the key is missing or ambiguous, or needs the PIN when another attempt could lock that.
+* "key": the key is missing or ambiguous. Or its use needs the PIN again, and another wrong attempt could lock the PIN.
 * "pin": the token has rejected the PIN.
 * "session": there is no working session.
 * "unclear": the library's error can mean a broken device as well as bad input.
@@ -51,7 +59,7 @@ class KeySettings(Struct, frozen=True, omit_defaults=True):
 
     @property
     def mechanism_number(self) -> int | None:
-        """The mechanism's number in PKCS #11; None if it is not set, or not supported."""
+        """The number in PKCS #11 of `mechanism`, which is a name or a number; None if it is not set, or not supported."""
         text = (self.mechanism or "").upper().replace("-", "_").removeprefix("CKM_")
         try:
             number = _MECHANISMS.get(text) or int(text, 0)
@@ -93,12 +101,12 @@ class Login(Struct, frozen=True):
     slot: int | None
     label: str
     serial: str
-    encrypts_in_token: bool
-    is_pin_suspect: bool = False  # Some token has rejected it, perhaps this one under another name.
+    encrypts_in_token: bool  # If not, the process encrypts for an RSA key itself, with the public key.
+    is_pin_suspect: bool = False  # Some token has rejected this PIN, perhaps the same token under another name.
 
 
 class Result(Struct, frozen=True):
-    """The response of that process. A fault of the "session" needs a new process, and an "unclear" one may."""
+    """A response of the library's process. The fault "session" needs a new process, and the fault "unclear" may need one."""
 
     data: bytes = b""  # after a failed login: the library's message, which is only for the log
     fault: Fault = ""

@@ -1,7 +1,12 @@
 """Recovery keys: with an automatic seal, a quorum of their shares authorises ceremonies. They decrypt nothing.
 
-The seal configuration holds a hash of the recovery key. The hash is wrapped by a key that is derived from the unseal key, so
-write access to a disk is not enough to replace it. Unsealed nodes derive that key from the join key in the state.
+A *ceremony*, such as rekeying, collects shares from several people. The key that they combine to is checked against a hash in
+the seal configuration. That hash is wrapped, so that write access to a disk is not enough to replace it:
+
+    unseal key  →  join key (`core/seal/join_proofs.py`)  →  wrapping key
+
+Each key is derived from the one before. The join key is in the state, so an unsealed node needs no unseal key to read the
+hash.
 """
 
 import hmac
@@ -26,7 +31,7 @@ NO_RECOVERY_KEYS: Final = (
 
 
 class Recovery(Struct, frozen=True):
-    """The numbers of a recovery key's shares, and its hash."""
+    """What is known of a recovery key: its number of shares, how many of them are needed, and its hash."""
 
     shares: int
     threshold: int
@@ -34,7 +39,7 @@ class Recovery(Struct, frozen=True):
 
     @staticmethod
     def of(key: bytes, numbers: SealConfig) -> Recovery:
-        """Describe a recovery key that is shared as in `numbers`."""
+        """Describe a recovery key; `numbers` has its number of shares and their threshold."""
         return Recovery(numbers.secret_shares, numbers.secret_threshold, _digest(key))
 
     @staticmethod
@@ -60,7 +65,7 @@ class Recovery(Struct, frozen=True):
             raise InvalidRequest(WRONG_RECOVERY_KEY)
 
     def seal_config(self, seal_type: str, unseal_key: bytes, stored: StoredKey) -> SealConfig:
-        """Return the configuration of an automatic seal with this recovery key."""
+        """Return the configuration of an automatic seal with this recovery key. `stored` is the encrypted unseal key."""
         wrapped = wrap(_wrapping_key(join_key(unseal_key)), PURPOSE, self.digest)
         return SealConfig(self.shares, self.threshold, seal_type, stored_key=stored, recovery_hash=wrapped)
 
@@ -69,5 +74,5 @@ def _digest(key: bytes) -> bytes:
     return blake2b(key, digest_size=32, person=b"conclave.recover").digest()
 
 
-def _wrapping_key(key: bytes) -> bytes:
-    return hmac.digest(key, PURPOSE, "sha256")
+def _wrapping_key(current_join_key: bytes) -> bytes:
+    return hmac.digest(current_join_key, PURPOSE, "sha256")

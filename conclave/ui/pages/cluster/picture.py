@@ -1,4 +1,8 @@
-"""Places the members on a ring, in the order of their names, so that none moves when the leader changes. Pure."""
+"""The layout of the cluster's picture, an SVG image. Pure.
+
+It places the members on a ring, in the order of their names, so that none moves when the leader changes. The ring's centre is
+at (0, 0), and y grows downwards.
+"""
 
 import math
 from collections.abc import Sequence
@@ -20,15 +24,16 @@ class Place(NamedTuple):
 
 class Picture(NamedTuple):
     places: list[Place]
-    view_box: str
+    view_box: str  # SVG's attribute: left, top, width and height
 
 
 def picture_of(members: Sequence[Member]) -> Picture:
     """Return the places of at least one member."""
     count = len(members)
-    radius = RING_RADIUS * max(1, count / 5) if count > 1 else 0
-    first = -math.pi / 2 if count > 2 else math.pi
-    angles = (first - 2 * math.pi * number / count for number in range(count))
+    radius = RING_RADIUS * max(1, count / 5) if count > 1 else 0  # A single member is at the centre.
+    # The first member is at the top, and the others follow counterclockwise. Two members are side by side instead.
+    first_angle = -math.pi / 2 if count > 2 else math.pi
+    angles = (first_angle - 2 * math.pi * number / count for number in range(count))
     places = [
         Place(member, round(radius * math.cos(angle)), round(radius * math.sin(angle)))
         for member, angle in zip(members, angles, strict=True)

@@ -3,6 +3,10 @@
 Rules: A node votes for one candidate per term, and only if the candidate's log is at least as complete as its own
 (dissertation, section 3.6.1). An append changes the log only where it conflicts. An append older than the commit index
 is acknowledged with the commit index, never rejected.
+
+A *pre-vote* asks whether a node would get the vote in the next term, and binds nobody. A node is *sticky* for a short time
+after a leader's message: it helps no other node to be elected, unless the request is *forced*, which means that the leader
+has asked for the election. `core.py` explains stickiness and *fast elections*; `messages.py` has the fields of a message.
 """
 
 from conclave.cluster.raft import candidate
@@ -19,6 +23,8 @@ _VOTE_RESPONSE = {
 def respond_to_vote(raft: Raft, message: Message) -> None:
     """Grant or reject a vote or pre-vote. Learners respond, too: they may have been promoted without knowing it."""
     is_pre_vote = message.kind is MessageKind.PRE_VOTE
+    # This node may vote in three cases. It has voted for this candidate already. Or it has neither a vote nor a leader in
+    # this term, and stickiness does not forbid it. Or this is a pre-vote for a later term, in which it has not voted yet.
     may_vote = (
         raft.vote == message.source
         or (raft.vote == NO_NODE and raft.leader == NO_NODE and (message.forced or not raft.is_sticky))
@@ -80,13 +86,14 @@ def step(raft: Raft, message: Message) -> None:
         _hear_leader(raft, message)
         handle_snapshot(raft, message)
     elif kind is MessageKind.TIMEOUT_NOW:
-        # The leader requested it: no pre-vote, and stickiness to that leader does not apply.
+        # The leader hands over to this node. So the election begins without a pre-vote, and stickiness does not apply.
         candidate.hup(raft, transfer=True)
     elif kind is MessageKind.READ_INDEX_RESPONSE:
         raft.handle_read_response(message.index, message.sequence)
     elif kind is MessageKind.RESIGNED and message.source == raft.leader:
         raft.resigned()
     elif kind is MessageKind.TRANSFER_LEADER and raft.leader != NO_NODE:
+        # The request is passed on to the leader. It keeps its `source`, which names the node that is to lead.
         raft.send(Message(kind, raft.leader, message.source))
     else:
         raft.ignored(message, "not for a follower")
@@ -105,6 +112,7 @@ def handle_append(raft: Raft, message: Message) -> None:
     if message.index < log.committed:
         _respond(raft, message, index=log.committed)
         return
+    # The result is None if this log lacks the entry that precedes the new ones.
     last = log.maybe_append(message.index, message.log_term, message.entries, message.commit)
     if last is not None:
         _respond(raft, message, index=last)
@@ -139,6 +147,7 @@ def handle_snapshot(raft: Raft, message: Message) -> None:
 
 
 def _restore(raft: Raft, snapshot: Snapshot) -> bool:
+    # The result tells whether the snapshot has replaced the log.
     meta = snapshot.meta
     log = raft.log
     if meta.index <= log.committed or raft.role is not Role.FOLLOWER:
@@ -146,7 +155,7 @@ def _restore(raft: Raft, snapshot: Snapshot) -> bool:
     state = meta.conf_state
     if raft.id not in (*state.voters, *state.learners, *state.voters_outgoing):
         return False  # a snapshot without this node is not meant for it
-    if log.matches(meta.index, meta.term):
+    if log.matches(meta.index, meta.term):  # The log has all that the snapshot covers, so only the commit index is new.
         log.commit_to(meta.index)
         return False
     log.restore(snapshot)

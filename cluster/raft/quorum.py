@@ -1,7 +1,8 @@
 """Majorities and joint majorities, as pure functions: the index that they hold, and the result of a vote.
 
-A joint configuration needs both halves for every decision. An empty half agrees to everything, so a joint configuration with
-an empty half equals the other half. Learners do not count.
+While several voters change at once, the configuration is *joint*. It has two *halves*: the new voters (`incoming`) and the
+former ones (`outgoing`). Every decision then needs a majority of each half. An empty half agrees to everything, so a joint
+configuration with an empty half equals the other half. Learners, the members without a vote, do not count.
 
 Source: Ongaro's dissertation, sections 3.5, 3.6 and 4.3; the empty half as in etcd's `quorum` package.
 """
@@ -11,7 +12,7 @@ from enum import Enum
 from typing import Final
 
 UNLIMITED_INDEX: Final = 2**64 - 1
-"""The index that an empty majority holds."""
+"""The index that a half without voters holds. It is the highest possible one, so that only the other half sets a limit."""
 
 
 class VoteResult(Enum):
@@ -25,7 +26,8 @@ class VoteResult(Enum):
 def committed_index(voters: Collection[int], held: Mapping[int, int]) -> int:
     """Return the highest index that a majority of `voters` holds; a voter missing from `held` holds nothing.
 
-    `UNLIMITED_INDEX` without voters.
+    For example, if four voters hold 5, 7, 8 and 9, the result is 7, which three of them hold. Without voters, the result is
+    `UNLIMITED_INDEX`.
     """
     if not voters:
         return UNLIMITED_INDEX

@@ -1,7 +1,11 @@
 """The current configuration, and the progress of its members.
 
-`Configuration` is immutable and says who counts. `Tracker` holds the progress and votes of a running core, and the same
-members in ascending order, because nothing may depend on the order of a hash table.
+`Configuration` is immutable, and says which members are voters, and which are learners, who get the log but have no vote.
+While several voters change at once, it is *joint*: a decision needs a majority of each *half*, the new voters (`incoming`)
+and the former ones (`outgoing`). At other times, `incoming` has all voters.
+
+`Tracker` holds the votes of the current election, and each member's *progress*: what the leader knows of its log
+(`progress.py`). It also keeps the members in ascending order, because nothing may depend on the order of a hash table.
 """
 
 from collections.abc import Mapping
@@ -18,7 +22,8 @@ class Configuration(msgspec.Struct, frozen=True):
     """The members and their roles.
 
     Rules: Learners are voters of neither half. `learners_next` are voters of the outgoing half that become learners when the
-    joint configuration ends. Outside a joint configuration, `outgoing` and `learners_next` are empty.
+    joint configuration ends. Outside a joint configuration, `outgoing` and `learners_next` are empty. With
+    `auto_leave`, the leader itself proposes the end of the joint configuration.
     """
 
     incoming: frozenset[int] = frozenset()
@@ -117,9 +122,10 @@ class Tracker:
         self.votes.setdefault(voter, granted)
 
     def is_split(self) -> bool:
-        """Whether a vote was rejected and at most one voter has not responded; that one may be the lost leader.
+        """Tell whether the election looks split: a voter has rejected this candidate, and at most one has not responded.
 
-        If more are missing, they may be voters with slow disks, whose votes can still decide the election.
+        That one voter may be the lost leader, which will never respond. If more responses are missing, they may be those of
+        voters with slow disks, whose votes can still decide the election.
         """
         return False in self.votes.values() and sum(voter not in self.votes for voter in self.voters) <= 1
 

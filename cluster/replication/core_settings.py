@@ -18,7 +18,9 @@ INFLIGHT_BYTES_MAX: Final = 4 << 20
 def core_settings(raft_id: int, applied_index: int) -> RaftConfig:
     """Return the settings of a core whose state machine holds everything up to `applied_index`.
 
-    The previous process may have heard from a leader just before it stopped, so the core starts sticky for L.
+    For `READ_LEASE_TICKS` after a leader's message, a node is *sticky*: it helps no other node to be elected, and the
+    leader's read lease relies on that. The previous process may have heard from a leader just before it stopped, so the core
+    starts sticky for that time.
     """
     return RaftConfig(
         id=raft_id,

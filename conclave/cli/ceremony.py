@@ -1,4 +1,8 @@
-"""Ceremonies in which several people enter one key share each: `rotate-keys`, `rekey` and `generate-root`."""
+"""Ceremonies in which several people enter one key share each: `rotate-keys`, `rekey` and `generate-root`.
+
+One person starts a ceremony, and the server gives it a *nonce*, which identifies it. Each holder of a share then runs the
+command, which sends the share together with that nonce. The response to the last share has the result, such as new shares.
+"""
 
 from http import HTTPStatus
 from typing import Any, Final, NamedTuple
@@ -18,7 +22,7 @@ _WRONG_PATH_STATUSES: Final = (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPS
 
 
 class Paths(NamedTuple):
-    """The path of one step. Vault and OpenBao each have their own, and Conclave has both."""
+    """The two paths of one step. Vault and OpenBao each have their own, and Conclave has both. `first` is tried first."""
 
     first: str
     other: str
@@ -50,6 +54,7 @@ def fetch_data(call: Call, method: str, paths: Paths, body: dict[str, Any] | Non
         try:
             response = call.client.fetch(method, paths.other, body)
         except Rejected as other:
+            # The first error is shown, unless the server knows the other path and rejects it with another status.
             if other.status in (first.status, HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED):
                 raise first from None
             raise
@@ -61,6 +66,10 @@ def submit_share(call: Call, at: Endpoints, *, failure: str, not_started: str) -
     """Send the share from the arguments, stdin or the terminal; return the progress of the ceremony.
 
     A share from an argument or stdin needs -nonce, so that it cannot go to a ceremony that someone else has started.
+
+    Args:
+        failure: the start of an error's message, which names the action that has failed.
+        not_started: the message if no ceremony is in progress.
 
     Raises:
         ServerError: no ceremony is in progress, or the server rejected the share.
@@ -86,7 +95,9 @@ def submit_share(call: Call, at: Endpoints, *, failure: str, not_started: str) -
         except Rejected as error:
             if error.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
                 raise _uncertain(error, nonce) from error
-            has_finished = "the new shares are in effect" in str(error)  # They are kept for another token.
+            # If the ceremony has finished, the server may refuse to show the new shares again to this token. Its message
+            # says how to get them, so `not_started` must not replace it.
+            has_finished = "the new shares are in effect" in str(error)
             if error.status == HTTPStatus.BAD_REQUEST and not (state.get("started") or has_finished):
                 raise ServerError(not_started) from error
             raise
@@ -95,6 +106,7 @@ def submit_share(call: Call, at: Endpoints, *, failure: str, not_started: str) -
 
 
 def _state(call: Call, at: Endpoints) -> dict[str, Any]:
+    # The result is empty if the server reports with an error that no ceremony is in progress.
     try:
         return fetch_data(call, "GET", at.state)
     except Missing:

@@ -33,6 +33,7 @@ def _ranked(word: str, choices: Collection[str]) -> list[str]:
     """Return the lower-case choices that a word may mean, the most probable first."""
     lower = word.lower()
     similar = get_close_matches(lower, choices, _SIMILAR_CHOICES_MAX, _SIMILARITY_MIN)
+    # Swapped letters give an anagram. In a short word, they can make the similarity too low: "vk" for "kv".
     anagrams = [each for each in choices if len(each) == len(word) and sorted(each) == sorted(lower)]
     similar_anagrams = [each for each in similar if each in anagrams]
     if similar_anagrams:

@@ -1,5 +1,9 @@
 """The file of a Raft snapshot of Vault or OpenBao: a gzipped tar, whose `state.bin` has the encrypted records.
 
+The tar has four *members*, or files: `meta.json`, `state.bin`, the checksums of these two in `SHA256SUMS`, and a copy of the
+checksums that the server's seal has encrypted. A snapshot can be larger than memory, so it is read as a stream, and more than
+once. Each reading from start to end is a *pass*.
+
 Rules it enforces:
 
 * Memory holds a few pieces of the file at a time, whatever lengths the file claims. Each length is checked before it is used.
@@ -35,14 +39,16 @@ RECORD_BYTES_MAX: Final = 16 << 20
 PATH_CHARACTERS_MAX: Final = 32 << 10
 """The longest key of Vault's database."""
 SMALL_BYTES_MAX: Final = 1 << 20
-"""Of everything in the tar but `state.bin`."""
+"""The size limit of each part of the tar but `state.bin`."""
 PIECE_BYTES: Final = 2 << 20
 
 _META, _STATE, _SUMS, _SEALED_SUMS = _MEMBERS = "meta.json", "state.bin", "SHA256SUMS", "SHA256SUMS.sealed"
 _LENGTH_BYTES_MAX: Final = 5
+"""The longest varint for the length of a record."""
+# The forms of the snapshot's id in `meta.json`, which show what program has written the file.
 _CONCLAVE_ID: Final = re.compile(r"[0-9a-f]{32}")
 _CONSUL_ID: Final = re.compile(r"\d+-\d+-\d+")
-"""Consul's and Nomad's, but also that of early versions of Vault."""
+"""Consul and Nomad use this form, but so do early versions of Vault. So it only explains a failure, and never causes one."""
 _PAX_SIZE: Final = re.compile(rb"^\d+ size=(\d{1,18})$", re.MULTILINE)
 _Entry: Final = message("Entry", path=(1, str), value=(2, bytes))
 
@@ -82,9 +88,9 @@ class Archive:
     """An open file. Its attributes are set once a pass over `entries` has ended.
 
     Attributes:
-        index: of the source's log.
+        index: the Raft index at which the snapshot was taken.
         sums: the lines of `SHA256SUMS`.
-        sealed_sums: the same, encrypted by the source's seal.
+        sealed_sums: the same, encrypted by the seal of the server that took the snapshot.
     """
 
     def __init__(self, file: BufferedReader) -> None:
@@ -98,7 +104,7 @@ class Archive:
     @property
     def position_bytes(self) -> int:
         """How far the current pass has come in the file."""
-        return os.lseek(self._file.fileno(), 0, os.SEEK_CUR)  # `tell` would wait for the thread
+        return os.lseek(self._file.fileno(), 0, os.SEEK_CUR)  # `tell` would wait for the thread of `_State`
 
     def entries(self) -> Iterator[tuple[str, bytes]]:
         """Yield the path and the stored value of each record, and then check the file.
@@ -109,7 +115,7 @@ class Archive:
         try:
             yield from self._read(self._unpacked())
         except Unreadable:
-            if self.sums:
+            if self.sums:  # An earlier pass has succeeded, so the file was intact then.
                 raise Unreadable(_CHANGED) from None
             raise
 
@@ -120,11 +126,12 @@ class Archive:
         self._file.seek(0)
         if not start:
             raise Unreadable(f"the file is empty; {_SAVE}")
-        if start.startswith(b"CNCLBDL"):  # from `snapshot fetch`
+        if start.startswith(b"CNCLBDL"):  # a file from Conclave's `snapshot fetch`
             raise Unreadable(_OF_CONCLAVE)
         if start.startswith(b"PK\3\4"):
             raise Unreadable("the file is a zip archive, not a snapshot; if it contains one, unpack it first")
-        if not start.startswith(b"\x1f\x8b"):
+        is_gzipped = start.startswith(b"\x1f\x8b")
+        if not is_gzipped:
             return self._file
         return igzip.GzipFile(fileobj=self._file)  # type: ignore[no-untyped-call]  # it lacks annotations
 
@@ -142,7 +149,7 @@ class Archive:
         sums = sorted(f"{digest}  {name}".encode() for name, digest in hashes.items())
         if missing := [name for name in _MEMBERS if name not in contents and name not in hashes]:
             problem = f"the snapshot is incomplete (it has no {missing[0]}); save a new one"
-            raise self._of_consul() or Unreadable(problem)
+            raise self._consul_error() or Unreadable(problem)
         differs_from_first_pass = bool(self.sums) and self.sums != sums
         if sum_lines(contents[_SUMS]) != sums or differs_from_first_pass:
             raise damaged("its checksums do not match")
@@ -157,10 +164,11 @@ class Archive:
             try:
                 yield from state.records()
             except ValueError as error:
-                raise self._of_consul() or damaged(str(error)) from None
+                raise self._consul_error() or damaged(str(error)) from None
         return state.hash.hexdigest()
 
-    def _of_consul(self) -> Unreadable | None:
+    def _consul_error(self) -> Unreadable | None:
+        """Return the better error for a failed pass if the snapshot's id has Consul's form; otherwise None."""
         if not _CONSUL_ID.fullmatch(self._meta.snapshot_id):
             return None
         return Unreadable(
@@ -210,7 +218,8 @@ def _next_member(tar: BufferedIOBase, *, is_first: bool) -> tarfile.TarInfo | No
     member = _header(tar, is_first=is_first)
     if member is None or member.type != tarfile.XHDTYPE or not 0 <= member.size <= SMALL_BYTES_MAX:
         return member
-    size = _PAX_SIZE.search(_read_exactly(tar, member.size + -member.size % tarfile.BLOCKSIZE))
+    padding_bytes = -member.size % tarfile.BLOCKSIZE
+    size = _PAX_SIZE.search(_read_exactly(tar, member.size + padding_bytes))
     member = _header(tar, is_first=is_first)
     if member is not None and size is not None:
         member.size = int(size[1])
@@ -218,12 +227,15 @@ def _next_member(tar: BufferedIOBase, *, is_first: bool) -> tarfile.TarInfo | No
 
 
 def _header(tar: BufferedIOBase, *, is_first: bool) -> tarfile.TarInfo | None:
-    block = (_read_up_to if is_first else _read_exactly)(tar, tarfile.BLOCKSIZE)
-    if not block.strip(b"\0"):
+    # A file that is shorter than one header may be foreign rather than truncated, so the first read may be short.
+    read = _read_up_to if is_first else _read_exactly
+    block = read(tar, tarfile.BLOCKSIZE)
+    if not block.strip(b"\0"):  # A block of zeros ends a tar.
         return None
     try:
         return tarfile.TarInfo.frombuf(block, "utf-8", "replace")
     except tarfile.HeaderError:
+        # A header starts with the member's name, and a snapshot starts with `meta.json`.
         is_foreign = is_first and not block.startswith(_META.encode())
         raise (Unreadable(_FOREIGN) if is_foreign else damaged("a header of its archive is invalid")) from None
 
@@ -248,7 +260,7 @@ class _State:
             ValueError: one is invalid, or out of order.
         """
         buffer = b""
-        start = 0
+        start = 0  # the position of the first unparsed byte in `buffer`
         previous = ""
         parse = _Entry.FromString
         while start < len(buffer) or self._unread_bytes:
@@ -292,7 +304,10 @@ class _State:
 
 
 def _varint(buffer: bytes, start: int) -> tuple[int, int]:
-    """Return a number, and the position after it."""
+    """Return a varint of Protocol Buffers, and the position after it.
+
+    Each byte has seven bits of the number, the lowest first. A byte below 0x80 is the last.
+    """
     first = buffer[start]
     if first < 0x80:
         return first, start + 1

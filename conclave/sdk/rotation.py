@@ -1,19 +1,25 @@
 """The rotation of a credential in an external system. No credential is lost, whichever call or node fails.
 
-`Timing` says when it is due. `Rotation` has the lock, the task and the events.
+The external system and our storage cannot change in one atomic step. A call can time out and still take effect, and the
+leader can fail between the call and the write. So an unfinished rotation is stored, and a task finishes whatever a request
+has left undone.
+
+`Timing` (`fields/timing.py`) says when a rotation is due. `Rotation` has the lock, the task and the events.
 `PasswordRotation` adds the steps for a secret that we choose:
 
 1. The next password is stored beside the current one, with a task that resumes the rotation, and is archived.
 2. The external system sets it. If that is rejected or not sent, the next password is discarded.
-3. The next password is tried, and replaces the current one. For the mount's own account, both stay until it logs in.
-   The mount can always reset another account, so that password is served even if it does not, with a warning.
-   Reads repeat the warning only if the password was denied, not if it could not be tried.
+3. The next password is tried with a login, and replaces the current one. If that login fails, there are two cases:
+   * For the mount's own account (`is_root`), both passwords stay until the next one logs in.
+   * The mount can always reset any other account, so the next password is served all the same, with a warning. Reads repeat
+     the warning only if the password was denied, not if it could not be tried.
 
-If step 2 is unconfirmed, either password may be valid, and reads fail until one of these applies:
+Step 2 is *unconfirmed* if the call fails with an unknown outcome, as after a timeout. Then either password may be valid, and
+reads fail until one of these applies:
 
 * The next password logs in, if need be after it was set again. A delayed first call then changes nothing.
-* It cannot be set, no call can be under way any more, and the current password logs in. The current one stays.
-* It is rejected, as by a password history, and neither password logs in from here. A third one is set.
+* The next password cannot be set, no call can be under way any more, and the current password logs in. The current one stays.
+* The next password is rejected, as by a password history, and neither password logs in from here. A third one is set.
 """
 
 import asyncio
@@ -61,7 +67,7 @@ UNVERIFIED: Final = (
 UNCHECKED: Final = "the password is changed, but this server could not try it"
 _POLL_SECONDS: Final = 0.02
 CALL_SHARE: Final = 0.75
-"""Of the remaining time, so that a call without a response leaves time to find out its effect."""
+"""The share of the remaining time that one call may take. If it gets no response, the rest serves to find out its effect."""
 _FAILURES: Final = (RequestError, OSError)
 
 
@@ -129,12 +135,12 @@ class Doubt(IntEnum):
     """Whether a password of the account was denied as wrong. Reads then warn, until a rotation finds otherwise."""
 
     NONE = 0
-    UNTRIED = 1
+    UNTRIED = 1  # It was denied, but its role or library was written since. So the next rotation tries a login again.
     DENIED = 2  # Rotations try no login, because failed ones could lock an account. A write makes it `UNTRIED`.
 
 
 class Passwords(Struct, frozen=True):
-    """The stored passwords of an account. `current` is empty if it must not be tried, `next` between rotations."""
+    """The stored passwords of an account. `current` is empty if it must not be tried. `next` is empty between rotations."""
 
     current: str = ""
     next: str = ""
@@ -163,7 +169,10 @@ class _NoSettings(Struct, frozen=True):
 
 
 class _Notes(dict[str, _Unconfirmed], Lasting):
-    """The notes of a mount, by task."""
+    """The notes of a mount, by the name of the rotation's task.
+
+    They are only in memory, as a resource of the mount. `Lasting` makes them survive a reload of the mount.
+    """
 
     async def aclose(self) -> None:
         """Nothing is open."""
@@ -263,7 +272,7 @@ class PasswordRotation(Rotation, ABC):
         try:
             await self._send(ctx, password)
         except InvalidRequest, NotSent:  # The password is unchanged.
-            await self._replace_next(ctx, password, "")
+            await self._replace_next(ctx, expected=password, password="")
             raise
         except _FAILURES:
             is_confirmed = False
@@ -326,23 +335,25 @@ class PasswordRotation(Rotation, ABC):
         stored, now_ns = await ctx.atomically(lambda step: (self.load(step), step.now_ns))
         if not stored.next:
             raise self._replaced()
-        notes = _notes(ctx).setdefault(self.task, _Unconfirmed(now_ns + SETTLE_SECONDS * NANOSECONDS))
+        notes = _notes(ctx).setdefault(self.task, _Unconfirmed(settles_ns=now_ns + SETTLE_SECONDS * NANOSECONDS))
         is_settled = notes.settles_ns <= now_ns
         valid = await self._probe(ctx, stored, notes, now_ns)
         if valid == stored.next:
-            if not notes.is_repeated:  # The only call has arrived.
+            if not notes.is_repeated:  # The only call has arrived, so no delayed one can disturb a later rotation.
                 del _notes(ctx)[self.task]
             await self._finish(ctx, stored.next)
             return
+        # Now `valid` is the current password, or None if no login has succeeded. The next password is sent again.
         notes.is_repeated = True
         try:
             await self._send(ctx, stored.next)
         except (InvalidRequest, NotSent) as error:  # This says nothing about the earlier call.
-            # A new leader does not know whether that call was accepted, and must not lose the mount's own password.
+            # The system may have accepted the earlier call, whose change has yet to reach its replicas. A new leader cannot
+            # know that, and must not lose the mount's own password. So it waits much longer before it discards that one.
             wait_ns = LATE_SECONDS * NANOSECONDS if self.is_root else 0
             can_still_arrive = now_ns < notes.settles_ns + wait_ns
             if valid and not can_still_arrive:  # The valid password is the current one, and stays.
-                await self._replace_next(ctx, stored.next, "")
+                await self._replace_next(ctx, expected=stored.next, password="")
                 raise
             if isinstance(error, NotSent):
                 raise Unavailable(f"{UNKNOWN}: {error}") from None
@@ -353,7 +364,11 @@ class PasswordRotation(Rotation, ABC):
             await self._prove(ctx, stored.next)
 
     async def _probe(self, ctx: MountContext, stored: Passwords, notes: _Unconfirmed, now_ns: int) -> str | None:
-        """Return the password that logs in. The next one is first: Active Directory accepts the previous one, too."""
+        """Return the password that logs in; None if neither does, or if they cannot be tried.
+
+        After both have failed, only the mount's own account is tried again within `PROBE_PAUSE_SECONDS`.
+        The next password is tried first, because after a change, Active Directory accepts the previous one, too.
+        """
         if self.is_root or notes.next_probe_ns <= now_ns:
             with suppress(*_FAILURES), within(seconds_left() * CALL_SHARE):
                 for password in filter(None, (stored.next, stored.current)):
@@ -364,11 +379,11 @@ class PasswordRotation(Rotation, ABC):
 
     async def _set_another(self, ctx: MountContext, unconfirmed: str) -> None:
         password = await ctx.atomically(self.generate)
-        await self._replace_next(ctx, unconfirmed, password)
+        await self._replace_next(ctx, expected=unconfirmed, password=password)
         try:
             await self._send(ctx, password)
         except (InvalidRequest, NotSent) as error:
-            await self._replace_next(ctx, password, unconfirmed)
+            await self._replace_next(ctx, expected=password, password=unconfirmed)
             raise _StillUnknown(f"{UNKNOWN}: {error}") from None
         await self._prove(ctx, password)
 
@@ -391,7 +406,8 @@ class PasswordRotation(Rotation, ABC):
 
     async def _send(self, ctx: MountContext, password: str) -> None:
         await await_backup(ctx)
-        # The notes are taken out during the call. If it is cancelled, the account then has none, as on a new leader.
+        # The notes are taken out during the call. If the call is cancelled, they stay out, and `_resolve` then assumes that
+        # a call has just failed, as it does on a new leader.
         all_notes = _notes(ctx)
         notes = all_notes.pop(self.task, None)
         try:
@@ -399,7 +415,7 @@ class PasswordRotation(Rotation, ABC):
                 await self.set_password(ctx, password)
         except _FAILURES as error:
             if notes is not None:
-                if not isinstance(error, (InvalidRequest, NotSent)):
+                if not isinstance(error, (InvalidRequest, NotSent)):  # This call is unconfirmed, too.
                     notes.settles_ns = await latest_time_ns(ctx) + SETTLE_SECONDS * NANOSECONDS
                 all_notes[self.task] = notes
             raise
@@ -421,7 +437,8 @@ class PasswordRotation(Rotation, ABC):
             warning = f"{UNCHECKED}: {error}"
         if warning and self.load(ctx).next == password:
             if self.is_root:
-                _notes(ctx).setdefault(self.task, _Unconfirmed(await latest_time_ns(ctx)))
+                # This call has had its response, so it counts as settled from now on.
+                _notes(ctx).setdefault(self.task, _Unconfirmed(settles_ns=await latest_time_ns(ctx)))
                 raise _StillUnknown(NO_EFFECT)
             ctx.advise(warning)
             names = {"mount": ctx.mount.path, "role": self.metadata.get("name", "")}
@@ -454,6 +471,8 @@ class PasswordRotation(Rotation, ABC):
         await self._change(ctx, expected, lambda step: self.store_next(step, password))
 
     async def _change(self, ctx: MountContext, expected: str, change: Callable[[MountContext], None]) -> None:
+        """Run `change` in an atomic step and update the task; raise if the stored next password is not `expected`."""
+
         def run(step: MountContext) -> None:
             if self.load(step).next != expected:
                 raise self._replaced()

@@ -1,4 +1,8 @@
-"""The interface of the place that holds an archive. `directory.py` and `conclave/providers/aws/s3/` implement it."""
+"""The interface of the place that holds an archive. `directory.py` and `conclave/providers/aws/s3/` implement it.
+
+An *archive* is a continuous backup. Its objects are snapshots, and *segments* with the log entries between them
+(`segment.py`). Their names are paths, so they can be listed by directory.
+"""
 
 import asyncio
 import contextlib
@@ -12,7 +16,9 @@ STEP_SECONDS_MAX: Final = 15.0
 BYTES_PER_SECOND_MIN: Final = 256 << 10
 """The deadline of an upload grows with its size, at this rate."""
 PIECE_BYTES: Final = 256 << 10
+"""The size of the pieces in which large objects are read."""
 DELETE_DENIED: Final = "allow deletions, or set append_only=true"
+"""The advice in the error of a store that refuses to delete."""
 PAGE_NAMES_MAX: Final = 1000
 """S3's limit for one page of a listing."""
 
@@ -22,7 +28,7 @@ class Stamp(NamedTuple):
 
     size_bytes: int
     stored_ns: int
-    is_cold: bool = False  # A read may raise `InColdStorage`.
+    is_cold: bool = False  # The provider has moved it to cold storage, so a read may raise `InColdStorage`.
 
 
 class ObjectStore(Protocol):
@@ -41,7 +47,10 @@ class ObjectStore(Protocol):
         """Store an object of any size durably. Its name must be new: a store may reject an existing one, or overwrite it."""
 
     async def upload_sample(self, name: str, data: bytes) -> Sequence[str]:
-        """Store a small object in the way of the largest ones, and return warnings about the store."""
+        """Test the store with a small object, and return warnings about the store.
+
+        The object is stored with the same requests as the largest ones: in S3, as an upload in parts.
+        """
         await self.upload(name, one_piece(data))
         return ()
 
@@ -49,7 +58,7 @@ class ObjectStore(Protocol):
         """Return an object, cut short if it is longer than any segment; None if it does not exist."""
 
     async def check_readable(self, name: str) -> None:
-        """Read the first byte of an object, if it exists."""
+        """Raise if an object exists but cannot be read. This reads only its first byte."""
 
     def stream(self, name: str) -> AsyncGenerator[bytes]:
         """Yield an object of any size in pieces."""

@@ -1,8 +1,11 @@
 """One operation's view of the state: its own changes above the overlay, which become one write set.
 
-A read-only transaction sees committed data. Any other also sees proposed changes, which are not yet committed; everything it
-saw is committed once `overlay.last_proposed_index`, as of its end, has been applied. A transaction lives for one atomic step
-on the event loop, so its view cannot change.
+The *overlay* holds recent changes in memory, above the state on disk (`overlay.py`). A read-only transaction sees committed
+data. Any other also sees proposed changes, which are not yet committed; everything it saw is committed once
+`overlay.last_proposed_index`, as of its end, has been applied. A transaction lives for one atomic step on the event loop, so
+its view cannot change.
+
+A *prefix* is the first 16 bytes of a storage key: the id of its directory or table. A *tag* is the last 16 bytes of a record.
 
 A cache must know whether the records behind a result have changed. A transaction offers three checks, the cheapest first:
 
@@ -10,7 +13,8 @@ A cache must know whether the records behind a result have changed. A transactio
 * `version_of` is the same: no record has changed in the directories that the result came from.
 * `confirms` repeats the reads that `record` has noted during the computation, and compares the records' tags.
 
-The first two give 0 if they cannot tell. A prefix is the first 16 bytes of a storage key: the id of its directory or table.
+The first two give 0 if they cannot tell. These checks are separate from the *read set* of a prepared write, which the
+`Underlying` of that transaction collects for the leader.
 """
 
 from collections.abc import Callable, Collection, Iterable, MutableMapping
@@ -64,7 +68,10 @@ class Reads(Struct, gc=False):
 
 
 class _ClosedChanges(dict[bytes, dict[bytes, bytes | None]]):
-    """The changes of a closed transaction. They reject further ones, so that open transactions need no check."""
+    """The changes of a closed transaction.
+
+    `Transaction._set` adds each change through `setdefault`. That method raises here, so `_set` needs no check of its own.
+    """
 
     @override
     def setdefault(self, *_: object) -> NoReturn:
@@ -78,7 +85,8 @@ class Transaction:
         is_writable: whether `put` and `delete` are allowed, and proposed changes are seen.
         events: the encoded events of its changes. They get their storage key only when they are proposed.
         count_changes: in a prepared write, the changes of counters that the leader applies; otherwise None.
-        revision: that of the overlay, if its owner knows that it sees only committed records, and notes no reads.
+        revision: the overlay's `Revision`, or the unknown one, whose number is 0. The code that creates a transaction sets
+            it, if the transaction sees only committed records and notes no reads.
     """
 
     __slots__ = (
@@ -97,10 +105,12 @@ class Transaction:
         """Begin. With `uncommitted`, the transaction sees proposed changes and may write; otherwise neither."""
         self._overlay = overlay
         self.is_writable = uncommitted
-        self._swapped_at = overlay.swapped_at
+        self._swapped_at = overlay.swapped_at  # A restore changes that value; see `is_outdated`.
         self._changes: dict[bytes, dict[bytes, bytes | None]] = {}  # by prefix; None: deleted
-        self._last_put = b""
-        self._reads: Reads | None = None  # during `record`; any access that `confirms` cannot repeat resets it
+        self._last_put = b""  # the key of the last `put`, for `has_records`
+        # The reads so far, while `record` runs. Each method whose effect `confirms` cannot repeat sets this to None, so that
+        # `record` returns no reads, and the result is not cached.
+        self._reads: Reads | None = None
         self.events: list[bytes] = []
         self.count_changes: list[Any] | None = None
         self.revision = _UNKNOWN
@@ -144,6 +154,7 @@ class Transaction:
     def record[T, *Ts](self, function: Callable[[*Ts], T], *arguments: *Ts) -> tuple[T, Reads | None]:
         """Call a function; return its result and its reads. These are None if it did more than `get` and `keys`."""
         outer, self._reads = self._reads, Reads()
+        # A cache inside the function must repeat its reads, so that they are noted. A known revision would let it skip them.
         revision, self.revision = self.revision, _UNKNOWN
         try:
             return function(*arguments), self._reads
@@ -160,7 +171,7 @@ class Transaction:
         """Repeat some reads, and tell whether all have the same result."""
         for key, tag in reads.tags.items():
             value = self.get(key)
-            if (value and value[-TAG_BYTES:]) != tag:
+            if (value and value[-TAG_BYTES:]) != tag:  # A missing record has the tag None.
                 return False
         return not reads.listings or all(
             self.keys(prefix, start, limit) == found for prefix, start, limit, found in reads.listings
@@ -208,7 +219,8 @@ class Transaction:
         """Whether there is any record under a 16-byte prefix, as this transaction sees it."""
         self._reads = None
         changes = self._changes.get(prefix, {})
-        # A shortcut: an operation that puts a record often deletes others in the same directory.
+        # An operation that puts a record often deletes others in the same directory. If the last record that it has put is
+        # still there, no search is needed.
         if changes.get(self._last_put) is not None:
             return True
         return self._overlay.has_records(prefix, uncommitted=self.is_writable, without=changes) or any(
@@ -216,7 +228,10 @@ class Transaction:
         )
 
     def has_marker(self, key: bytes) -> bool:
-        """Whether a directory's marker exists, for a transaction that puts it otherwise."""
+        """Whether a directory's *marker* exists: its record in the parent directory (`barrier/tree.py`).
+
+        This sees proposed markers, too. It is meant for a caller that puts the marker if it is missing.
+        """
         self._reads = None
         changes = self._changes.get(key[:PREFIX_BYTES])
         if changes is not None and key in changes:
@@ -229,7 +244,10 @@ class Transaction:
         return Transaction(self._overlay, uncommitted=False)
 
     def followers(self) -> MutableMapping[bytes, Follower] | None:
-        """Return `Overlay.followers`; None if there is no overlay, or listings must be recorded."""
+        """Return the caches that follow the keys of a directory (`Overlay.followers`).
+
+        The result is None if there is no overlay, or if listings must be recorded.
+        """
         return self._overlay.followers if self._reads is None else None
 
     def unsettled_keys(self, prefix: bytes) -> AbstractSet[bytes]:

@@ -1,6 +1,8 @@
 """The replicated log as an append-only file: one write and one sync make a batch durable.
 
-`FileLog` is a `LogStore` in a directory of segments. Rules it enforces:
+`FileLog` is a `LogStore` in a directory of numbered files, the *segments*. Besides the entries, it stores Raft's *hard state*
+(term, vote and commit index), and the *identity*, a record that says which node's log this is. A batch is *torn* if a crash
+has left only a part of it on disk. A *fenced* log rejects all further writes. Rules it enforces:
 
 * One `append` is one *batch*. Truncation, entries and hard state share the batch's checksum, so they take effect together
   or not at all.
@@ -76,7 +78,7 @@ _BASE: Final = struct.Struct(">B?QQQQQQ")
 _APPEND: Final = struct.Struct(">B?QQQQ")
 _COMPACT: Final = struct.Struct(">BQQ")
 _ENTRY: Final = struct.Struct(">IIQB")
-_ENTRY_NAME: Final = struct.Struct(">QQB")
+_ENTRY_NAME: Final = struct.Struct(">QQB")  # index, term and kind: what an entry's checksum covers besides its data
 _POSITION_BITS: Final = 32
 _OFFSET_MASK: Final = (1 << _POSITION_BITS) - 1
 _SHORTAGES: Final = {
@@ -138,7 +140,11 @@ class _Segment(Struct):
 
 
 class _Filling(threading.Thread):
-    """Writes and syncs zeros from `start` on. Its own descriptor keeps its sync from consuming errors of the batches."""
+    """A thread that writes and syncs zeros from `start` to `end`. It starts when it is created.
+
+    It opens the file again, because the kernel reports a failed write only once for each open file. With a shared descriptor,
+    this thread's sync could receive the error of a batch, and the batch's own sync would succeed.
+    """
 
     def __init__(self, files: Files, path: Path, start: int, end: int) -> None:
         super().__init__(name="log-filler", daemon=True)
@@ -192,7 +198,7 @@ class FileLog(LogStore):
         self._segment_bytes_max = segment_bytes_max
         self._fill_bytes = fill_bytes
         self._fill_ahead_bytes = fill_ahead_bytes
-        self._fenced = ""
+        self._fenced = ""  # the reason, once the log is fenced
         self._contents = _Contents()
         self._segments: list[_Segment] = []
         self._descriptors: dict[int, int] = {}  # by segment number
@@ -201,9 +207,9 @@ class FileLog(LogStore):
         self._offset = 0  # the position of the next batch in it
         self._filled = 0  # the end of the zeros in it
         self._filling: _Filling | None = None  # while it runs, it owns the file from `_filled` on
-        self._sequence = 1  # of the next batch
-        self._chained = 0  # the checksum before it
-        self._lock = self._files.own(directory)
+        self._sequence = 1  # the number of the next batch
+        self._chained = 0  # the checksum of the last batch, which seeds that of the next
+        self._lock = self._files.own(directory)  # the directory's descriptor: it holds the lock, and serves to sync it
         try:
             self._recover()
         except BaseException:
@@ -234,6 +240,7 @@ class FileLog(LogStore):
         self._roll_segment()
         offset = self._offset
         body, starts = _append_body(hard_state, entries)
+        # The new entries replace all entries from their first index on.
         kept = before.cut(entries[0][INDEX] - 1) if entries else before
         # Readers on other threads must never see deleted entries, so the view shrinks before the write.
         contents.view = kept
@@ -245,6 +252,7 @@ class FileLog(LogStore):
         if hard_state is not None:
             contents.hard_state = hard_state
         if entries:
+            # The position of the batch's body, in the form of `_Positions`.
             origin = (self._segments[-1].number << _POSITION_BITS) | (offset + BATCH_HEAD_BYTES)
             contents.positions = contents.positions.extended(entries[0][INDEX], [origin + start for start in starts])
             self._segments[-1].last_index = max(self._segments[-1].last_index, entries[-1][INDEX])
@@ -255,7 +263,7 @@ class FileLog(LogStore):
         while True:
             view = self._contents.view
             view.check_range(low, high)
-            if low >= view.tail_first:
+            if low >= view.tail_first:  # The newest entries are in memory.
                 return view.take_newest(low, high, bytes_max)
             try:
                 return self._read_disk(view, low, high, bytes_max)
@@ -401,7 +409,7 @@ class FileLog(LogStore):
         self._file = file
         self._offset = len(content)
         self._filled = len(content)
-        self._sequence = self._sequence + 2
+        self._sequence += 2  # BASE and IDENTITY
         self._chained = chained
         self._segments.append(_Segment(number, path))
 
@@ -419,6 +427,7 @@ class FileLog(LogStore):
             is_named = True
             files.sync_directory(self._lock)
         except OSError as error:
+            # A shortage before the rename has changed nothing, so it raises `Full`. Any other failure fences the log.
             with self._failing():
                 if file >= 0:
                     files.close(file)
@@ -495,6 +504,7 @@ class FileLog(LogStore):
             self._replay(segment, is_first=segment is self._segments[0], is_last=segment is self._segments[-1])
         contents = self._contents
         before_index = contents.view.before_index
+        # Every entry after the last compaction must have a position.
         if contents.positions.before > before_index:
             raise Corrupt(f"log: entry {before_index + 1} is missing: a segment is not there")
         contents.positions = contents.positions.compacted(before_index)
@@ -513,11 +523,11 @@ class FileLog(LogStore):
         for draft in self._find("*.new"):
             self._files.unlink(draft)
         segments = [_Segment(int(path.stem, 16), path) for path in self._find("*.log")]
-        for number in range(len(segments) - 1, 0, -1):
-            if segments[number - 1].number != segments[number].number - 1:
+        for place in range(len(segments) - 1, 0, -1):
+            if segments[place - 1].number != segments[place].number - 1:
                 # A crash during a compaction may leave some of the old segments, so those before a gap are ignored. If the
                 # gap has another cause, `_recover` finds that entries are missing.
-                return segments[number:]
+                return segments[place:]
         return segments
 
     def _find(self, pattern: str) -> list[Path]:
@@ -606,6 +616,8 @@ def _replay_body(contents: _Contents, body: bytes, segment: _Segment, origin: in
 
 def _replay_base(contents: _Contents, body: bytes) -> None:
     _, is_reset, before_index, before_term, last_index, term, vote, commit = _BASE.unpack(body)
+    # An empty view means that nothing has been replayed yet. If this BASE is no reset, the earlier segments were then deleted
+    # by a compaction. Their entries up to `last_index` get no positions; `_recover` checks that none of them is still needed.
     if is_reset or contents.view == LogView():
         contents.view = LogView(before_index, before_term, last_index)
         contents.positions = _Positions(last_index, array("Q"))

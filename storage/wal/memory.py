@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import override
 
-from conclave.storage.wal.store import EntryTuple, HardStateRecord, LogStore, LogView, check_append, take
+from conclave.storage.wal.store import INDEX, TERM, EntryTuple, HardStateRecord, LogStore, LogView, check_append, take
 
 
 class MemoryLog(LogStore):
@@ -11,19 +11,21 @@ class MemoryLog(LogStore):
 
     def __init__(self) -> None:
         self._entries: list[EntryTuple] = []
-        self._before = (0, 0)  # index and term of the last compacted entry
+        # The last compacted entry, which precedes `_entries`.
+        self._before_index = 0
+        self._before_term = 0
         self._hard_state: HardStateRecord = (0, 0, 0)
         self._identity = b""
 
     @property
     @override
     def first_index(self) -> int:
-        return self._before[0] + 1
+        return self._before_index + 1
 
     @property
     @override
     def last_index(self) -> int:
-        return self._before[0] + len(self._entries)
+        return self._before_index + len(self._entries)
 
     @property
     @override
@@ -34,7 +36,8 @@ class MemoryLog(LogStore):
     def append(self, hard_state: HardStateRecord | None, entries: Sequence[EntryTuple]) -> None:
         if entries:
             check_append(self._bounds(), entries)
-            self._entries[entries[0][1] - self.first_index :] = entries
+            # The new entries replace all entries from their first index on.
+            self._entries[entries[0][INDEX] - self.first_index :] = entries
         if hard_state is not None:
             self._hard_state = hard_state
 
@@ -46,21 +49,23 @@ class MemoryLog(LogStore):
     @override
     def term(self, index: int) -> int:
         if self.first_index <= index <= self.last_index:
-            return self._entries[index - self.first_index][0]
+            return self._entries[index - self.first_index][TERM]
         return self._bounds().term(index)
 
     @override
     def compact(self, index: int) -> None:
         assert index <= self.last_index, "only entries of the log can be compacted"
-        if index > self._before[0]:
-            before = (index, self.term(index))
-            del self._entries[: index - self._before[0]]
-            self._before = before
+        if index > self._before_index:
+            term = self.term(index)
+            del self._entries[: index - self._before_index]
+            self._before_index = index
+            self._before_term = term
 
     @override
     def reset(self, index: int, term: int, hard_state: HardStateRecord | None = None) -> None:
         self._entries = []
-        self._before = (index, term)
+        self._before_index = index
+        self._before_term = term
         if hard_state is not None:
             self._hard_state = hard_state
 
@@ -77,4 +82,4 @@ class MemoryLog(LogStore):
         pass
 
     def _bounds(self) -> LogView:
-        return LogView(self._before[0], self._before[1], self.last_index)
+        return LogView(self._before_index, self._before_term, self.last_index)

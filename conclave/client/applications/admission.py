@@ -1,6 +1,7 @@
 """Rejects answers that no login can ever match, before they become a role that admits nobody. Pure.
 
-The *answers* are the user's input by field name, and `kind` is the platform; `platforms.py` defines both.
+An application, such as a CI job, logs in with a role that is built from the user's *answers*: the input by field name, such
+as `repository` or `branch`. `kind` is the platform on which it runs, such as "github-actions". `platforms.py` defines both.
 
 Sources: the claims of GitHub's and GitLab's ID tokens; `git check-ref-format`.
 """
@@ -31,7 +32,8 @@ def check_answers(kind: str, values: Mapping[str, str]) -> None:
 def check_repository(kind: str, repository: str, issuer: str) -> None:
     """Reject an address in the place of a repository's path.
 
-    It is not shortened silently: the address may be of another host than the issuer, where a stranger has that path.
+    The address is not silently shortened to its path. It may name another host than the issuer, and at the issuer, the same
+    path may belong to a stranger, whom the role would then admit.
     """
     path = _path_in(kind, repository, issuer)
     if path == repository:
@@ -50,20 +52,23 @@ def _path_in(kind: str, repository: str, issuer: str) -> str:
     path = re.sub(r"^\w+://", "", repository)
     issuer_start = re.sub(r"^\w+://", "", issuer).rstrip("/") + "/"
     first, _, rest = path.partition("/")
+    has_scheme = path != repository
+    # The first case is USER@HOST:PATH, as for cloning with SSH. In "git@host:22/example/shop", the colon starts a port.
     if clone := re.fullmatch(r"[\w.-]+@[\w.-]+:(?![0-9]+/)(.*)", path):
         path = clone[1]
     elif issuer and path.lower().startswith(issuer_start.lower()):
         path = path[len(issuer_start) :]
-    elif _is_host(kind, first) or path != repository:
+    elif _is_host(kind, first) or has_scheme:
         path = rest
-    path = path.strip("/").partition("/-/")[0]  # GitLab's pages of a project follow that mark.
-    if kind == "github-actions":
+    path = path.strip("/").partition("/-/")[0]  # At GitLab, "example/shop/-/issues" is a page of "example/shop".
+    if kind == "github-actions":  # At GitHub, the path is always OWNER/NAME.
         path = "/".join(path.split("/")[:2])
     return re.sub(r"(?i)\.git$", "", path)
 
 
 def _is_host(kind: str, segment: str) -> bool:
-    """A group of GitLab can have a dot in its name, but an owner at GitHub cannot."""
+    # An owner at GitHub cannot have a dot in its name. A group at GitLab can, so only the usual names of hosts count there,
+    # such as "gitlab.com" and "git.example.com".
     if kind == "github-actions":
         return "." in segment
     return bool(re.fullmatch(r"(www\.)?git(lab|hub)\.com|git(lab)?\.[\w-]+\.[\w.-]+", segment.lower()))
@@ -79,7 +84,7 @@ def _check_branch(branch: str) -> None:
 
 def _check_issuer(kind: str, issuer: str) -> None:
     address = issuer.rstrip("/").lower()
-    for other in CLAIMS.keys() - {kind}:
+    for other in CLAIMS.keys() - {kind}:  # the other CI platforms
         if address == PLATFORMS[other].defaults["issuer"]:
             raise UsageError(f"issuer is that of {PLATFORMS[other].title}, whose tokens have other claims")
     if address in ("https://github.com", "https://api.github.com"):

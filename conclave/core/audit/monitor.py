@@ -1,7 +1,11 @@
-"""Which audit devices of a node fail, and the conditions that follow from it. Pure but for its log.
+"""Tracks which audit devices of a node fail, and reports that as the node's health. Pure but for its log.
 
-A device fails if it rejects a check or an ordinary record. It resumes only after a check, because a nearly full disk still
-accepts some records. Failures that a client can cause do not count: a large record, or a burst that its reader lags behind.
+The broker (`broker.py`) regularly runs a *check* of each device, which tests whether a record could be written. A device
+fails if it rejects a check or a record of ordinary size. It resumes only after a successful check, because a nearly full disk
+still accepts some records.
+
+Failures that a client can cause do not count: a large record, or a burst of records with which the program that reads from
+the device cannot keep up (`DeviceBusy`).
 """
 
 import logging
@@ -20,7 +24,8 @@ LOG_SECONDS: Final = 10.0
 """How often a failing device is logged; the server's log may be on the same full disk."""
 HOLD_SECONDS_MIN: Final = 1.0
 HOLD_SECONDS_MAX: Final = 16.0
-"""A failure counts for at least some time, which doubles if the device fails again within this time after it resumed."""
+"""Limits of the *hold*: the time from the start of a failure during which a successful check does not end it. If a device
+fails again within `HOLD_SECONDS_MAX` after it has resumed, its hold doubles. Otherwise the hold is `HOLD_SECONDS_MIN`."""
 RESCUE: Final = (
     'Repair a device, or add an audit block with a new name, such as `audit "file" "rescue"`, to the configuration of '
     "each node, and send SIGHUP"
@@ -44,13 +49,13 @@ class DeviceMonitor:
 
     def failed(self, error: DeviceFailed, now_seconds: float, record_bytes: int = 0) -> None:
         """Note a rejected record or check."""
-        is_new_failure = not (self.is_failing or isinstance(error, DeviceBusy) or record_bytes > ORDINARY_BYTES_MAX)
-        if is_new_failure:
+        client_can_cause = isinstance(error, DeviceBusy) or record_bytes > ORDINARY_BYTES_MAX
+        if not self.is_failing and not client_can_cause:
             is_repeated = now_seconds - self._resumed_seconds < HOLD_SECONDS_MAX
             self._hold_seconds = min(2 * self._hold_seconds, HOLD_SECONDS_MAX) if is_repeated else HOLD_SECONDS_MIN
             self.is_failing = True
             self.failed_seconds = now_seconds
-            self._logged_seconds = -math.inf
+            self._logged_seconds = -math.inf  # A new failure is logged at once.
         if now_seconds - self._logged_seconds >= LOG_SECONDS:
             self._logged_seconds = now_seconds
             log.error("an audit device failed", extra={"device": self._path, "reason": str(error)})
@@ -71,7 +76,7 @@ def outage_start(monitors: Collection[DeviceMonitor]) -> float | None:
 
 
 def report(monitors: Collection[DeviceMonitor], health: Health) -> None:
-    """Set the conditions of a node with these devices."""
+    """Tell the node's `Health` whether all of its devices fail, or only some. An empty message clears a fault."""
     is_outage = outage_start(monitors) is not None
     health.report(Check.AUDIT, ALL_FAIL if is_outage else "")
     is_partial_failure = not is_outage and any(each.is_failing for each in monitors)

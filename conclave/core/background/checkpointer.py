@@ -1,6 +1,12 @@
 """Starts the runs of audit chains, and commits their checkpoints: the leader itself, and a standby through the leader.
 
-A checkpoint is not a request, so it causes no audit record and no event. Without new records, there is no task.
+In a *chain*, each audit record of a device has a MAC that covers the record before it (`core/audit/chain/`). That reveals a
+changed or missing record, but not a log whose end was cut off. So each node regularly commits *checkpoints* to the replicated
+state. A checkpoint names the last record of a *run*: an uninterrupted series of one device's records under one key. It is
+*due* while it is ahead of the last one that this node has seen committed for that run.
+
+A checkpoint is not a request, so it causes no audit record and no event. The task that commits checkpoints ends when none
+is due, and the next record starts it again (`wake`).
 """
 
 import asyncio
@@ -37,6 +43,8 @@ FINISH_RETRY_SECONDS: Final = 0.05
 ENDED_MAX: Final = 64
 """Limit of ended runs that a node remembers, also while it cannot commit their checkpoints."""
 _STORED: Final = (ProposalResult.COMMITTED, ProposalResult.NOTHING)
+_NO_PROGRESS: Final = (0, False)
+"""The `Checkpoint.progress` of a run without a committed checkpoint: no records, and not final."""
 _FAILURES: Final = (ClusterError, RequestError, StorageError)
 
 
@@ -48,15 +56,16 @@ class Checkpointer(Keeper):
     """
 
     def __init__(self, node: CoreNode, broker: AuditBroker, send: Callable[[bytes], Awaitable[bool]]) -> None:
-        self.is_awake = False
+        self.is_awake = False  # whether `_work` is running
         self._node = node
         self._broker = broker
         self._send = send
         self._running: dict[Run, AuditDevice] = {}
-        self._ended: list[Checkpoint] = []  # oldest first
+        self._ended: list[Checkpoint] = []  # the last checkpoint of each ended run, oldest first
         self._committed: dict[str, tuple[int, bool]] = {}  # `Checkpoint.progress`, by run
-        self._last_start: Checkpoint | None = None
-        self._key_hash = b""  # of the first chain key of its runs' cluster
+        self._last_start: Checkpoint | None = None  # that of the newest run of any device
+        # Identifies the cluster in which the runs began: the hash of its first chain key, which no rotation changes.
+        self._key_hash = b""
         self._is_failing = False
 
     # -- runs --
@@ -87,11 +96,20 @@ class Checkpointer(Keeper):
             stored = CheckpointTable(view).latest(name, node.node_id)
             if stored:
                 known.append(stored)
+        # The run's first record links to the newest checkpoint of this log, whether that is committed or not.
         previous = max(known, key=lambda each: (each.run, each.records), default=None)
-        # A run whose first record has timed out has no checkpoint, but may be in the log.
+        # The new id must be higher than all earlier ones. `previous` is not enough for that: a run whose first record has
+        # timed out has no checkpoint, but may be in the log.
         after = max(filter(None, (previous, self._last_start)), key=lambda each: each.run, default=None)
         start = self._last_start = Checkpoint(
-            name, device.path, node.node_id, run_id(now_ns, os.urandom(4), after), 0, "", now_ns, epoch
+            log=name,
+            device=device.path,
+            node_id=node.node_id,
+            run=run_id(now_ns, os.urandom(4), after),
+            records=0,
+            mac="",
+            time_ns=now_ns,
+            epoch=epoch,
         )
         return Run(key, start, previous, device.options.get("prefix", "").encode())
 
@@ -113,7 +131,10 @@ class Checkpointer(Keeper):
             self._ended = []
 
     def of_files(self) -> list[Checkpoint]:
-        """Return the present ends of the running file devices. A file has them already, unlike a collector."""
+        """Return the current checkpoint of each file device's run, committed or not.
+
+        A file already has the record that such a checkpoint names. A collector at a socket or behind syslog may not.
+        """
         now_ns = self._node.store.wall_ns()
         found = (run.checkpoint(now_ns) for run, device in self._running.items() if device.type == "file")
         return [each for each in found if each is not None]
@@ -168,7 +189,8 @@ class Checkpointer(Keeper):
         self._broker.follow_workers()
         now_ns = self._node.store.wall_ns()
         known = [*self._ended, *filter(None, (run.checkpoint(now_ns) for run in self._running))]
-        self._committed = {each.run: self._committed.get(each.run, (0, False)) for each in known}
+        # This also drops the entries of runs that are no longer remembered.
+        self._committed = {each.run: self._committed.get(each.run, _NO_PROGRESS) for each in known}
         return [each for each in known if each.progress > self._committed[each.run]]
 
     async def _deliver(self, due: Sequence[Checkpoint]) -> bool:

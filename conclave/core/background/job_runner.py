@@ -1,15 +1,21 @@
 """Runs the jobs of engines (`core/leases/jobs.py`) on the leader, and manages the resources that they need.
 
-* Each job is a task with a time limit of `REQUEST_SECONDS_MAX`. Their number is limited, in total and per mount.
+A *job* is stored work of one of three kinds: the revocation of a lease, the rollback of a pending lease, or a *task* that an
+engine has scheduled. A *pending lease* is stored before its account is created, and is rolled back unless a client gets it.
+A *resource* is something that a mount keeps open, such as its connections to a database.
+
+* Each job runs in an asyncio task with a time limit of `REQUEST_SECONDS_MAX`. The number of running jobs is limited, in total
+  and per mount.
 * Namespaces take turns at starting a job; so do the mounts of each, and the queues of each mount (`turns.py`).
 * An unreachable system is tried again with one job at a time, within seconds. Its other jobs wait, without writes.
 * If a system rejects a job, that job is retried after 1, 2, 4 … seconds, at most ten minutes.
 * The entry that removes a job also records its result. If that entry is lost, the job is run again.
 * With `pause_jobs`, and on a primary in doubt, jobs that call external systems wait, without writes.
-* On a primary that may have a successor, such tasks fail, except cleanups. That moves them behind the revocations.
+* On a primary that may have a successor, revocations and cleanups run, but other tasks that call external systems fail. A
+  task that only waited would stay first in its queue. The failure postpones it, so that the revocations behind it can run.
 
 A primary is *in doubt* while it has yet to check that no other cluster was promoted in its place, as its *successor*
-(`core/standing.py`). A *resource* is something that a mount keeps open, such as its connections to a database.
+(`core/standing.py`). A *cleanup* is a task that outlasts its mount.
 
 A mount has one queue for each external system. The runner knows when the first job of each queue is due: initially from the
 state, then from its subscription to committed writes. A queue is in one of these states:
@@ -89,6 +95,7 @@ UNREACHABLE_SECONDS: Final = (1, 2, 4, 5)
 """Pauses after the first, second … failure to reach a system; the last value is repeated."""
 SLEEP_SECONDS_MAX: Final = 60.0
 FROZEN_SECONDS: Final = 1.0
+"""Pause of the loop while a snapshot is being restored."""
 PENDING_MAX: Final = 64
 """Pending leases whose rollback one step schedules."""
 FINISHED_MAX: Final = 64
@@ -98,7 +105,7 @@ CLEARING_SECONDS: Final = 0.01
 READ_AHEAD: Final = 96
 """Jobs of a queue that are read together."""
 QUEUES_MAX: Final = 256
-"""How many queues are looked up between two requests."""
+"""How many queues are looked up or served at once, before requests get the event loop again."""
 FAILED_TASKS_MAX: Final = 256
 """How many failed tasks are remembered for the status of the cluster."""
 TASK_PAUSE_NS: Final = NANOSECONDS
@@ -111,7 +118,7 @@ PAUSED: Final = "pause_jobs is set: this node changes nothing in external system
 
 
 class Paused(InvalidRequest):
-    """The work would reach an external system from a copy of the cluster."""
+    """The work would reach an external system, but `pause_jobs` is set, as it is on a copy of the cluster."""
 
 
 class InDoubt(Unavailable):
@@ -119,7 +126,7 @@ class InDoubt(Unavailable):
 
 
 class LacksPlugin(str):
-    """The reason of a job's failure, if this node cannot use its plugin."""
+    """The reason of a job's failure, if this node cannot use its plugin. The type lets callers recognize that case."""
 
     __slots__ = ()
 
@@ -134,7 +141,7 @@ class Patience:
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds
-        self._silent: set[tuple[str, str]] = set()
+        self._silent: set[tuple[str, str]] = set()  # a system is a mount's uuid and a target
 
     async def wait(self, batch: Mapping[asyncio.Task[str], LeaseRecord]) -> None:
         systems = {task: (lease.mount_uuid, lease.target) for task, lease in batch.items()}
@@ -176,15 +183,15 @@ class _Queue:
         self.ready: deque[str] = deque()
         self.running = 0
 
-    def unreachable(self, now_ns: int) -> int:
-        """Pause the queue, and return the pause in seconds."""
+    def pause(self, now_ns: int) -> int:
+        """Count a failure, pause the queue, and return the pause in seconds."""
         seconds = UNREACHABLE_SECONDS[min(self.failures, len(UNREACHABLE_SECONDS) - 1)]
         self.failures += 1
         self.closed_until_ns = now_ns + seconds * NANOSECONDS
         return seconds
 
-    def reached(self) -> None:
-        """Record that its system is reachable."""
+    def resume(self) -> None:
+        """End the pause and forget the failures, because its system has responded."""
         self.failures = self.closed_until_ns = 0
 
     @property
@@ -201,6 +208,7 @@ class JobRunner:
     ) -> None:
         self.is_paused = False  # the key `pause_jobs`
         self.failed_tasks: deque[str] = deque(maxlen=FAILED_TASKS_MAX)  # their paths; some have succeeded since
+        # Its argument is `is_requested` of `require_unpaused`. It returns "" if external systems may be called.
         self._reason_to_wait = reason_to_wait
         self.flush_archives = flush_archives
         self.confirm = node.confirm
@@ -209,7 +217,7 @@ class JobRunner:
         self._calls = BlockingCalls()
         # The mount's uuid and the target of each connection that is being deleted; it gets no new pending leases.
         self.closing_targets: list[tuple[str, str]] = []
-        self._scope = ENDED
+        self._scope = ENDED  # until `start`
         self._throttle = Throttle(node.pacer)
         self._turns = Turns()
         self._slices = TimeSlices(node.store.monotonic_seconds)
@@ -238,7 +246,8 @@ class JobRunner:
         scope.spawn(self._run())
 
     def _reset(self) -> None:
-        # The next leader rolls pending leases back, so their accounts must not be created after that.
+        # The requests with pending leases are cancelled. The next leader rolls those leases back, and a request that went on
+        # could create an account after its rollback.
         for task, _ in self._expected.values():
             if task is not None:
                 task.cancel()
@@ -256,10 +265,11 @@ class JobRunner:
         self._resources.close()
 
     async def await_closed_resources(self) -> None:
-        """Wait until they are closed, when the node stops."""
+        """Wait until the connections of all mounts are closed, when the node stops."""
         await self._resources.aclose()
 
     def _job_changed(self, _index: int, key: bytes) -> None:
+        # The storage key of a row in `TABLE_JOBS` contains the id of its queue, and the time at which the job is due.
         due_ns = time_of(key)
         queue = self._queues.setdefault(queue_of(key), _Queue(due_ns))
         queue.due_ns = min(queue.due_ns, due_ns)
@@ -296,7 +306,10 @@ class JobRunner:
         self._expected[lease_id] = asyncio.current_task(), self._node.store.monotonic_seconds() + seconds_max
 
     def settle(self, lease_ids: Collection[str], handed_out: str) -> None:
-        """Finish the pending leases of a request; all but the one that the client got are rolled back."""
+        """Finish the pending leases of a request; all but the one that the client got are rolled back.
+
+        `handed_out` is the id of that lease; empty if the client got none.
+        """
         for lease_id in lease_ids:
             self._expected.pop(lease_id, None)
         if {*lease_ids} != {handed_out}:
@@ -416,7 +429,7 @@ class JobRunner:
         await self._commit(self._scope, view)
 
     def _begin_due(self) -> float:
-        """Begin the tasks that are due, up to the limit; return the time until the next one."""
+        """Begin the jobs that are due, up to the limit; return the seconds until the next one is due."""
         if self._node.store.is_frozen:  # a snapshot is being restored, and nothing could be committed
             return FROZEN_SECONDS
         now_ns = self._node.store.now_ns()
@@ -435,13 +448,15 @@ class JobRunner:
     def _find_groups(self, queue_id: bytes, queue: _Queue, now_ns: int) -> None:
         """Set a queue's `groups` from its first job, whose path starts with the mount's uuid; forget an empty queue."""
         view = self._view()
-        queue.due_ns = now_ns + int(SLEEP_SECONDS_MAX) * NANOSECONDS  # A corrupt row must not stop the other queues.
+        # The queue is put to sleep first. If a corrupt row makes the read fail, the next round serves the other queues.
+        queue.due_ns = now_ns + int(SLEEP_SECONDS_MAX) * NANOSECONDS
         if not (rows := Jobs(view).first(queue_id, 1)):
             del self._queues[queue_id]
             return
         _, path = rows[0]
         mount_uuid = path.partition("/")[0]
         namespace = view_of_mount(view, mount_uuid).namespace
+        # With the extra group "mounts", all mounts of a namespace together get as many turns as each of its children.
         queue.groups = [name.encode() for name in (*namespace.ancestors, namespace.id, "mounts", mount_uuid)]
         queue.due_ns = now_ns
 
@@ -451,6 +466,7 @@ class JobRunner:
             self._turns.add(*queue.groups, queue_id)
 
     def _serve_turns(self, now_ns: int) -> None:
+        # While the leader is busy with reads, the throttle lets fewer jobs start in this round.
         counted_max = min(RUNNING_MAX, len(self._counted) + self._throttle.share(RUNNING_MAX, now_ns))
         jobs: Jobs | None = None
         for _ in range(QUEUES_MAX):
@@ -506,6 +522,8 @@ class JobRunner:
         self._running[job.path] = task
         queue.running += 1
 
+        # This runs when the job becomes slow, and when it ends. The job stops counting towards the limits, so the queues that
+        # waited for room are examined again. `_running` lacks the task if `_reset` has run meanwhile.
         def make_room() -> None:
             if self._running.get(job.path) is task:
                 self._counted.pop(job.path, None)
@@ -540,12 +558,13 @@ class JobRunner:
     async def finish_below(
         self, namespace_id: str, prefix: str, until_ns: int, patience: Patience | None = None
     ) -> tuple[list[tuple[str, str]], int]:
-        """Revoke the leases of secrets below a prefix that were issued before a certain time, until a batch has failures.
+        """Revoke the leases of secrets below a prefix that were issued before `until_ns`.
 
-        Revocations that outlast `patience` go on, but count as failed.
+        They are revoked in batches, and the first batch with a failure is the last. Revocations that outlast `patience` go
+        on, but count as failed.
 
         Returns:
-            the failed leases, each with the reason, and the number of all.
+            the ids of the failed leases, each with the reason; and the number of leases whose revocation was attempted.
         """
         count = 0
         while True:
@@ -569,7 +588,8 @@ class JobRunner:
             await patience.wait(dict(zip(tasks, leases, strict=True)))
         elif tasks:
             await asyncio.wait(tasks)
-        # The tasks have asked for a time slice before this call. So when it gets one, each has called its engine.
+        # `patience` may have run out before some tasks have even started. Time slices are given in order of arrival, and the
+        # tasks have asked for theirs already. So once this call gets one, each task has called its engine.
         await self._slices.enter()
         failed = []
         for lease, task in zip(leases, tasks, strict=True):
@@ -589,28 +609,27 @@ class JobRunner:
             return await self._failed(job, scope, EXIT_CALLED)
         except ClusterError as error:  # it is done again: by the next leader, or when less is in flight
             log.info("a job could not be committed", extra={"reason": str(error)})
-            queue.unreachable(self._node.store.now_ns())
+            queue.pause(self._node.store.now_ns())
             return NOT_WRITTEN
         except (Sealed, Paused, InDoubt) as error:  # it waits, without writes
-            queue.unreachable(self._node.store.now_ns())
+            queue.pause(self._node.store.now_ns())
             return NAMESPACE_SEALED if isinstance(error, Sealed) else ", ".join(error.messages)
         except NotLoaded as error:
-            return LacksPlugin(await self._failed(job, scope, ", ".join(error.messages), queue))
+            return LacksPlugin(await self._failed(job, scope, ", ".join(error.messages), queue_to_pause=queue))
         except Unavailable as error:
-            return await self._failed(job, scope, ", ".join(error.messages), queue)
+            return await self._failed(job, scope, ", ".join(error.messages), queue_to_pause=queue)
         except OSError as error:
             reason = NO_RESPONSE if isinstance(error, TimeoutError) else str(error) or type(error).__name__
-            return await self._failed(job, scope, reason, queue)
-        except RequestError as error:
-            queue.reached()
+            return await self._failed(job, scope, reason, queue_to_pause=queue)
+        except RequestError as error:  # Only this job was rejected, so the queue's other jobs may run.
+            queue.resume()
             return await self._failed(job, scope, ", ".join(error.messages))
         except Exception as error:  # noqa: BLE001  # the edge of an engine: the job is tried again, and others go on
             self._node.failure(error)
-            is_known = isinstance(error, TransactionClosed)
-            return await self._failed(
-                job, scope, WRITE_OUTSIDE_STEP if is_known else f"internal error ({type(error).__name__})"
-            )
-        queue.reached()
+            if isinstance(error, TransactionClosed):
+                return await self._failed(job, scope, WRITE_OUTSIDE_STEP)
+            return await self._failed(job, scope, f"internal error ({type(error).__name__})")
+        queue.resume()
         return ""
 
     async def _attempt(self, job: Job, scope: Scope) -> None:
@@ -633,6 +652,8 @@ class JobRunner:
             self._conclude(job, view)
             await self._commit(scope, view)
             return
+        # The engine has returned a coroutine, so `view` is never committed. The coroutine may return a last step, whose
+        # changes share one entry with the removal of the job.
         try:
             step = await work
         except BaseException:  # also the cancellation at its time limit
@@ -661,12 +682,14 @@ class JobRunner:
         if engine.only_reads_outside and not self.is_paused:
             return
         self.require_unpaused()
+        # Work that a client has requested may run now. Revocations and cleanups count as such; other tasks may have to wait.
         counts_as_requested = job.kind is not JobKind.TASK or job.is_cleanup
         if reason := self._reason_to_wait(counts_as_requested):
             raise InvalidRequest(reason)
 
     @staticmethod
     def _work(job: Job, context: RequestContext) -> JobResult:
+        """Call the engine for a job. Return its coroutine, or None if nothing is left to wait for."""
         engine = context.engine
         if job.kind is JobKind.TASK:
             Jobs(context.view).remove(job)  # the task may schedule itself again
@@ -688,10 +711,10 @@ class JobRunner:
         elif Jobs(view).at(job.path) == job:  # Otherwise the task has planned itself again.
             Jobs(view).remove(job)
 
-    async def _failed(self, job: Job, scope: Scope, error: str, unreachable: _Queue | None = None) -> str:
-        """Record a failure, and return its reason. `unreachable`: the queue to pause, if the system was not reached."""
+    async def _failed(self, job: Job, scope: Scope, error: str, queue_to_pause: _Queue | None = None) -> str:
+        """Record a failure, and return its reason. Pass `queue_to_pause` if the job's system was not reached."""
         error = redacted(error)
-        retry_seconds = None if unreachable is None else unreachable.unreachable(self._node.store.now_ns())
+        retry_seconds = None if queue_to_pause is None else queue_to_pause.pause(self._node.store.now_ns())
         fields = {"kind": job.kind.value, "target": job.target, "attempts": job.attempts + 1, "reason": error}
         log.info("a job failed and will be retried", extra=fields)
         if job.kind is JobKind.TASK and job.path not in self.failed_tasks:
@@ -793,11 +816,11 @@ def _started(call: Callable[[], JobResult], view: StateView) -> JobResult:
         TransactionClosed: an ordinary function wrote, and then returned a coroutine.
     """
     transaction = view.transaction
-    before = transaction.write_set(0)
+    before = transaction.write_set(time_ns=0)  # The write sets are only compared, so their time does not matter.
     work = call()
     if work is not None:
         transaction.close()
-        if transaction.write_set(0) != before or transaction.events:
+        if transaction.write_set(time_ns=0) != before or transaction.events:
             if isinstance(work, Coroutine):
                 work.close()
             raise TransactionClosed("a job wrote before it returned a coroutine")
@@ -820,9 +843,11 @@ def _conclude_rollback(job: Job, view: StateView) -> None:
     """
     record = _record_of(job, view)
     assert record is not None, "a pending lease's job holds its record"
-    is_wanted = Jobs(view).remove(job)  # else its revocation was forced
+    is_wanted = Jobs(view).remove(job)  # False if a forced revocation has removed the job meanwhile
     settles_ns = secret_leases.settles_after(view.now_ns)
-    if not job.attempts:  # Otherwise the system was unreachable, and may run an earlier call only now.
+    # If the first attempt has succeeded, the time in the record applies. After failed attempts, the wait starts anew: the
+    # system was unreachable, and may run the call that creates the account only now.
+    if not job.attempts:
         settles_ns = min(settles_ns, record.settles_ns)
     if is_wanted and view.now_ns < settles_ns:  # An earlier call may still be in progress.
         Jobs(view).plan(msgspec.structs.replace(job, due_ns=settles_ns, attempts=0, error=""))

@@ -1,4 +1,9 @@
-"""Checks of the client of a request, for the core's own engines."""
+"""Tells the core's own handlers who the client of a request is (the *caller*), and what its token permits.
+
+For most routes, the pipeline has checked the token already, and `ctx.token_record` and `ctx.acl` have the result. It does not
+check the token of an *unauthenticated* operation. If the handler of such a route needs the client's token all the same, it
+calls `acl_of_caller`, `usable_token` or `token_of_caller`, which check it.
+"""
 
 from conclave.core.context.permissions import (
     access_of,
@@ -28,13 +33,22 @@ def is_known_to_caller(ctx: RequestContext, record: TokenRecord) -> bool:
 def has_sudo(ctx: RequestContext) -> bool:
     """Whether the client's token has `sudo` at the path of the request."""
     acl = ctx.acl
-    return acl is not None and not {"root", "sudo"}.isdisjoint(acl.capabilities(ctx.plan.target or ctx.request.path))
+    if acl is None:
+        return False
+    # A plan has a `target` if policies can spell its path in several ways.
+    capabilities = acl.capabilities(ctx.plan.target or ctx.request.path)
+    return "root" in capabilities or "sudo" in capabilities
 
 
 def gets_events(ctx: RequestContext, types: tuple[str, ...]) -> bool:
-    """Whether a client that subscribes in the root namespace gets these events for the path of its request."""
+    """Whether a client that subscribes in the root namespace gets these events for the path of its request.
+
+    A proxy may cache a response only if it would get the events that outdate it. The result is False for a request in
+    another namespace, and while the cluster records no events.
+    """
     acl = ctx.acl
-    if acl is None or ctx.view.namespace.id or not is_recording(ctx.view):
+    is_in_root_namespace = not ctx.view.namespace.id
+    if acl is None or not is_in_root_namespace or not is_recording(ctx.view):
         return False
     return all(acl.may_subscribe(ctx.plan.location.path, each) for each in types)
 
@@ -67,7 +81,9 @@ def usable_token(view: StateView, request: Request) -> TokenRecord | None:
 
 
 def token_of_caller(ctx: RequestContext) -> tuple[TokenRecord, StateView]:
-    """Return the token that was sent with an unauthenticated operation, and its namespace, which may be any.
+    """Return the token that was sent with an unauthenticated operation, and the view of the token's own namespace.
+
+    Unlike `usable_token`, this accepts a wrapping token, and a token of any namespace.
 
     Raises:
         PermissionDenied: the token is missing, invalid, or not allowed from this address.

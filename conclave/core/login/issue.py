@@ -3,6 +3,9 @@
 The role's settings apply within the limits of the mount and the system. The token has no parent. Its lease starts with the
 path of the login, so `sys/leases/revoke-prefix/auth/userpass/` revokes all tokens of that mount.
 
+A login also gets an *entity*, which represents its user in `identity/`. An *alias* ties a name at one auth mount to an
+entity, or to an *external group*: a group whose members are reported by an auth method. `entity_of` finds both.
+
 Source: Vault's page "Tokens", "Token time-to-live, periodic tokens, and explicit max TTLs".
 """
 
@@ -49,8 +52,8 @@ class LoginEntity(NamedTuple):
 class _Inputs(NamedTuple):
     """All that `_resolve_entity` needs to know of a login. Its encoding is the key of the cache.
 
-    The names and groups are those of `Login`. The cache follows only the identities' records, so the mount's rules about
-    case are here, too.
+    `Login` explains the names and groups. The cache notices changes of the identities' records only, and not of the mount.
+    So the mount's rules about upper and lower case are part of the key.
     """
 
     mount_accessor: str
@@ -60,7 +63,7 @@ class _Inputs(NamedTuple):
     groups: Sequence[str] | None
     is_resumed: bool
     ignores_case: bool  # by the auth method, or by the mount's option
-    case_option: str  # "true", "false" or empty
+    case_option: str  # the mount's option `names_ignore_case`: "true", "false" or empty
     account_names: Sequence[str]
     possible_names: Sequence[str]
     possible_groups: Sequence[str]
@@ -81,6 +84,7 @@ class ResumedLogin(Login, frozen=True):
 
 
 _NAME_BYTES: Final = 100
+"""The estimated memory of one name or warning in a cached `_Resolved`."""
 _encode = msgpack.Encoder().encode
 _TYPES = {"": SERVICE, "service": SERVICE, "default-service": SERVICE, "batch": BATCH, "default-batch": BATCH}
 _AS_THE_MOUNT_SAYS = ("", "default")
@@ -148,7 +152,9 @@ def complete_login(
 
 
 def _holding(view: StateView, mount: MountInfo, login: Login) -> Holding | None:
-    """Let a token hold the grants of its role, if many share that. Other logins have theirs through the entity."""
+    # A grant gives somebody access to one object (`core/grants/`), and a token normally has the grants of its entity. But
+    # in the methods of `ROLE_DIRECTORIES`, such as jwt, many entities share one role, and a grant can be made to that role.
+    # So such a token records the role's id.
     method = view.router.auth_mounts.get(mount.accessor) if login.role else None
     if method is None or method.type not in ROLE_DIRECTORIES:
         return None
@@ -184,6 +190,7 @@ def entity_of(view: StateView, mount_accessor: str, login: Login, warnings: list
     escape a restriction that the user has under another of them (`accounts.py`).
     """
     found = _ENTITIES.get(view, _key_of(view, mount_accessor, login)) if login.alias_name else _NO_ENTITY
+    # Each row has policies that the user has under another name or spelling, and the error if one of them restricts.
     for others, message in (
         (login.possible_policies, accounts.RESTRICTED_NAME),
         (found.of_entities, accounts.RESTRICTED_ENTITY),
@@ -220,19 +227,21 @@ def _resolve_entity(view: StateView, key: bytes) -> _Resolved:
     name = login.alias_name
     identities = Identities(view.area(AREA_IDENTITY), view.random, view.wall_ns, lambda _: login.ignores_case)
 
-    # A resumed login would keep the merged entities' outdated groups.
+    # If the mount's option says that case is ignored, "Bob" and "bob" get one entity. A resumed login does not merge them:
+    # it does not set its groups again, so the merged entity would keep outdated ones.
     if login.case_option == "true" and not login.is_resumed:
         identities.merge_spellings(accessor, name)
-    # This comes before the login, which may create an alias.
+    # This must precede `logged_in`, which may create an alias for the name, and so hide its other spellings.
     other_ids = _entities_under_other_names(identities, accessor, name, login.account_names, login.possible_names)
     entity = identities.logged_in(accessor, name, login.metadata, login.custom_metadata)
 
     # A group that the auth method has reported is joined if it has an alias. It is missed if only another spelling has one.
     reported = login.groups or ()
+    # `joined_if_known` is None only for a resumed login whose groups are unknown.
     joined_if_known = login.groups if login.is_resumed else identities.follow_groups(accessor, entity.id, reported)
     joined = joined_if_known or ()
     rights = identities.rights(entity.id)
-    if not rights.is_good:
+    if not rights.is_good:  # The entity's tokens would not be valid, for example because it is disabled.
         raise PermissionDenied("permission denied")
     missed = identities.groups_spelled(accessor, {*reported, *login.possible_groups}.difference(joined))
     identities.check_missed_groups(entity, missed)
@@ -242,16 +251,19 @@ def _resolve_entity(view: StateView, key: bytes) -> _Resolved:
     warnings = () if is_case_decided else tuple(_missed_by_case(identities, accessor, name, reported, joined))
     name_count = 1 + sum(map(len, (rights.policies, joined, of_entities, of_groups, warnings)))
     result = LoginEntity(entity.id, rights, kept_names(joined_if_known))
-    return _Resolved(result, tuple(of_entities), tuple(of_groups), 2 * len(key) + _NAME_BYTES * name_count, warnings)
+    size_bytes = 2 * len(key) + _NAME_BYTES * name_count
+    return _Resolved(result, tuple(of_entities), tuple(of_groups), size_bytes, warnings)
 
 
 def _entities_under_other_names(
     identities: Identities, accessor: str, name: str, account_names: Sequence[str], possible_names: Sequence[str]
 ) -> set[str]:
     """Return the ids of the entities that the same user may have under other names or spellings."""
-    # An earlier login may have created the name's own alias, so that does not prove it to be another user than these.
+    # The other names count even if `name` has an alias of its own. An earlier login may have created that alias, so it does
+    # not prove that the other names belong to somebody else.
     aliases = [identities.alias_named(accessor, each) for each in (*account_names, *possible_names)]
-    if identities.alias_named(accessor, name) is None:  # An alias tells one spelling from the others.
+    # Other spellings count only if this one has no alias. With an alias, it is known as a user of its own.
+    if identities.alias_named(accessor, name) is None:
         for each in (name, *possible_names):
             aliases += identities.names.spellings(accessor, each)
     return {alias.entity_id for alias in aliases if alias is not None}
@@ -275,7 +287,10 @@ def _missed_policies(
 def _missed_by_case(
     identities: Identities, accessor: str, name: str, groups: Sequence[str], joined: Sequence[str]
 ) -> Iterator[str]:
-    """Yield a warning for each alias that a login would have if case were ignored. A user's name may be a credential."""
+    """Yield a warning for each alias that a login would have if case were ignored.
+
+    No warning quotes the user's name, because that may be a credential.
+    """
     if identities.main_spelling(accessor, name) != name:
         yield f"this user's name differs only in case from an alias, and does not get its entity; {CASE_ADVICE}"
     for group in sorted(set(groups).difference(joined)):
@@ -283,7 +298,9 @@ def _missed_by_case(
             yield f'the group "{group}" differs only in case from an alias, and does not get its policies; {CASE_ADVICE}'
 
 
-_NO_ENTITY: Final = _Resolved(LoginEntity("", NOBODY, None), (), (), 0)
+_NO_ENTITY: Final = _Resolved(
+    LoginEntity(id="", rights=NOBODY, groups=None), of_entities=(), of_groups=(), size_bytes=0
+)
 _ENTITIES: Final = Derived(_resolve_entity, (AREA_IDENTITY,), lambda found: found.size_bytes)
 
 

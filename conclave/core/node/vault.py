@@ -2,6 +2,11 @@
 
 `core/levels.py` has the levels, and `system/assembly.py` their work. Requests enter at `dispatch.py`.
 `system/lifecycle` has init, unseal and join.
+
+Two *gates* have a say in the level. `store.gate` says whether this node's state is usable: checked, not corrupt, and not
+known to differ from another member's (`core/state/gate.py`). `role_gate` says whether the cluster's role in replication
+allows jobs (`role_gate.py`). For that, a primary searches its archive for a *claim*: the note that a secondary was promoted
+in its place.
 """
 
 import asyncio
@@ -104,8 +109,9 @@ class Vault(CoreNode, Owner):
 
     Attributes:
         handle: serves a request.
-        committed_keyring: for cookies and audit chains; that of `keys` may be a proposal, and get lost.
-        active_time_ns: the date at which it reached `Level.ACTIVE`, for `sys/leader`; 0 below that level.
+        committed_keyring: the source of the keys for cookies and audit chains. The keyring of `keys` does not suit them,
+            because a rotation may have only proposed it, and it may never be committed.
+        active_time_ns: the date at which this node reached `Level.ACTIVE`, for `sys/leader`; 0 below that level.
         admitting: the number of nodes that are being admitted.
     """
 
@@ -137,8 +143,11 @@ class Vault(CoreNode, Owner):
         self.levels = Levels(self._wanted_level, self._work_failed)
         self._services = services
         self._lifetime = self.levels.scope(Level.CREATED)
-        self._is_running = self._has_resigned = self._is_publishing = self._are_rules_due = False
-        self._term = 0  # that consensus lets it lead
+        self._is_running = False
+        self._has_resigned = False  # `stop` has ended the work of a leader, whatever consensus says
+        self._is_publishing = False  # `publish` is calling subscribers
+        self._are_rules_due = False  # `publish` has postponed an `Event.RULES_CHANGED`
+        self._term = 0  # the Raft term in which this node leads; 0 if it does not lead
         self._subscribers: dict[Event, list[Callable[[], object]]] = {each: [] for each in Event}
         # `changing_keyring` sets the keyring, `state_replaced` turns it into keys, and `changing_keyring` unseals with them.
         self._next_keyring: Keyring | None = None
@@ -265,14 +274,17 @@ class Vault(CoreNode, Owner):
         if self.keys is not None:
             with suppress(StorageError):  # The scrubber reports a damaged record.
                 wrapped = self.store.overlay.get(KEYRING_KEY, uncommitted=False)
-                self._derive_keys(self.keys.open_keyring(wrapped or b"")[1])
+                _root_key, keyring = self.keys.open_keyring(wrapped or b"")
+                self._derive_keys(keyring)
         self.publish(Event.RULES_CHANGED)
 
     def _derive_keys(self, keyring: Keyring | None) -> None:
         before, self.committed_keyring = self.committed_keyring, keyring
         self.http_rules.cookie_keys = None if keyring is None else cookie_keys(keyring)
         if before is not None and keyring is not None and before.epochs != keyring.epochs:
-            self.audit_broker.end_runs()  # A run of an audit chain uses the key of one epoch.
+            # A rotation has begun a new epoch, which has another key for audit chains (`storage/barrier/derived_keys.py`).
+            # A run is a series of audit records under one key, so the current runs end.
+            self.audit_broker.end_runs()
 
     def seal(self) -> None:
         """Discard all keys before this returns; nothing more is read with them. A step that fails is only logged."""
@@ -310,7 +322,8 @@ class Vault(CoreNode, Owner):
     @override
     def node_state_changed(self, node_state: NodeState, term: int) -> None:
         log.info("state changed", extra={"state": node_state.value, "raft_term": term})
-        self._term = 0  # No scope of an earlier term stays open.
+        # The level falls first, even if this node leads again, so that no scope of an earlier term stays open.
+        self._term = 0
         self._update_level()
         if node_state is NodeState.LEADER:
             self.pipeline.metrics.raft_leader.add()
@@ -327,7 +340,8 @@ class Vault(CoreNode, Owner):
             self._update_level()
             return
         self.publish(Event.RULES_CHANGED)
-        # The gate rejects commits already. The work that has found the fault must not be ended in the middle of a step.
+        # The caller may be the work that has found the fault, and a fall of the level would end it in the middle of a step.
+        # So the level falls only in the next iteration of the event loop. Until then, the gate already rejects commits.
         asyncio.get_running_loop().call_soon(self._update_level)
         asyncio.get_running_loop().call_soon(self.publish, Event.STATE_FAILED)
 
@@ -337,7 +351,7 @@ class Vault(CoreNode, Owner):
         with self.levels.replacing_state():
             self.validation.read_sets.forget()
             self.audit_broker.end_runs()  # The new state may have older checkpoints.
-            if self.keys is not None and self._next_keyring is not None:
+            if self.keys is not None and self._next_keyring is not None:  # This runs inside `changing_keyring`.
                 self._next_keys = Keys(self.keys.root_key, Barrier(self._next_keyring), self.keys.public_key)
                 self.seal()
             elif self.keys is not None and not self.keys.refresh(self.store):
@@ -351,7 +365,8 @@ class Vault(CoreNode, Owner):
     def changing_keyring(self, keyring: Keyring) -> Iterator[None]:
         """Seal when the block replaces the state, and unseal with another cluster's keyring after it.
 
-        Caches and subscriptions depend on the name key. If an operator has sealed this node before, it stays sealed.
+        That keyring has another *name key*, which turns the names of records into storage keys. Caches and subscriptions
+        depend on the name key, and the seal drops them. If an operator has sealed this node before, it stays sealed.
         """
         self._next_keyring = keyring
         try:
@@ -363,6 +378,8 @@ class Vault(CoreNode, Owner):
             self.unseal_with(keys)
 
     # -- work of the core itself --
+    # `system/assembly.py` calls each of these methods when the node reaches a level. The functions that they `defer` run in
+    # reverse order when that scope ends.
 
     def hold_keys(self, scope: Scope) -> None:
         """Attach the caches to the keys. At a seal, drop everything that was decrypted with them."""
@@ -376,7 +393,7 @@ class Vault(CoreNode, Owner):
         self.pipeline.caches.attach(self.store.overlay, self.serving_keys().barrier)
 
     def open_state(self, scope: Scope) -> None:
-        """Drop what belongs to another state: at once, and when this one ends."""
+        """Drop what this node remembers of an earlier state, and what it learns of this one at the next seal or restore."""
         scope.defer(self.search_indexes.clear)
         self.forget_failed_logins(scope)
         if self._audit_chains is not None:
@@ -512,7 +529,9 @@ class Vault(CoreNode, Owner):
     @override
     def publish(self, event: Event) -> None:
         if event is Event.RULES_CHANGED:
-            # Workers must not get half of the rules. So this waits for the end of a change of the level, or of an event.
+            # The rules are what workers need from this process: keys, audit devices, rate limits and settings of HTTP. During
+            # a change of the level, or while subscribers run, only some of them may be updated yet, and workers must not get
+            # that mixture. So the event is postponed: `_update_level` or the end of this method publishes it.
             self._are_rules_due = self._is_publishing or self.levels.is_changing
             if self._are_rules_due:
                 return
@@ -520,7 +539,7 @@ class Vault(CoreNode, Owner):
         was_publishing, self._is_publishing = self._is_publishing, True
         for subscriber in tuple(subscribers):
             try:
-                if subscriber in subscribers:  # An earlier one may have ended its scope.
+                if subscriber in subscribers:  # An earlier subscriber may have ended this one's scope.
                     subscriber()
             except Exception:  # A seal must reach the workers, whatever fails before them.
                 log.exception("a subscriber failed", extra={"event": event.name})

@@ -1,7 +1,12 @@
 """How far the records are encrypted again after a full epoch. `system/keys/records.py` does the work.
 
-Each cluster stores its own keyring, and a secondary gets new key terms ahead of the records. This record is replicated
-in order with the others, so it tells a secondary when it may end the earlier key terms.
+A *key term* is the number of a data key; each record names the one that has encrypted it. `operator rotate -all` begins a
+*full epoch* with a new key term (`storage/barrier/keyring.py`). A *walk* then visits all records in the order of their
+storage keys, and encrypts them again. After that, the earlier key terms *end*: they open only backups.
+
+A secondary cannot tell from its keyring when that is safe: each cluster stores its own keyring, and a secondary gets new key
+terms ahead of the records. But the record `Reencryption` is replicated in order with the others, so it tells a secondary when
+it may end the earlier key terms.
 """
 
 from hashlib import blake2b
@@ -24,8 +29,8 @@ class Reencryption(Struct, frozen=True, array_like=True):
     Attributes:
         oldest_term: no replicated record has an earlier key term.
         term: the key term that the running walk makes the oldest; 0 if there is no walk.
-        after: the last storage key that it has passed.
-        count, total: the records that it has passed, and those of the state when it began.
+        after: the last storage key that the walk has passed.
+        count, total: the number of records that the walk has passed, and that the state had when the walk began.
     """
 
     oldest_term: int = FIRST_TERM
@@ -45,16 +50,20 @@ def percent_reencrypted(view: StateView) -> int:
     walk = read_reencryption(view)
     if not keyring.has_terms_to_end:
         return 100
-    if walk.oldest_term >= keyring.full_term:
+    # `full_term` is the first key term of the last full epoch. A walk for another term does not count as progress.
+    if walk.oldest_term >= keyring.full_term:  # The walk has finished, but the earlier key terms have not ended yet.
         return 99
     return min(99, 100 * walk.count // walk.total) if walk.term == keyring.full_term else 0
 
 
 def is_before(term: int, key: bytes, record: bytes) -> bool:
-    """Tell whether a record has an earlier key term than this one."""
+    """Tell whether a record has an earlier key term than `term`. The keyring does not encrypt those of `CLEAR_KEYS`."""
     return key_term_of(record) < term and key not in CLEAR_KEYS
 
 
 def reencrypted(barrier: Barrier, key: bytes, record: bytes) -> bytes:
-    """Return a record under the active key term, or raise `Corrupt`. The layer of a sealed namespace stays as it is."""
+    """Return a record under the active key term, or raise `Corrupt`.
+
+    A namespace with a seal of its own has encrypted the value once more, with its own key. That inner layer stays as it is.
+    """
     return barrier.encrypt_record(key, barrier.decrypt_record(key, record))

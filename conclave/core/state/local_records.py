@@ -1,6 +1,11 @@
-"""The records that belong to one cluster. A secondary skips those of its primary, and writes no others itself.
+"""The *local* records: those that describe one cluster, such as its seal and the keys of its members.
 
-Those of archives and replication have fixed storage keys, so that they can be found without the keyring.
+Replication copies a primary's records to its secondaries, but each cluster must keep its own local records. So a secondary
+skips the local records of its primary, and the only records that it writes itself are local ones.
+
+Most of them have a name in `AREA_CLUSTER`, one of the core's directories, and their storage keys are hashed with the
+keyring's name key. Those of archives and replication have *fixed* storage keys instead, so that they can be found without
+the keyring.
 """
 
 from hashlib import blake2b
@@ -16,6 +21,7 @@ from conclave.storage.barrier.seal import CLEAR_DIRECTORY
 ARCHIVES_KEY: Final = blake2b(b"settings", digest_size=32, person=b"conclave.archive").digest()
 REPLICATION_DIRECTORY: Final = blake2b(b"directory", digest_size=16, person=b"conclave.replica").digest()
 
+# The names of records in `AREA_CLUSTER`.
 AUTHORITY_KEY: Final = "authority-key"
 AUTOPILOT_RULES: Final = "autopilot"
 CLUSTER_INFO: Final = "info"
@@ -30,9 +36,10 @@ UNSEAL_PUBLIC_KEY: Final = "unseal-lock"
 MEMBER_SECRETS: Final = (JOIN_KEY, UNSEAL_PUBLIC_KEY, AUTHORITY_KEY, ROOT_KEYS, REKEY_RESULT, LISTENER_CA)
 """The root key wraps them: see `core/seal/member_secrets.py`."""
 OWN_RECORDS: Final = (*MEMBER_SECRETS, ACCEPTED, GAPS)
-"""The cluster's own records, which a restore does not replace."""
+"""The cluster's own records, which a restore does not replace. `ACCEPTED` and `GAPS` are about its clocks."""
 SHARE_BACKUPS: Final = (UNSEAL_KEYS_BACKUP, RECOVERY_KEYS_BACKUP)
-"""They stay with the shares. One that the cluster lacks was deleted on purpose, so the snapshot's is left out."""
+"""The backups of key shares. A restore that keeps the cluster's shares keeps these records, too. If the cluster lacks one, it
+was deleted on purpose, so the snapshot's copy is left out."""
 LOCAL_NAMES: Final = (*OWN_RECORDS, *SHARE_BACKUPS, CLUSTER_INFO, AUTOPILOT_RULES)
 """All local records of `AREA_CLUSTER`."""
 
@@ -58,7 +65,7 @@ def replication_key(name: str) -> bytes:
 
 
 CONSENSUS_KEY: Final = replication_key("consensus")
-"""See `system/backup/lost_writes.py`."""
+"""The Raft term and the consensus id, by which `system/backup/lost_writes.py` notices that writes may have been lost."""
 RECEIVED_TIME_KEY: Final = replication_key("time of the primary")
 """On a secondary: the time of the last entry from its primary."""
 

@@ -1,7 +1,8 @@
 """Converts a template's text to tokens.
 
-`{{` and `}}` (or other delimiters) enclose actions. A `- ` after the left one, and a ` -` before the right one, remove the
-adjacent white space of the text. Comments produce no token.
+The syntax is that of Go's `text/template`. `{{` and `}}` (or other delimiters) enclose *actions*, the code of a template. A
+*trim mark* is a `- ` after the left delimiter, or a ` -` before the right one. It removes the adjacent white space of the
+text: `a {{- .b}}` gives the text "a", and then LEFT, FIELD and RIGHT. Comments produce no token.
 """
 
 import re
@@ -12,14 +13,14 @@ from typing import Final, NamedTuple
 SPACES: Final = " \t\r\n"
 _ONE_SPACE: Final = frozenset(SPACES)
 _MARK_LENGTH: Final = 2
-"""Of a trim mark: a hyphen and one space."""
+"""The length of a trim mark: a hyphen and one space."""
 KEYWORDS: Final = frozenset({"block", "break", "continue", "define", "else", "end", "if", "range", "template", "with"})
 
 
 class Kind(Enum):
     TEXT = auto()  # outside actions
-    LEFT = auto()
-    RIGHT = auto()
+    LEFT = auto()  # the delimiter that opens an action
+    RIGHT = auto()  # the delimiter that closes it, with its trim mark
     SPACE = auto()
     KEYWORD = auto()
     NAME = auto()  # of a function; also true, false and nil
@@ -48,6 +49,7 @@ class LexError(Exception):
         self.at = at
 
 
+# Each group has the name of a `Kind`.
 _TOKEN: Final = re.compile(
     r"""(?P<SPACE>[ \t\r\n]+)
     |(?P<STRING>"(?:[^"\\\n]|\\.)*"|`[^`]*`)
@@ -72,6 +74,8 @@ def tokens(text: str, left: str = "{{", right: str = "}}") -> Iterator[Token]:
     Raises:
         LexError: an action is not closed, or has an invalid character.
     """
+    # Each round yields the plain text from `at` on, and the action that follows it. The previous action decides whether the
+    # start of that text is trimmed, and the following action whether its end is.
     at = 0
     trims_start = False
     while (opened := text.find(left, at)) >= 0:
@@ -87,6 +91,7 @@ def tokens(text: str, left: str = "{{", right: str = "}}") -> Iterator[Token]:
             for token in _action(text, inside, right):
                 yield token
                 at = token.at + len(token.text)
+        # `at` is now behind the right delimiter.
         trims_start = _has_right_mark(text, at - len(right) - _MARK_LENGTH)
     yield from _plain_text(text[at:], at, trims_start=trims_start, trims_end=False)
     yield Token(Kind.END, "", len(text))
@@ -126,13 +131,14 @@ def _end_of_comment(text: str, at: int, right: str) -> int:
 
 
 def _action(text: str, at: int, right: str) -> Iterator[Token]:
-    depth = 0
+    """Yield the tokens from inside an action up to and including its right delimiter."""
+    depth = 0  # the number of open parentheses
     while True:
-        closing = " -" if _has_right_mark(text, at) and text.startswith(right, at + _MARK_LENGTH) else ""
-        if closing or text.startswith(right, at):
+        mark = " -" if _has_right_mark(text, at) and text.startswith(right, at + _MARK_LENGTH) else ""
+        if mark or text.startswith(right, at):
             if depth:
                 raise LexError("unclosed left paren", at)
-            yield Token(Kind.RIGHT, closing + right, at)
+            yield Token(Kind.RIGHT, mark + right, at)
             return
         found = _TOKEN.match(text, at)
         if found is None:
@@ -143,8 +149,10 @@ def _action(text: str, at: int, right: str) -> Iterator[Token]:
             word = word[:-1]  # the last space belongs to the mark before the delimiter
         elif kind is Kind.NAME and word in KEYWORDS:
             kind = Kind.KEYWORD
-        elif kind is Kind.SIGN:
-            depth += {"(": 1, ")": -1}.get(word, 0)
+        elif word == "(":
+            depth += 1
+        elif word == ")":
+            depth -= 1
             if depth < 0:
                 raise LexError("unexpected right paren", at)
         yield Token(kind, word, at)

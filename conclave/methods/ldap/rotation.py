@@ -1,4 +1,8 @@
-"""`config/rotate-root`: a new password for the account with which the method searches."""
+"""`config/rotate-root`: a new password for the *reader*, the account `binddn` with which the method searches the directory.
+
+This file supplies only what is specific to the auth method. `sdk/rotation.py` has the steps of a rotation and explains the
+overridden methods, and `providers/ldap/rotation.py` has the calls to the directory.
+"""
 
 from typing import Final, override
 
@@ -13,11 +17,13 @@ from conclave.sdk.connectors.ldap_client import DirectorySettings, EntryChange, 
 from conclave.sdk.crypto import new_base62
 
 RACF_PASSWORD_CHARACTERS: Final = 8
+"""The length of a new password in IBM's RACF, which is one of the kinds of directory that `schema` can name."""
 
 
 class RotationOperations(Engine):
     """The path `config/rotate-root`."""
 
+    # This lets a restore keep the live `bindpass`, if a rotation has replaced the one in the snapshot.
     compared = (compared_bind(Config),)
 
     @operation("config/rotate-root", update=True)
@@ -34,7 +40,10 @@ class RotationOperations(Engine):
 
     @override
     async def run_task(self, ctx: MountContext, task: str) -> None:
-        await (READER.run_schedule(ctx) if task == READER.schedule_task else READER.run_task(ctx))
+        if task == READER.schedule_task:
+            await READER.run_schedule(ctx)
+        else:  # The other task resumes an unfinished rotation.
+            await READER.run_task(ctx)
 
 
 class _ReaderRotation(BindRotation):
@@ -67,6 +76,7 @@ READER: Final = _ReaderRotation()
 
 
 def _with_reader(ctx: Context) -> Config:
+    """Return the configuration, or raise `InvalidRequest` if it has no reader."""
     config = ctx.storage.get("config", Config)
     if config is None or not config.has_reader:
         raise InvalidRequest("auth is not using authenticated search, no root to rotate")

@@ -1,5 +1,8 @@
 """The XML responses of AWS's query protocol. Pure.
 
+IAM and STS use this protocol. A call names an *action*, such as "GetUser". Its response is the element `<GetUserResponse>`
+with a `<GetUserResult>` in it, or a document with an `<Error>`, which has a `<Code>` and a `<Message>`.
+
 Rules it enforces:
 
 * A document is UTF-8, small, and has no DTD, so entities cannot expand it.
@@ -129,6 +132,7 @@ def _code(root: ET.Element | None) -> str:
 def _document(body: bytes) -> ET.Element | None:
     if len(body) > DOCUMENT_BYTES_MAX or body.count(b"<") > TAGS_MAX:
         return None
+    # Zero bytes could make the parser read the text as UTF-16, in which this search would miss a DTD.
     if b"<!DOCTYPE" in body or b"\0" in body:
         return None
     try:
@@ -136,5 +140,5 @@ def _document(body: bytes) -> ET.Element | None:
     except ET.ParseError, ValueError:
         return None
     for element in root.iter():
-        element.tag = element.tag.rpartition("}")[2]
+        element.tag = element.tag.rpartition("}")[2]  # "{namespace}User" becomes "User"
     return root

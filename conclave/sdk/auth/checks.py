@@ -31,7 +31,9 @@ def policy_names(policies: Iterable[str]) -> list[str]:
     Raises:
         InvalidRequest: there are too many, or one is `root`.
     """
-    return sorted(token_fields.merged(TokenParameters(), TokenFields(token_policies=list(policies))).policies)
+    # The names are checked and normalised as if a request had written them to `token_policies` of an empty role.
+    parameters = token_fields.merged(TokenParameters(), TokenFields(token_policies=list(policies)))
+    return sorted(parameters.policies)
 
 
 def with_policies(parameters: TokenParameters, policies: Iterable[str]) -> TokenParameters:
@@ -46,13 +48,16 @@ def check_origin(ctx: Context, parameters: TokenParameters) -> None:
 
 
 def check_same_policies(token: IssuedToken, parameters: TokenParameters) -> None:
-    """Reject a renewal if a new login would get other policies."""
+    """Reject a renewal if a new login would get other policies. The policy `default` makes no difference."""
     if {DEFAULT, *parameters.policies} != {DEFAULT, *token.policies}:
         raise InvalidRequest("policies have changed, not renewing")
 
 
 def check_unchanged(storage: Storage, path: str, record: Struct) -> None:
-    """Reject a login if a record that it relies on was changed while the login waited."""
+    """Reject a login if a record that it relies on was changed while the login waited.
+
+    `record` is what the login read from `path` before it began to wait, for example for an external system.
+    """
     check_current(record, storage.recall(path, type(record)))
 
 

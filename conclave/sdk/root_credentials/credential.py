@@ -5,7 +5,9 @@ that secret. But a tool such as Terraform still knows the original one, and send
 Storing it would lock the mount out for good. So each write is first *screened*: an outdated secret is dropped from its
 fields, and an unknown one is tried with a login.
 
-The schedule is a record beside the configuration, with a task of the same name. The task does what `rotate-root` does.
+The *schedule* is a record beside the configuration (`schedule.py`). It says when the secret rotates, and where the current
+one comes from, and it has the hashes of written secrets that rotations have replaced. A task of the same name does what
+`rotate-root` does. The schedule puts the credential in one of three states:
 
 | State     | The stored secret                        | A write of another one           | A rotation                |
 |-----------|------------------------------------------|----------------------------------|---------------------------|
@@ -13,9 +15,10 @@ The schedule is a record beside the configuration, with a task of the same name.
 | ONLY_COPY | comes from a rotation, upgrade or import | must log in, and ends in WRITTEN | stays in ONLY_COPY        |
 | DISPLACED | has a second one, and logins try both    | must log in, and ends in WRITTEN | first keeps the valid one |
 
-* If no login succeeds, a write of a password ends in DISPLACED; its repeat keeps the valid one. Others are rejected.
+* If no login succeeds, a write cannot tell which secret is valid. A password is then stored, and the former one is kept as
+  the second: the state is DISPLACED. A repeat of that write keeps only the valid one. Other kinds of secrets are rejected.
 * Tools write the first secret again and again. In each state, its bcrypt hash is recognized, and the rotated one stays.
-* A write with a secret never makes another secret go to a new address.
+* A write that has both a secret and a new address never makes the mount send a different secret to that address.
 """
 
 import asyncio
@@ -128,7 +131,8 @@ class RootCredential(Rotation, ABC):
 
     def _state(self, ctx: Context) -> State:
         record = self._load(ctx)
-        # A rotation sets `outgoing` when it begins. Without that hash, no rotation has stored the second secret.
+        # A second secret is either displaced, or the next one of an unfinished rotation. A rotation of a written secret first
+        # stores that secret's hash in `outgoing`. So without this hash, the second secret is a displaced one.
         if record.is_written and not record.outgoing and self.has_second(ctx):
             return State.DISPLACED
         if record.is_written:
@@ -141,13 +145,17 @@ class RootCredential(Rotation, ABC):
         return self._state(ctx) is not State.WRITTEN
 
     def descends(self, live: Storage, restored: Storage, secret: str) -> bool:
-        """Tell whether only rotations have replaced a snapshot's secret; for a `login` without an account."""
+        """Tell whether only rotations, and no writes, lead from `secret` in a snapshot to the live secret.
+
+        This works only for a credential whose `login` returns an empty account.
+        """
         now = schedule_in(live, self.path)
         then = schedule_in(restored, self.path)
         if not (now.is_generated and now.replaced):
             return False
-        if then.is_generated:
+        if then.is_generated:  # A secret that was written since then would have added its hash.
             return now.replaced == then.replaced
+        # A client wrote the snapshot's secret. It must be the last written one that a rotation has replaced.
         return password_fits(_digest("", secret), now.replaced[-1])
 
     def _relation(self, ctx: Context, sent: Struct) -> _Sent:
@@ -174,6 +182,7 @@ class RootCredential(Rotation, ABC):
             fields = await self.screened(ctx, sent)
             return await ctx.atomically(lambda step: store(step, fields))
 
+        # Screening waits for hashes and logins. A write that cannot endanger a rotated secret is stored at once.
         has_history = self._load(ctx).replaced or self.may_be_rotated(ctx)
         may_undo_rotation = has_history and self._relation(ctx, sent) in {_Sent.OTHER, _Sent.RENAMED}
         if may_undo_rotation or self.has_second(ctx):
@@ -188,6 +197,8 @@ class RootCredential(Rotation, ABC):
         """
         fields = await self.without_known_secret(ctx, sent)
         relation = self._relation(ctx, fields)
+        # Two writes need a login as proof: an outdated secret under another account name, and an unknown secret that would
+        # replace the only copy of a rotated one.
         is_stale = relation is _Sent.RENAMED and await self._was_replaced(ctx, fields)
         replaces_only_copy = relation is _Sent.OTHER and self.may_be_rotated(ctx)
         if not (is_stale or replaces_only_copy):
@@ -200,7 +211,7 @@ class RootCredential(Rotation, ABC):
             raise InvalidRequest(f"{UNTRIED} ({str(error) or 'no response in time'})") from None
         if locks_out:
             raise InvalidRequest(UNPROVEN)
-        return replace(fields, overwrite_rotated=True)
+        return replace(fields, overwrite_rotated=True)  # With this mark, `storing` does not keep the stored secret.
 
     async def without_known_secret[S: Struct](self, ctx: MountContext, sent: S) -> S:
         """Return the fields of a write, without a secret that is stored already or that a rotation has replaced."""
@@ -208,6 +219,7 @@ class RootCredential(Rotation, ABC):
         is_stale = relation is _Sent.OTHER and await self._was_replaced(ctx, sent)
         if not (is_stale or relation is _Sent.SAME):
             return sent
+        # The sent secret is about to be dropped. A new address would then get a secret that the client has not sent.
         if (is_stale or self.has_second(ctx)) and self.moves(ctx, sent):
             raise InvalidRequest(MOVED)
         if is_stale:
@@ -215,7 +227,7 @@ class RootCredential(Rotation, ABC):
                 if await _briefly(self.was_reset(ctx, sent)):
                     return sent
             ctx.warn(KEPT)
-        return replace(sent, **dict.fromkeys(self.secret_fields))
+        return replace(sent, **dict.fromkeys(self.secret_fields))  # None stands for an omitted field.
 
     def save(self, step: MountContext, sent: Struct, *, is_disabled: bool) -> None:
         """Apply the `screened` fields to the schedule, in the step that has stored the configuration.
@@ -236,7 +248,9 @@ class RootCredential(Rotation, ABC):
             record = replace(record, has_failed=False)
         if getattr(sent, self._secret_field, None) is not None:
             record = replace(record, is_generated=False, is_written=True)
-        if record != before or record.is_active:  # The write may have corrected the cause of a failure.
+        # Even an unchanged schedule is stored if it is active, because that plans its task anew. The write may have corrected
+        # the cause of a failure.
+        if record != before or record.is_active:
             self._store_schedule(step, record)
 
     def described(self, ctx: Context) -> dict[str, Any]:
@@ -288,6 +302,8 @@ class RootCredential(Rotation, ABC):
                 # `Unavailable` is retried every few seconds, and so many failed logins could lock the account.
                 raise InternalError(*error.messages) from None
 
+            # A rotation may switch to its new secret only later, because clouds accept one late. Until that switch,
+            # `since_ns` is unchanged, and the schedule is still due. So its next attempt is put off.
             def await_switch(step: MountContext) -> None:
                 if self._load(step).since_ns == since_ns:
                     step.schedule(self.schedule_task, step.now_ns + SWITCH_SECONDS * NANOSECONDS, target=self.target)
@@ -308,6 +324,7 @@ class RootCredential(Rotation, ABC):
         return await self.replace_secret(ctx)
 
     async def _hash_outgoing(self, ctx: MountContext) -> None:
+        # The hash lets later writes recognize the secret that is about to be replaced. A generated secret needs none.
         if not self._load(ctx).is_generated:
             login = self.login(ctx)
             outgoing = await ctx.in_thread(lambda: hash_password(_digest(*login)))
@@ -320,19 +337,20 @@ class RootCredential(Rotation, ABC):
             await ctx.atomically(remember)
 
     def _is_due(self, step: MountContext) -> bool:
+        # This step also writes: if an active schedule is not due, it plans the task for the next time.
         record = self._load(step)
         if not record.is_active:
             return False
         next_ns = record.timing.next_ns(step, record.since_ns)
         if next_ns <= step.now_ns:
             return True
-        if record.due_ns(step) < next_ns:  # The window has closed.
+        if record.due_ns(step) < next_ns:  # A rotation was due, but its `rotation_window` has closed.
             self.emit(step, has_failed=True)
         step.schedule(self.schedule_task, next_ns, target=self.target)
         return False
 
     def note_failure(self, step: MountContext, *, has_failed: bool = True) -> None:
-        """Have the report list the credential, until a rotation succeeds."""
+        """Have `sys/reports` list the credential as failing, until a rotation succeeds. `has_failed=False` undoes that."""
         record = self._load(step)
         if record.has_failed == has_failed:
             return
@@ -341,6 +359,7 @@ class RootCredential(Rotation, ABC):
             step.storage.put(self.schedule_task, replace(record, has_failed=has_failed))
 
     def _load(self, ctx: Context) -> RootSchedule:
+        # This returns the schedule, whereas `load` of a `PasswordRotation` returns the passwords.
         return schedule_in(ctx.storage, self.path)
 
     def _store_schedule(self, step: MountContext, record: RootSchedule) -> None:
@@ -352,7 +371,10 @@ class RootCredential(Rotation, ABC):
 
 
 class RootPasswordRotation(RootCredential, PasswordRotation):
-    """The same for a password that we choose."""
+    """A root credential that is a password of our choice, so that `PasswordRotation` has the steps of its rotation.
+
+    The second secret is `Passwords.next`. It holds either the next password of an unfinished rotation, or a displaced one.
+    """
 
     is_root = True
 
@@ -363,7 +385,9 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
 
     @override
     async def rotate_locked(self, ctx: MountContext) -> None:
-        if self._state(ctx) is State.DISPLACED:  # Only the task gets here. Its failed logins could lock the account.
+        # `_attempt` ends the state DISPLACED before it rotates, so only the task that resumes rotations can find it here.
+        # That task must not try the passwords again and again, because its failed logins could lock the account.
+        if self._state(ctx) is State.DISPLACED:
             return
         try:
             await super().rotate_locked(ctx)
@@ -389,7 +413,10 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
         return await super().screened(ctx, sent)
 
     def has_moved(self, ctx: Context, since_ns: int) -> bool:
-        """Tell whether a password of that time may be one of another server."""
+        """Tell whether a write has changed address and password after `since_ns`.
+
+        A password from that time may then belong to another server.
+        """
         return since_ns < self._load(ctx).moved_ns
 
     @contextmanager
@@ -397,6 +424,7 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
         """Enclose the code that stores the `screened` fields, to keep or drop the second password."""
         before = self.load(step)
         is_other = self._relation(step, sent) is _Sent.OTHER
+        # A password that has passed the login in `screened` has `overwrite_rotated` set, and so is not OTHER.
         is_unproven = is_other and self.may_be_rotated(step) and self.can_keep_both(step, sent)
         is_moved = getattr(sent, self._secret_field) is not None and self.moves(step, sent)
         yield
@@ -404,6 +432,7 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
             self.store_next(step, "")
             self._store_schedule(step, replace(self._load(step), moved_ns=step.now_ns))
         elif is_unproven:
+            # If a password is displaced already, that one stays, because it may be the rotated one.
             self._displace(step, before.next or before.current)
             step.warn(DISPLACED)
 

@@ -1,6 +1,10 @@
 """Checks of the data directory, and of the cluster that its state describes.
 
-The state is opened as a guest, as by a worker process. The log is not opened, because that would repair it.
+They belong to `operator diagnose`. Each check gets the configuration and the `name` under which its results are shown;
+`checks.py` lists them.
+
+A server may be running meanwhile. So the state is opened as a *guest*, which only reads, as a worker process does. The log is
+not opened, because that would repair it.
 """
 
 import contextlib
@@ -94,6 +98,7 @@ def backend(config: ServerConfig, name: str) -> Iterator[Result]:
         advice = f"; {advice_on_corruption(config.storage)}" if is_corruption(error) else ""
         yield Result(name, Status.FAIL, f"the state in {directory} cannot be opened: {error}{advice}")
         return
+    # The state is readable. The remaining checks compare its members with the configuration.
     node_id = config.storage.node_id if isinstance(config.storage, RaftStorage) else ""
     if problem := lone_node_problem(config.storage, membership):
         yield Result(name, Status.FAIL, problem)
@@ -140,7 +145,7 @@ def quorum(config: ServerConfig, name: str) -> Iterator[Result]:
     others = [each for each in voters if each.node_id != own_id and each.cluster_address != own_address]
     reasons = _connect([member.cluster_address for member in others])
     missing = [f"{each.node_id} at {reason}" for each, reason in zip(others, reasons, strict=True) if reason]
-    reached = len(voters) - len(missing)
+    reached = len(voters) - len(missing)  # If this node is a voter, it counts as reached.
     needed = len(voters) // 2 + 1
     message = "; ".join([f"{reached} of {len(voters)} voters are reachable, and a quorum needs {needed}", *missing])
     if missing:
@@ -167,9 +172,10 @@ def retry_join(config: ServerConfig, name: str) -> Iterator[Result]:
 
 
 def _own_addresses(config: ServerConfig) -> tuple[str, str]:
+    """Return this node's API address and cluster address; empty ones if the configuration does not yield them."""
     try:
         where = node_addresses(config)
-    except StartFailed:  # reported with the listeners
+    except StartFailed:  # The checks of the listeners report this.
         return "", ""
     return where.api, where.cluster
 

@@ -1,4 +1,11 @@
-"""The order of `sys/access/revoke`: block a person, end what they hold, and list what remains."""
+"""The order of `sys/access/revoke`: block a person, end what they hold, and list what remains.
+
+A *person* is an entity with its logins, or a login that has no entity yet (`people.py`). To *block* them is to disable that
+entity. What they *hold* are their secret ids, tokens, leases and requests for approval. Each such change is an `Action`
+(`revocation.py`), and a row of the response. It is "refused" if the client could not make it with a direct request.
+
+A `Reader` (`reader.py`) shows only the records that the client may read, and collects remarks for the response.
+"""
 
 import re
 from functools import partial
@@ -21,6 +28,7 @@ from conclave.system.access.reader import BATCH_TOKENS, PIECE, Reader
 from conclave.system.access.revocation import CHANGED_AT_ONCE, Action
 
 _FOR_PEOPLE: Final = frozenset({"github", "ldap", "oidc", "okta", "radius"})
+"""The auth methods at which people log in with an account of an external provider."""
 _CHECKED: Final = "Checked in this namespace and below: their tokens and leases, and logins with a similar name."
 _NOT_DONE: Final = {
     ("login", "refused"): "The logins stay open: your token may not disable the entity, or needs an approval for that.",
@@ -29,6 +37,7 @@ _NOT_DONE: Final = {
     ("approval", "refused"): "Your token may not withdraw requests for approval. Those of a blocked person cannot run.",
     ("lease", "failed"): "The accounts of some leases are not removed yet. The server keeps trying.",
 }
+"""The sentences about actions that were not done, by the kind and the status of the action."""
 
 
 async def revoke(
@@ -41,10 +50,20 @@ async def revoke(
     is_dry: bool,
     allows_self: bool,
 ) -> Step:
-    """Return the last step; raises `InvalidRequest` before any change if the name is not that of one person."""
+    """Revoke a person's access, and return the request's last atomic step, which builds the response.
+
+    Args:
+        replaced: the paths of remaining rows that the client has dealt with; see `remaining`.
+        is_dry: only list the actions, and whether the client may perform them.
+        allows_self: go on even if the client's own token is one of the person's.
+
+    Raises:
+        InvalidRequest: the name is not that of one person, or the client would lock itself out. Nothing was changed.
+    """
     reader = await Reader.open(ctx)
     person = await find_person(reader, name)
-    if person.entity is None and not person.logins[0].alias_name:
+    is_shared_role = person.entity is None and not person.logins[0].alias_name
+    if is_shared_role:
         raise InvalidRequest(f"many can log in with {person.logins[0].path}; name one of them, or delete that role")
     own_token = _own_login_token(ctx, person)
     is_self = own_token is not None
@@ -56,6 +75,7 @@ async def revoke(
     if not is_dry and not is_self:
         await _perform(node, ctx, actions)
         reader = await refreshed(node, reader)
+    # A performed action has left the status "planned", so `_ordered` will skip the block if it is done.
     actions += [each async for each in revocation.endings(reader, person)]
     await _note_other_logins(reader, person)
     locking_out: list[Action] = []
@@ -83,7 +103,7 @@ async def revoke(
 def _own_login_token(ctx: RequestContext, person: Person) -> TokenRecord | None:
     """Return the person's token with which the client's own token would end; None if the client is somebody else."""
     entity_ids = person.entity_ids
-    if not entity_ids:
+    if not entity_ids:  # The person may have an entity all the same, which is hidden from the client.
         entity_id = entity_id_of(person, ctx)
         entity_ids = {entity_id} if entity_id else set()
     return revocation.login_token(ctx.view, ctx.token_record, entity_ids)
@@ -95,7 +115,11 @@ async def _judge(ctx: RequestContext, actions: list[Action]) -> None:
 
 
 def _ordered(actions: list[Action], own_token: TokenRecord | None) -> tuple[list[Action], list[Action]]:
-    """Split the planned actions: those that lock the client out come last, because each step needs its token."""
+    """Split the planned actions into those to perform at once, and those that lock the client out.
+
+    The latter must wait for the last step, because each step needs the client's token. They are the block (of the kind
+    "login"), and the revocations of the tokens that end with `own_token`.
+    """
     immediate: list[Action] = []
     locking_out: list[Action] = []
     for action in actions:
@@ -121,6 +145,7 @@ def _remarks(reader: Reader, actions: list[Action]) -> dict[str, list[str]]:
 
 
 async def _perform(node: LocalNode, ctx: RequestContext, actions: list[Action]) -> None:
+    # An action is either an inner write, which another route's handler serves, or a function that runs in a step.
     writes = [each for each in actions if each.write is not None]
     for some in batched(writes, CHANGED_AT_ONCE, strict=False):
         await revocation.send(node, ctx, some)
@@ -130,13 +155,19 @@ async def _perform(node: LocalNode, ctx: RequestContext, actions: list[Action]) 
 
 
 async def _note_other_logins(reader: Reader, person: Person) -> None:
+    """Add remarks about the ways in which the person may still get in, although their entity is blocked."""
+    # Logins with a similar name.
     others = await note_namesakes(reader, person, "access revoke", "is not blocked")
+
+    # Tokens that have the person's name as their display name, but do not end with the person's tokens.
     names = {each.name for each in person.logins} | {without_realm(person.name)}
     shown = {re.sub("[^a-z0-9-]", "-", f"token-{each.lower()}") for each in names}  # as the token method spells them
     async for token in reader.tokens():
         if token.display_name.lower() in shown and not revocation.login_token(reader.view, token, person.entity_ids):
             command = command_in(reader.view, "token revoke", "-accessor", token.accessor)
             reader.note(f"A token named {token.display_name} stays. If it was made for them, run `{command}`.")
+
+    # Auth methods at which no login of the person is known, but where they may have an account.
     covered = {each.mount.accessor for each in (*person.logins, *others)}
     if any(each.kind == "user" for each in person.logins):
         for mount in reader.view.router.auth_mounts.values():

@@ -1,7 +1,9 @@
 """sys/billing/overview: the current number of secrets, roles and keys in all namespaces, in the form of Vault's report.
 
 Nothing is billed, and nothing is stored: each request counts, through the engines' own listings. So the report has the
-current month only, and lacks Vault's figures about calls and certificates. JSON recorded from a real server.
+current month only, and lacks Vault's figures about calls and certificates.
+
+Source: the JSON of that report, as recorded from a real server.
 """
 
 import re
@@ -30,9 +32,11 @@ _MONTH: Final = re.compile(r"\d{4}-(0[1-9]|1[0-2])", re.ASCII)
 
 
 class _Listing(NamedTuple):
-    metric: str
-    type: str
-    path: str
+    """A listing of an engine whose names are counted."""
+
+    metric: str  # the report's `metric_name`
+    type: str  # the row among that metric's details
+    path: str  # within the mount
     operation: Operation = Operation.LIST
 
 
@@ -74,8 +78,9 @@ class Months(Struct):
 class BillingOperations:
     """The billing part of `sys/`."""
 
-    unlisted = ("billing/",)
+    unlisted = ("billing/",)  # The web interface does not offer these paths.
 
+    # This read changes nothing. `writes=True` makes it run on the leader.
     @operation("billing/overview", read=Months, writes=True)
     async def billing_overview(self, ctx: RequestContext, body: Months) -> Response:
         """Count the secrets, roles and TOTP keys of all unsealed namespaces."""
@@ -84,14 +89,17 @@ class BillingOperations:
         month = month_name(month_of(ctx.wall_ns))
         if not body.start_month <= month <= (body.end_month or month):
             return Response({"months": []})
+        # The counts by metric and type. Each starts at 0, so that the report also has the types without a mount.
         counts: dict[str, Counter[str]] = {}
         for listing in chain.from_iterable(_LISTINGS.values()):
             counts.setdefault(listing.metric, Counter())[listing.type] = 0
         async for view in cooperatively(open_namespaces(ctx.view), AT_ONCE):
             async for mount in cooperatively(view.router.mounts, AT_ONCE):
-                for listing in () if mount.is_auth else _LISTINGS.get(mount.engine_key, ()):
+                if mount.is_auth:  # An auth method can have the same type as an engine, such as "aws".
+                    continue
+                for listing in _LISTINGS.get(mount.engine_key, ()):
                     await view.load_engines([mount])
-                    view.engines_of(mount).require(mount.engine_key)
+                    view.engines_of(mount).require(mount.engine_key)  # It raises if this node cannot use the engine.
                     read = partial(InnerRead, view, ctx.runtime, mount, operation=listing.operation)
                     counts[listing.metric][listing.type] += await _count(read, listing.path)
         metrics = [_describe(name, by_type) for name, by_type in counts.items()]

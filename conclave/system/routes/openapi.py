@@ -1,6 +1,10 @@
 """Builds the OpenAPI 3.0 document and path help from the declarations of engines.
 
 Pure. The same declarations route and validate requests, so the documentation cannot differ from the behaviour.
+
+A *path item* is OpenAPI's description of one path, with an *operation* for each HTTP method. With thousands of mounts, the
+document has 20 MB. So the path items of each engine are encoded once, and the document is joined from pieces of JSON text.
+
 Source: the OpenAPI Specification 3.0.2; Vault's page "/sys/internal/specs/openapi".
 """
 
@@ -53,17 +57,19 @@ def openapi(mounts: Iterable[bytes], version: str) -> bytes:
         "paths": {},
         "components": {"schemas": {}},
     }
+    # The mounts' text goes between the braces of the empty `paths`.
     before, opening, behind = msgspec.json.encode(document).partition(b'"paths":{')
-    return b"".join((before, opening, b",".join(mounts), behind, b"\n"))  # with thousands of mounts it has 20 MB
+    return b"".join((before, opening, b",".join(mounts), behind, b"\n"))
 
 
 def mount_paths(prefix: str, engine: type[Engine], *, is_generic: bool = False) -> bytes:
-    """Return the paths of one mount as members of the document's `paths`.
+    """Return the paths of one mount as members of the document's `paths`: the text of a JSON object without its braces.
 
     Args:
         prefix: where the engine is mounted ("secret/").
         engine: its class.
-        is_generic: whether the path of a mount that can be moved is a parameter.
+        is_generic: whether to show the mount's path as a parameter, as in "/{secret_mount_path}/config". This does not
+            apply to mounts that cannot be moved, such as `sys/`.
     """
     if is_generic and prefix not in FIXED_PATHS:
         paths = _generic_paths(prefix, engine)
@@ -86,14 +92,15 @@ def _encoded_items(engine: type[Engine]) -> dict[str, dict[str, Any]]:
 
 
 def _encoded_item(item: dict[str, Any]) -> dict[str, Any]:
-    """The parameters stay a list, because `_generic_paths` adds one."""
+    """Encode the values of a path item as JSON text. The parameters stay a list, because `_generic_paths` adds one."""
     return {key: value if key == "parameters" else Raw(msgspec.json.encode(value)) for key, value in item.items()}
 
 
-def _generic_paths(path: str, engine: type[Engine]) -> dict[str, Any]:
+def _generic_paths(prefix: str, engine: type[Engine]) -> dict[str, Any]:
     """Return the path items of a mount whose path is a parameter, with the current one as its default."""
-    table = AUTH_PREFIX if is_auth_path(path) else ""
-    name = table_path_of(path).strip("/")
+    # For "auth/my-ldap/", the name is "my-ldap", and the paths start with "/auth/{my_ldap_mount_path}/".
+    fixed_start = AUTH_PREFIX if is_auth_path(prefix) else ""
+    name = table_path_of(prefix).strip("/")
     parameter = f"{re.sub(r'[^A-Za-z0-9]', '_', name)}_mount_path"
     described = {
         "name": parameter,
@@ -103,7 +110,7 @@ def _generic_paths(path: str, engine: type[Engine]) -> dict[str, Any]:
         "schema": {"type": "string", "default": name},
     }
     return {
-        f"/{table}{{{parameter}}}/{path}": {**item, "parameters": [*item.get("parameters", []), described]}
+        f"/{fixed_start}{{{parameter}}}/{path}": {**item, "parameters": [*item.get("parameters", []), described]}
         for path, item in _encoded_items(engine).items()
     }
 
@@ -117,6 +124,7 @@ def engine_paths(prefix: str, engine: type[Engine]) -> dict[str, Any]:
 
 
 def _plain(pattern: str) -> str:
+    """Return a route's pattern as OpenAPI spells it: "data/{path...}" becomes "data/{path}"."""
     return _PLACEHOLDER.sub(r"{\1}", pattern)
 
 
@@ -132,6 +140,8 @@ def _path_item(declarations: list[Declaration]) -> dict[str, Any]:
         item["parameters"] = [
             {"name": name, "in": "path", "required": True, "schema": {"type": "string"}} for name in names
         ]
+    # Several declarations can share one HTTP method: read, list and scan are all GET. The first gives the summary and the
+    # id, and a listing adds the query parameter that selects it, such as `list=true`.
     for declared in declarations:
         method = _METHODS[declared.operation]
         operation = item.get(method)

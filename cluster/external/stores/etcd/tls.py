@@ -1,4 +1,7 @@
-"""The TLS files of a connection, and the reason why a handshake fails."""
+"""Reads the TLS files for the connections to etcd, and finds out which TLS setting makes a connection fail.
+
+The connections themselves use gRPC. A *member* here is one server of the etcd cluster.
+"""
 
 import asyncio
 import contextlib
@@ -18,7 +21,7 @@ HANDSHAKE_SECONDS_MAX: Final = 1.0
 _REJECTIONS: Final = ("CERTIFICATE", "UNKNOWN_CA", "HANDSHAKE_FAILURE")
 """Parts of OpenSSL's names for the alerts about a client's certificate."""
 _HTTP2_PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"
-"""With an empty SETTINGS frame (RFC 9113, section 3.4)."""
+"""The first bytes that a client of HTTP/2 sends: a fixed text, and an empty SETTINGS frame (RFC 9113, section 3.4)."""
 
 
 class TlsFiles(NamedTuple):
@@ -42,9 +45,9 @@ def read_files(settings: EtcdSettings) -> TlsFiles:
     """
     authorities = settings.tls_ca_file or ssl.get_default_verify_paths().cafile or ""
     files = TlsFiles(
-        _read("tls_ca_file", authorities, pem.certificates),
-        _read("tls_cert_file", settings.tls_cert_file, pem.certificates),
-        _read("tls_key_file", settings.tls_key_file or settings.tls_cert_file, pem.private_key),
+        authorities=_read("tls_ca_file", authorities, pem.certificates),
+        chain=_read("tls_cert_file", settings.tls_cert_file, pem.certificates),
+        key=_read("tls_key_file", settings.tls_key_file or settings.tls_cert_file, pem.private_key),
     )
     try:
         files.context()
@@ -55,31 +58,38 @@ def read_files(settings: EtcdSettings) -> TlsFiles:
     return files
 
 
-def _read(key: str, path: str, parse: Callable[[bytes, str], str]) -> str:
+def _read(setting: str, path: str, parse: Callable[[bytes, str], str]) -> str:
     try:
-        return parse(read_file(Path(path)), key) if path else ""
+        return parse(read_file(Path(path)), setting) if path else ""
     except TextError as error:
-        raise StoreMisconfigured(f"{key}: {error.problem}") from None
+        raise StoreMisconfigured(f"{setting}: {error.problem}") from None
 
 
 async def handshake_problem(url: str, files: TlsFiles) -> str:
-    """Return the TLS setting that keeps this node from a member; empty if there is none.
+    """Return a message about the TLS setting that keeps this node from connecting to a member; empty if there is none.
 
-    gRPC reports most of them as a closed socket, like a member that restarts. So this makes a handshake of its own.
+    gRPC reports most wrong settings as a closed socket, just as it reports a member that restarts. So this function makes a
+    TLS handshake of its own. It does so even for an `http://` address, to find out whether the member expects TLS.
     """
+    is_https = url.startswith("https://")
     try:
         await _handshake(url, files.context())
     except ssl.SSLCertVerificationError as error:
         cause = "it is for another host" if "mismatch" in error.verify_message else error.verify_message
         problem = f"etcd's certificate is not trusted: {cause}; check tls_ca_file and the address"
     except OSError as error:
-        if not isinstance(error, ssl.SSLError) or not any(part in (error.reason or "") for part in _REJECTIONS):
-            is_plain = url.startswith("https://") and await _serves_without_tls(url)
+        if not _rejects_client_certificate(error):  # The member is unreachable, or does not use TLS.
+            is_plain = is_https and await _serves_without_tls(url)
             return "etcd does not use TLS; write its address with http://" if is_plain else ""
         problem = "etcd requires a client certificate that it trusts; check tls_cert_file and tls_key_file"
     else:
         problem = ""
-    return problem if url.startswith("https://") else "etcd uses TLS; write its address with https://"
+    # In all remaining cases, the member has responded with TLS.
+    return problem if is_https else "etcd uses TLS; write its address with https://"
+
+
+def _rejects_client_certificate(error: OSError) -> bool:
+    return isinstance(error, ssl.SSLError) and any(part in (error.reason or "") for part in _REJECTIONS)
 
 
 async def _serves_without_tls(url: str) -> bool:
@@ -89,7 +99,10 @@ async def _serves_without_tls(url: str) -> bool:
             reader, writer = await asyncio.open_connection(parts.hostname, parts.port)
             with contextlib.closing(writer):
                 writer.write(_HTTP2_PREFACE)
-                return (await reader.readexactly(4)).startswith(b"\0\0")  # the length of a short frame
+                # A frame of HTTP/2 starts with its length in three bytes. A server's first frame is short, so the first
+                # two are zero. No record of TLS starts like that.
+                frame_start = await reader.readexactly(4)
+                return frame_start.startswith(b"\0\0")
     return False
 
 

@@ -4,6 +4,9 @@ Verifiers compare the issuer, so it must not change with the leader. By default 
 that led when the first role, client, provider or setting was written. If no member has that address any more, as after a
 move or a restore, the issuer still stays. But verifiers fetch their keys from there, so the report lists it.
 
+Two kinds of tokens have an issuer. *Identity tokens* are generated from roles, and share one issuer. An OpenID *provider*
+issues ID tokens to its *clients*, which are applications, and has its own issuer.
+
 An issuer is an *origin* (scheme, host and port), followed by a path such as `/v1/identity/oidc`. The *first origin* is the
 stored default. The `risks_of_…` functions find the problems that `sys/reports` lists, each with the fields of a write that
 solves it.
@@ -92,6 +95,7 @@ class DiscoveryOperations(Engine):
         provider = Provider.at_path(ctx, name)
         issuer = provider_issuer(ctx, provider)
         more = {
+            # Users open this endpoint in a browser, so it is a page of the web interface.
             "authorization_endpoint": issuer.replace(_path(ctx), _path(ctx, "/ui/vault/"), 1) + "/authorize",
             "token_endpoint": f"{issuer}/token",
             "userinfo_endpoint": f"{issuer}/userinfo",
@@ -144,9 +148,14 @@ def risks_of_issuers(ctx: MountContext, _path: str) -> Iterator[Risk]:
     if ctx.storage.exists(_FIRST_ORIGIN):
         return
     origin = _configured_origin(ctx)
-    has_roles = not origin and Role.names(ctx)
-    has_clients = Client.names(ctx) and not all(Provider.known(ctx, name).issuer for name in Provider.names(ctx))
-    if has_roles or has_clients:
+    # Without a first origin, the default is the address of the current leader. The tokens of roles use the default unless an
+    # origin is configured, and those of clients unless their provider has an issuer of its own.
+    roles_use_default = not origin and Role.names(ctx)
+    clients_use_default = Client.names(ctx) and not all(
+        Provider.known(ctx, name).issuer for name in Provider.names(ctx)
+    )
+    if roles_use_default or clients_use_default:
+        # Any write of `oidc/config` stores the first origin, so the proposed write repeats the current setting.
         yield Risk("the issuer of its tokens changes with the leader", {"issuer": origin})
 
 
@@ -161,6 +170,7 @@ def risks_of_provider(ctx: MountContext, name: str) -> Iterator[Risk]:
         yield Risk(problem, {"issuer": _ANY_ORIGIN})
 
 
+# The `_problem_of_…` functions return the text of a risk, or "" if there is none.
 def _problem_of_tokens(ctx: Context) -> str:
     if _configured_origin(ctx) or not Role.names(ctx):
         return ""
@@ -188,9 +198,12 @@ def token_issuer(ctx: RequestContext) -> str:
 
 
 def is_token_issuer(ctx: Context, issuer: str) -> bool:
-    """Whether a token with our signature is an identity token. By default, it may name an earlier leader."""
+    """Whether the issuer of a token with our signature is that of identity tokens, and not that of a provider."""
     origin = _configured_origin(ctx)
-    return issuer == origin + _path(ctx) if origin else issuer.endswith(_path(ctx))
+    if origin:
+        return issuer == origin + _path(ctx)
+    # A token with the default origin may have the address of an earlier leader, so only the path is compared.
+    return issuer.endswith(_path(ctx))
 
 
 def provider_issuer(ctx: RequestContext, provider: Provider) -> str:

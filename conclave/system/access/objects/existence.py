@@ -1,6 +1,8 @@
-"""Whether the object of a question exists, and what may have been meant. Reads and listings show that for any engine.
+"""Finds out whether a path names an existing object, such as a secret or a role, and which path was meant if it does not.
 
-It uses only the reads and listings that the client may send.
+A client who asks who has access to an object may have mistyped its path. This module can tell that for any engine, because
+it uses the engine's own routes: first a read of the path, then a listing of its folder, and last the listings of the
+engine's roles and keys. It uses only the reads and listings that the client may send, so the answer can be "unknown".
 """
 
 import re
@@ -32,21 +34,25 @@ async def existence(
     if (match := match_of(engine, path, operation)) is None:
         return None, ""
     name = _name_in(match.arguments)
-    if not name:
+    if not name:  # A route without a name, such as `config`, always counts as existing.
         return True, ""
     may_read = not path.endswith("/") and reader.permits(mount.path + path, Operation.READ)
     # The data is None for a missing object, and empty if the read tells nothing.
     data = InnerRead(reader.view, reader.ctx.runtime, mount, path).data() if may_read else {}
     if data:
         return True, ""
-    if len(name) > CHARACTERS_MAX:
+    if len(name) > CHARACTERS_MAX:  # The name is too long to compare it with others.
         return None, ""
+    # The folder is the part of the path before the name. But kv-v2 lists the secrets of `data/` at `metadata/`.
     folder = "metadata/" if mount.engine_key == "kv-v2" else path.rpartition(name)[0]
     exists, near = await _find(reader, mount, folder, name)
     if exists is not None:
         return exists, _with_name(path, name, near)
+    # The folder cannot be listed. In kv, only the read can then have shown that the secret is missing.
     if mount.engine_key in ("kv", "kv-v2"):
-        return (False if data is None else None), ""
+        if data is None:
+            return False, ""
+        return None, ""
     return await _existence_of_used(reader, mount, engine, path, name)
 
 
@@ -75,13 +81,16 @@ async def _existence_of_used(
     near = ""
     for folder in sorted(folders):
         is_there, similar = await _find(reader, mount, folder.rstrip("/") + "/", name)
-        near = max(near, similar)
+        near = max(near, similar)  # Any suggestion beats an empty one; of several, the last in order is kept.
         if is_there and folder.startswith("static-"):
             is_static = True
         elif is_there:
             is_dynamic = True
     if not (is_static or is_dynamic):
-        return (False if near else None), _with_name(path, name, near)
+        # The route may take its names from elsewhere, or a listing may be hidden. So only a similar name shows a mistake.
+        if near:
+            return False, _with_name(path, name, near)
+        return None, ""
     asks_for_static = path.startswith("static-")
     twin = path.removeprefix("static-") if asks_for_static else f"static-{path}"
     has_asked_kind = is_static if asks_for_static else is_dynamic
@@ -91,20 +100,29 @@ async def _existence_of_used(
 
 
 async def _find(reader: Reader, mount: Mount, folder: str, name: str) -> tuple[bool | None, str]:
+    """Tell whether a folder has a name, or None if it cannot be listed; and return the most similar name if it has not."""
+    # A name can have several segments: for "team/app/db", `above` is "team/app/", and `last` is "db".
     above = name[: name.rstrip("/").rfind("/") + 1]
     last = name.removeprefix(above)
     if (names := await _listed(reader, mount, folder + above)) is None:
         return None, ""
     if above and not names:  # The mistake is further up.
-        near = (await _find(reader, mount, folder, above))[1]
-        return False, near and near + last
+        _, near_above = await _find(reader, mount, folder, above)
+        if not near_above:
+            return False, ""
+        return False, near_above + last
     if last in names:
         return True, ""
-    near = f"{last}/" if f"{last}/" in names else await reader.ctx.in_thread(partial(nearest, last, names))
-    return False, near and above + near
+    if f"{last}/" in names:  # The name is that of a folder, and lacks only the slash.
+        return False, f"{above}{last}/"
+    near = await reader.ctx.in_thread(partial(nearest, last, names))
+    if not near:
+        return False, ""
+    return False, above + near
 
 
 async def _listed(reader: Reader, mount: Mount, folder: str) -> list[str] | None:
+    """Return the names in a folder; None if the engine has no such listing, the client may not send it, or it fails."""
     engine = reader.view.engine_of(mount)
     is_served = engine and any(each.operation is Operation.LIST for each in engine.declarations_of(folder.rstrip("/")))
     if not (is_served and reader.permits(mount.path + folder, Operation.LIST)):

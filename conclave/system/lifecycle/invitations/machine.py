@@ -1,4 +1,9 @@
-"""Checks an invited machine: its address, its key, and that this key's holder listens at that address."""
+"""Checks an invited machine: its address, its key, and that this key's holder listens at that address.
+
+With an *invitation*, a new machine gets the cluster's settings and a certificate for its address
+(`lifecycle/routes/invitations.py`). The machine sends the public key for that certificate. The active node then connects to
+the invited address (`call_back`), so that the invitation is of no use on another machine.
+"""
 
 import asyncio
 import hmac
@@ -24,8 +29,10 @@ def parse_address(text: str) -> tuple[str, int]:
     text = text.strip().removeprefix("https://").removesuffix("/")
     found = re.fullmatch(r"(\[.*\]|[^:]*):([0-9]{1,5})", text)
     with suppress(ValueError):
-        host, port = (server_name(found[1]), int(found[2])) if found else (server_name(text), API_PORT)
-        # The cluster port is one higher, so 65535 is out. So are globs, IPv6 zones, and addresses such as 0.0.0.0 or ::.
+        host = server_name(found[1] if found else text)  # It raises `ValueError` for an invalid name.
+        port = int(found[2]) if found else API_PORT
+        # The cluster port is one higher than this port, so 65535 is not allowed. Neither are globs, IPv6 zones, and
+        # addresses such as 0.0.0.0 or ::.
         if 0 < port < 65535 and not re.search(r"[*%]|^[0.:]+$", host):
             return host, port
     raise InvalidRequest("address must be the host name or IP address of one machine, such as 10.0.0.2 or node2:8200")
@@ -34,9 +41,10 @@ def parse_address(text: str) -> tuple[str, int]:
 def host_of(text: str) -> str:
     """Return the host of an address, for policies. A glob stays a glob."""
     try:
-        return parse_address(text)[0]
+        host, _ = parse_address(text)
     except InvalidRequest:
         return text.lower()
+    return host
 
 
 def parse_key(pem: str) -> ec.EllipticCurvePublicKey:
@@ -53,7 +61,8 @@ async def call_back(host: str, port: int, secret: str, public_key: str) -> None:
     The proof is a hash of the invitation's secret, the key and the port. This node sends nothing to those ports, and its
     error does not quote what they have sent.
     """
-    faults = await together(_fault(host, it, port_proof(secret, public_key, it)) for it in (port, port + 1))
+    ports = (port, port + 1)
+    faults = await together(_fault(host, each, port_proof(secret, public_key, each)) for each in ports)
     if any(faults):
         raise InvalidRequest(
             f"the active node cannot reach this machine at {host}: {'; '.join(filter(None, faults))}. "
@@ -62,6 +71,7 @@ async def call_back(host: str, port: int, secret: str, public_key: str) -> None:
 
 
 async def _fault(host: str, port: int, proof: bytes) -> str:
+    """Return why a port does not send the proof; empty if it does."""
     try:
         async with asyncio.timeout(CALL_SECONDS_MAX):
             reader, writer = await asyncio.open_connection(host, port)

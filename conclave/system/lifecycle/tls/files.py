@@ -1,4 +1,8 @@
-"""The two files of a listener with `tls_managed`. Certificate and key share one, so that no crash can part them."""
+"""Reads and writes the two files of a listener with `tls_managed`, whose certificate the node obtains and renews itself.
+
+The file at `path` has the certificate, the CA that issued it, and the private key. They share one file, so that no crash can
+leave a certificate with the wrong key. `CA_FILE` lies beside it.
+"""
 
 import contextlib
 import os
@@ -23,16 +27,21 @@ def read(path: Path) -> tuple[Issued | None, list[x509.Certificate]]:
 
     Raises:
         OSError: a file cannot be read.
-        ValueError: a file is the operator's own.
+        ValueError: a file has a certificate that no node has made. It is the operator's own, and must not be replaced.
     """
     chain = _certificates(path)
     trusted = _certificates(path.with_name(CA_FILE))
-    for ca in (*chain[1:], *trusted) if chain else ():
+    if not chain:
+        return None, trusted
+    certificate, *bundled_cas = chain
+    for ca in (*bundled_cas, *trusted):
+        # An error means that another CA has issued the certificate, or that the key is missing or damaged.
         with contextlib.suppress(ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
-            chain[0].verify_directly_issued_by(ca)
+            certificate.verify_directly_issued_by(ca)
             key = pem.private_key(path.read_bytes(), str(path))
-            if serialization.load_pem_private_key(key.encode(), None).public_key() == chain[0].public_key():
-                return Issued(chain[0], ca, key), trusted
+            private_key = serialization.load_pem_private_key(key.encode(), password=None)
+            if private_key.public_key() == certificate.public_key():
+                return Issued(certificate, ca, key), trusted
     return None, trusted
 
 

@@ -1,6 +1,11 @@
 """Finds out whether the members could unseal the state of another cluster by themselves, before a forced restore.
 
-Each member asks its own key service. A message has only clear records of the snapshot, and a response only yes or no.
+A snapshot of another cluster brings its own seal. A member can open that seal without an operator only if the seal is
+automatic, and the member's *key service*, such as a cloud's KMS, decrypts the snapshot's unseal key. So each member asks its
+own key service.
+
+A message has only *clear records* of the snapshot: those that a sealed node can read, here the seal's configuration and the
+wrapped root key (`storage/barrier/seal.py`). A response says only yes or no.
 """
 
 import logging
@@ -22,15 +27,17 @@ log = logging.getLogger(__name__)
 SEAL_PREFIX: Final = b"foreign seal 1:"
 """Starts a message between members."""
 RESPONSE_SECONDS_MAX: Final = 15.0
-"""A member has to call its key service."""
+"""How long to wait for a member, which has to call its key service before it responds."""
 _YES: Final = b"yes"
+_NO: Final = b""
 
 
 async def open_root_key(seals: Seals, clear: Mapping[bytes, bytes]) -> bytes | None:
     """Return the root key in the clear records of a state; None if this node would need an operator for that."""
     try:
         config = SealConfig.decode(clear.get(SEAL_CONFIG_KEY, b""))
-        if config.stored_key is None or seals.is_migration(config):
+        needs_key_shares = config.stored_key is None  # Only an automatic seal stores its unseal key.
+        if needs_key_shares or seals.is_migration(config):
             return None
         return unwrap_root_key(await seals.unseal_key(config), clear.get(ROOT_KEY_KEY, b""))
     except (Corrupt, SealFailed, WrongKey) as error:
@@ -58,5 +65,5 @@ async def confirm_seal(seals: Seals, message: bytes) -> bytes:
     try:
         clear = msgspec.msgpack.decode(message.removeprefix(SEAL_PREFIX), type=dict[bytes, bytes])
     except msgspec.MsgspecError:
-        return b""
-    return _YES if await open_root_key(seals, clear) else b""
+        return _NO
+    return _YES if await open_root_key(seals, clear) else _NO

@@ -1,4 +1,8 @@
-"""The steps that all logins share: from the API's `auth` block, through the second factor, to the wanted page."""
+"""The steps that all logins share: from the API's `auth` block, through the second factor, to the wanted page.
+
+The page of each method sends the credentials to the API, and passes the result to `proceed`. If the API demands a second
+factor, the unfinished login waits in a cookie while the user enters a code. `finish` starts the browser's session.
+"""
 
 from contextlib import suppress
 from typing import Any, Final
@@ -17,9 +21,10 @@ from conclave.ui.context import PageContext
 BY_TOKEN: Final = "token"  # noqa: S105  (the name of a method)
 MFA_COOKIE: Final = "mfa-login"
 REMEMBERED_COOKIE: Final = "method"
+"""Has the method, mount and role of the last login, which the form offers again."""
 REMEMBERED_SECONDS: Final = 365 * 86_400
 NAME_CHARACTERS_MAX: Final = 256
-"""Of a path or a role; both go into cookies."""
+"""The longest path or role; both go into cookies."""
 
 
 class Attempt(Struct, frozen=True, array_like=True):
@@ -30,11 +35,11 @@ class Attempt(Struct, frozen=True, array_like=True):
     role: str = ""
     namespace: str = ""
     next: str = ""  # the wanted page
-    is_test: bool = False  # of a guided setup: the present session stays
+    is_test: bool = False  # a guided setup only tries the login out, and the present session stays
 
     @property
     def is_for_application(self) -> bool:
-        """Whether the OpenID provider has asked for this login."""
+        """Whether an application has sent the user here, to sign in with Conclave as its OpenID provider."""
         return self.next.startswith(ROOT + VAULT_PREFIX) and urlsplit(self.next).path.endswith("/authorize")
 
     def address(self, **query: str) -> str:
@@ -59,7 +64,8 @@ async def proceed(ctx: PageContext, attempt: Attempt, auth: dict[str, Any] | Non
     """Finish a login that the API has accepted, or ask for its second factor."""
     assert auth is not None, "the response to a login has an auth block"
     if attempt.is_test:
-        return show_test(ctx, attempt, auth=auth, is_revoked=await _discard(ctx, auth["client_token"]))
+        is_revoked = await _discard(ctx, auth["client_token"])
+        return show_test(ctx, attempt, auth=auth, is_revoked=is_revoked)
     requirement = auth.get("mfa_requirement")
     if not requirement:
         return await finish(ctx, attempt, auth["client_token"], owns_token=True)
@@ -85,7 +91,11 @@ def _strictest(constraints: list[list[dict[str, Any]]]) -> list[list[str]]:
 
 
 async def finish(ctx: PageContext, attempt: Attempt, token: str, *, owns_token: bool) -> Response:
-    """Start the session, and lead to the wanted page, or else to a start page that the token can open."""
+    """Start the session, and lead to the wanted page, or else to a start page that the token can open.
+
+    `owns_token` means that this login has created the token, so it is revoked if no session can start. A token that the user
+    has pasted may be in use elsewhere.
+    """
     try:
         begun = await session.begin(attempt.client(ctx, token), ctx.cookies, owns_token=owns_token)
     except RequestError:
@@ -99,6 +109,7 @@ async def finish(ctx: PageContext, attempt: Attempt, token: str, *, owns_token: 
         return leave(ctx, attempt.next)
     if attempt.next:
         next_query = dict(parse_qsl(urlsplit(attempt.next).query))
+        # A session reaches only the namespace of its token, and those below it.
         if begun.reaches(next_query.get("namespace", "").strip("/")):
             return ctx.redirect(attempt.next)
     start_namespace = attempt.namespace if begun.reaches(attempt.namespace) else begun.namespace
@@ -120,7 +131,8 @@ def show_test(ctx: PageContext, attempt: Attempt, error: RequestError | None = N
 def leave(ctx: PageContext, address: str) -> Response:
     """Send the browser to an address of another origin, or to one that redirects there.
 
-    The policy `form-action 'self'` also covers the redirects after a form. So without scripts, a page comes in between.
+    The content security policy `form-action 'self'` forbids a form to lead to another origin, even through redirects. So a
+    form that the browser has posted itself, and not through a script's `fetch`, gets a page that then loads the address.
     """
     address = quote(address, safe="%/:=&?~#+!$,;'@()*[]")
     if not ctx.is_post or ctx.request.headers.get("x-requested-with") == "fetch":

@@ -1,6 +1,9 @@
 """The login page, and logins with a token or a password.
 
 Every rejection shows the form again. No message tells whether a user exists.
+
+`@page` declares the handler of a GET, and `@action` that of a posted form with the given value in its field `action`.
+`form.py` renders the form, and `attempts.py` has the steps after the API has accepted the credentials.
 """
 
 from contextlib import suppress
@@ -25,6 +28,7 @@ _WRONG_BY_KIND: Final = {
     "github": "{}",
     "okta": f"{_WRONG}, the password has expired, or the account is locked at Okta",
 }
+"""The messages for wrong credentials that differ from `_WRONG`, by auth method. "{}" stands for the API's own message."""
 _INVALID: Final = "this token is not valid: it is mistyped, expired or revoked"
 _UNUSABLE: Final = "this token cannot be used from this address, its entity is disabled, or its namespace is sealed"
 _DENIED: Final = (
@@ -40,6 +44,7 @@ async def login_page(ctx: PageContext) -> Response:
 
 @page("vault/auth", authenticated=False)
 async def login_page_of_vault(ctx: PageContext) -> Response:
+    # Links to the login page of Vault's interface lead to ours. The parameter `with` selects the auth method.
     query = {"with": ctx.query.get("with"), "next": ctx.query.get("redirect_to")}
     return ctx.redirect(ctx.url(LOGIN_PATH, **query))
 
@@ -58,7 +63,9 @@ async def log_in_with_token(ctx: PageContext) -> Response:
     token = clean_value(ctx.form.get("token", ""))
     if not token:
         return await form.rejected(ctx, attempt, InvalidRequest("enter a token"))
-    if token.startswith(RESERVED_PREFIXES):  # only a token with a chosen id can contain a space
+    # A pasted token may have been wrapped over several lines. A generated token, which starts with one of these prefixes, has
+    # no white space, so that can be removed. Only a token with a chosen id can contain a space.
+    if token.startswith(RESERVED_PREFIXES):
         token = one_word(token)
     try:
         response = await attempts.finish(ctx, attempt, token, owns_token=False)
@@ -67,7 +74,9 @@ async def log_in_with_token(ctx: PageContext) -> Response:
         return await form.rejected(ctx, attempt, InvalidRequest(message))
     except RequestError as error:
         return await form.rejected(ctx, attempt, error)
-    if "by_default" in ctx.form:  # No method was listed, so this was no choice. The first listed one must replace it.
+    # `finish` has remembered "token" as the user's method. But with `by_default`, the page listed no auth method, so the user
+    # had no choice. The cookie is cleared, so that the page offers the first listed method once there is one.
+    if "by_default" in ctx.form:
         ctx.cookies.set_text(attempts.REMEMBERED_COOKIE, "")
     return response
 
@@ -81,11 +90,11 @@ async def log_in_with_credentials(ctx: PageContext) -> Response:
     attempt = form.submitted(ctx, ctx.form["action"])
     try:
         path, body = _login_request(ctx, attempt)
-        return await attempts.proceed(ctx, attempt, (await attempt.client(ctx).write(path, body)).auth)
+        reply = await attempt.client(ctx).write(path, body)
+        return await attempts.proceed(ctx, attempt, reply.auth)
     except InvalidCredentials as error:
-        return await form.rejected(
-            ctx, attempt, InvalidRequest(_WRONG_BY_KIND.get(attempt.kind, _WRONG).format(filters.message(error)))
-        )
+        message = _WRONG_BY_KIND.get(attempt.kind, _WRONG).format(filters.message(error))
+        return await form.rejected(ctx, attempt, InvalidRequest(message))
     except RequestError as error:
         is_bare_denial = isinstance(error, PermissionDenied) and filters.message(error) == "permission denied"
         shown = PermissionDenied(_DENIED.format(mount=attempt.mount)) if is_bare_denial else error
@@ -119,10 +128,13 @@ def _login_request(ctx: PageContext, attempt: Attempt) -> tuple[str, dict[str, s
         raise InvalidRequest("enter a username and a password")
     if attempt.kind == "radius":
         return f"auth/{attempt.mount}/login", {"username": username, "password": password}
+    # For the remaining methods, the name becomes part of the path. Only in ldap can it have several segments.
     segments = username.split("/")
-    if not {"", ".", ".."}.isdisjoint(segments) or (len(segments) > 1 and attempt.kind != "ldap"):
+    has_special_segment = any(each in ("", ".", "..") for each in segments)
+    has_forbidden_slash = len(segments) > 1 and attempt.kind != "ldap"
+    if has_special_segment or has_forbidden_slash:
         raise InvalidCredentials
-    factor = {
-        name: one_word(ctx.form.get(name, "")) for name in ("totp", "provider", "nonce") if attempt.kind == "okta"
-    }
-    return f"auth/{attempt.mount}/login/{username}", {"password": password, **factor}
+    body = {"password": password}
+    if attempt.kind == "okta":  # These fields are for Okta's own second factor.
+        body |= {name: one_word(ctx.form.get(name, "")) for name in ("totp", "provider", "nonce")}
+    return f"auth/{attempt.mount}/login/{username}", body

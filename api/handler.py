@@ -13,7 +13,7 @@ _IDS_PER_DRAW: Final = 128
 _ID_LINE: Final = b"xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx\n"
 
 _unused_ids: list[str] = []
-os.register_at_fork(after_in_child=_unused_ids.clear)
+os.register_at_fork(after_in_child=_unused_ids.clear)  # A forked process must not repeat its parent's ids.
 
 
 class Handler(Protocol):
@@ -48,6 +48,8 @@ def new_request_id() -> str:
         try:
             return _unused_ids.pop()
         except IndexError:
+            # To format all ids at once, fill their lines with random hex digits. Then overwrite each column in which
+            # `_ID_LINE` has a dash or the line break, in all lines with one assignment.
             lines = bytearray(os.urandom(_IDS_PER_DRAW * len(_ID_LINE) // 2).hex(), "ascii")
             for column, character in enumerate(_ID_LINE):
                 if character in b"-\n":

@@ -7,10 +7,12 @@ after 50 ms.
 Rules enforced here:
 
 * The clock includes the time that the machine is suspended (CLOCK_BOOTTIME), because a read lease must not outlive a
-  suspension. It may miss a pause by a hypervisor; only `confirms_reads` covers that.
+  suspension. The clock may miss a pause by a hypervisor; only `Timing.confirms_reads` keeps reads correct then.
 * Each tick stands for one interval that has passed, and ticks that were slept through are counted before the next message.
-  Otherwise, a follower would stop sticking to its leader too early.
-* Missed ticks (a busy loop, a stopped process) are not replayed: only the planned ones count, and report the delay.
+  A leader's message restarts the time in which a follower helps no other node to be elected (`READ_LEASE_TICKS`). Earlier
+  ticks that were counted after the message would end that time too early.
+* If the timer is late (a busy loop, a stopped process), the missed ticks are not replayed. Only the planned ones count, and
+  the delay is reported with them.
 """
 
 import asyncio
@@ -35,6 +37,7 @@ READ_LEASE_FRACTION: Final = 0.9
 READ_LEASE_MARGIN_TICKS: Final = 1
 """The read lease is shorter than L: clocks may differ by a tenth, and ticks are counted, not measured."""
 FENCE_SECONDS_MIN: Final = 1.0
+"""The lower limit of `Timing.fence_seconds`."""
 EARLY_FRACTION: Final = 0.05
 """Event loops count in milliseconds; a timer that is early by at most this part of an interval counts as on time."""
 
@@ -43,7 +46,7 @@ class Timing(Struct, frozen=True):
     """Durations in seconds, all scaled by Vault's `performance_multiplier`."""
 
     multiplier: float = 1.0
-    confirms_reads: bool = False  # no read lease
+    confirms_reads: bool = False  # whether a majority confirms each read of the leader, instead of a read lease
 
     @property
     def tick_seconds(self) -> float:
@@ -78,7 +81,7 @@ def boot_seconds() -> float:
 
 _CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 boot_ns: Final[Callable[[], int]] = partial(time.clock_gettime_ns, _CLOCK)
-"""Returns nanoseconds of that clock. Each request reads it several times, so it is no function of Python."""
+"""Like `boot_seconds`, in nanoseconds. Each request calls it several times, so a `partial` saves the Python frame."""
 
 
 class Ticker:
@@ -135,7 +138,8 @@ class Ticker:
 
     def _count(self) -> None:
         now = self._clock()
-        # A timer may be early: loops measure it from the start of their iteration, which may be a while ago.
+        # Count only the intervals that have really passed. `catch_up` and `reconsider` call this before the timer is due.
+        # The timer may be early, too: loops measure it from the start of their iteration, which may be a while ago.
         ticks = min(int((now - self._last) / self._interval_seconds + EARLY_FRACTION), self._planned_ticks)
         late_seconds = max(0.0, now - self._last - self._planned_ticks * self._interval_seconds)
         # After a whole sleep, counting restarts now, which drops missed ticks. After a shorter one, the begun tick is kept.

@@ -7,6 +7,9 @@ decides it.
 A *named server* is an address with its own TLS settings, namespace and token, saved by `conclave servers add`. The flag
 -server chooses one; without that flag, CONCLAVE_SERVER or the user's default does. A *contradiction* is a variable such as
 VAULT_ADDR or VAULT_TOKEN that differs from the chosen server's setting. `chosen_server` has the rules.
+
+The values in `flags` already include the environment: without -address, `flags.text("address")` is that of VAULT_ADDR. Only
+`flags.is_typed` tells whether a flag is on the command line.
 """
 
 import json
@@ -29,11 +32,11 @@ DECISIVE_VARIABLES: Final = ("ADDR", "AGENT_ADDR", "TOKEN", "NAMESPACE")
 """These say where a request goes, and as whom. Only the flag -server overrides them."""
 NO_SERVER: Final = "-"
 """As the value of CONCLAVE_SERVER, it turns the default server off."""
-SERVER_VARIABLES: Final = (
-    *DECISIVE_VARIABLES,
+_OTHER_SERVER_VARIABLES: Final = (
     *("TOKEN_PATH", "HEADERS", "CACERT", "CACERT_BYTES", "CAPATH"),
     *("CLIENT_CERT", "CLIENT_KEY", "TLS_SERVER_NAME", "SKIP_VERIFY"),
 )
+SERVER_VARIABLES: Final = (*DECISIVE_VARIABLES, *_OTHER_SERVER_VARIABLES)
 """The variables that a named server replaces."""
 _UNSUPPORTED_VARIABLES: Final = ("RATE_LIMIT", "SRV_LOOKUP")
 _DIGITS_MAX: Final = 18
@@ -55,6 +58,7 @@ def client_settings(
     name = chosen_server(flags, environment, warn, is_script=is_script)
     settings = server_settings(flags, environment, name)
     has_ca = bool(settings.ca_cert or settings.ca_cert_text or settings.ca_path)
+    # Even if the variables apply instead of a named server, they may have its address. Its CA then serves for them, too.
     if not (name or flags.is_typed("address") or has_ca):
         settings = settings._replace(ca_cert=_saved_ca(environment, settings.address))
     warn_of_conflicts(flags, environment, settings, warn)
@@ -98,13 +102,14 @@ def chosen_server(
     The flags -server and -address always decide. Otherwise, the server of CONCLAVE_SERVER or the default server is compared
     with the `DECISIVE_VARIABLES`:
 
-    * If they have its address and namespace, its stored login is used, unless there is none or they have a token.
-    * If none of them differs, the server is used.
-    * If they contradict a mere default and have an address, a script (a command that cannot prompt) follows the variables,
-      with a warning.
+    * If the variables have the server's address and namespace, the server is used with its stored login. But the variables
+      apply if there is no such login, or if they have a token.
+    * If none of the variables differs from the server's settings, the server is used.
+    * If the variables have an address and contradict the default server, a script (a command that cannot prompt) follows
+      the variables, with a warning. That does not hold for a server that CONCLAVE_SERVER names.
 
     Raises:
-        UsageError: the environment contradicts a name that is not on the command line.
+        UsageError: the variables contradict the server in any other way.
     """
     if flags.is_given("server"):
         if not flags.text("server"):  # `-server=$UNSET` must not reach the default server
@@ -122,7 +127,7 @@ def chosen_server(
         return name if _uses_stored_login(environment, named, others, warn) else ""
     if not others:
         return name
-    is_default = not variable(environment, SERVER_VARIABLE)[1]
+    is_default = not _value(environment, SERVER_VARIABLE)
     if is_script and address and is_default:
         warn(f'Warning: using {Settings(address).shown_address} from the environment, not the default server "{name}"')
         return ""
@@ -167,9 +172,15 @@ def _are_tokens(variables: list[str]) -> bool:
     return all(each.endswith("_TOKEN") for each in variables)
 
 
+def _value(environment: Mapping[str, str], full_name: str) -> str:
+    """Return the value of exactly this variable; "" if it is not set. `setting` tries the prefixes BAO_ and VAULT_."""
+    _, value = variable(environment, full_name)
+    return value
+
+
 def _selected(environment: Mapping[str, str]) -> str:
     """Return the name of the server for commands without a flag; "" if there is none."""
-    name = variable(environment, SERVER_VARIABLE)[1] or NamedServers(environment).default()
+    name = _value(environment, SERVER_VARIABLE) or NamedServers(environment).default()
     return "" if name == NO_SERVER else name
 
 
@@ -195,7 +206,7 @@ def _contradicting(flags: Values, environment: Mapping[str, str], named: Setting
     differing = []
     for name, expected_value in expected.items():
         for full_name in set_variables(environment, [name]).split():
-            _, value = variable(environment, full_name)
+            value = _value(environment, full_name)
             if _comparable(value) != _comparable(expected_value):
                 differing.append(full_name)
     return differing
@@ -219,14 +230,14 @@ def warn_of_conflicts(
     if settings.server:
         unused = _contradicting(flags, environment, settings)
         if not setting(environment, "ADDR"):  # With an address, the remaining variables belong to that address.
-            unused += set_variables(environment, SERVER_VARIABLES[len(DECISIVE_VARIABLES) :]).split()
+            unused += set_variables(environment, _OTHER_SERVER_VARIABLES).split()
         if unused:
             warn(
                 f'Warning: the server "{settings.server}" has its own settings and token, and ignores: {" ".join(unused)}'
             )
         return
     for name, flag in zip(DECISIVE_VARIABLES, ("address", "agent-address", "dr-token", "namespace"), strict=True):
-        values = {_comparable(variable(environment, full)[1]) for full in set_variables(environment, [name]).split()}
+        values = {_comparable(_value(environment, full)) for full in set_variables(environment, [name]).split()}
         if len(values) > 1 and not flags.is_typed(flag):
             warn(f"Warning: BAO_{name} and VAULT_{name} differ; BAO_{name} is used")
 
@@ -243,9 +254,7 @@ def _comparable(value: str) -> str:
 
 def set_variables(environment: Mapping[str, str], names: Iterable[str]) -> str:
     """Return the full names of those variables that have a value, separated by spaces."""
-    return " ".join(
-        full for name in names for full in (f"BAO_{name}", f"VAULT_{name}") if variable(environment, full)[1]
-    )
+    return " ".join(full for name in names for full in (f"BAO_{name}", f"VAULT_{name}") if _value(environment, full))
 
 
 def server_settings(flags: Values, environment: Mapping[str, str], name: str) -> Settings:

@@ -1,7 +1,10 @@
 """The text of an invitation: one word that a double click selects. Pure.
 
-It is the prefix, then in base32: a checksum, the secret, the CA's hash (zeros for none), and the compressed addresses.
-The checksum only finds mistakes in copying. The cluster's record says what an invitation is good for.
+An invitation lets a new machine join a cluster. `operator invite` prints it, and `setup -join` reads it.
+
+The word is "invite1", then in base32: a checksum, the secret, the CA's hash (zeros for none), the new machine's port, and the
+compressed addresses: that machine's host, and the members' URLs. The checksum only finds mistakes in copying. What an
+invitation permits is decided by the record that the cluster has stored for it.
 """
 
 import base64
@@ -16,7 +19,7 @@ from conclave.client.errors import CommandError
 SECRET_BYTES: Final = 16
 _PREFIX: Final = "invite1"
 _CHECKSUM_BYTES: Final = 4
-_HEAD: Final = struct.Struct(f">{SECRET_BYTES}s32sH")
+_HEAD: Final = struct.Struct(f">{SECRET_BYTES}s32sH")  # the secret, the CA's hash and the port
 _DAMAGED: Final = (
     f'The invitation is incomplete or altered. Copy the whole word that starts with "{_PREFIX}" '
     "from the output of `conclave operator invite`."
@@ -43,7 +46,8 @@ class Invitation(NamedTuple):
         return f"Invitation({self.host!r}, {self.port})"
 
     def text(self) -> str:
-        pin = bytes.fromhex(self.fingerprint.removeprefix("sha256:"))
+        """Return the word that `parse` reads. Unlike the `repr`, it contains the secret."""
+        pin = bytes.fromhex(self.fingerprint.removeprefix("sha256:"))  # `_HEAD` pads an empty one with zeros.
         addresses = zlib.compress(" ".join((self.host, *self.members)).encode(), wbits=-zlib.MAX_WBITS)
         body = _HEAD.pack(bytes.fromhex(self.secret), pin, self.port) + addresses
         return _word(body)
@@ -51,10 +55,12 @@ class Invitation(NamedTuple):
     @staticmethod
     def parse(text: str) -> Invitation:
         """Read a pasted text, also with quotes, line breaks, or its address before it. Raises `CommandError`."""
-        digits = re.sub(r"\x1b\[20[01]~|[^a-z0-9]", "", text.lower()).rpartition(_PREFIX)[2]
+        # A terminal may put `ESC[200~` and `ESC[201~` around pasted text. Their digits must not become part of the word.
+        cleaned = re.sub(r"\x1b\[20[01]~|[^a-z0-9]", "", text.lower())
+        _, _, digits = cleaned.rpartition(_PREFIX)
         try:
             body = base64.b32decode(digits, casefold=True, padded=False)[_CHECKSUM_BYTES:]
-            if _word(body) != _PREFIX + digits:
+            if _word(body) != _PREFIX + digits:  # Encoding the body again verifies the checksum.
                 raise CommandError(_DAMAGED)
             secret, pin, port = _HEAD.unpack_from(body)
             host, *members = zlib.decompress(body[_HEAD.size :], -zlib.MAX_WBITS).decode().split()
@@ -66,7 +72,11 @@ class Invitation(NamedTuple):
 
 
 def port_proof(secret: str, public_key_pem: str, port: int) -> bytes:
-    """Return what the invited machine sends on each connection to one of its ports. It fits only that machine's key."""
+    """Return what the invited machine sends on each connection to one of its ports.
+
+    The cluster connects back to both ports, to check that a request comes from the invited machine (`setup/invitation.py`).
+    The proof includes that machine's public key, so it is of no use for a request with another key.
+    """
     return hashlib.sha256(f"conclave invitation {port} {secret} {public_key_pem}".encode()).digest()
 
 

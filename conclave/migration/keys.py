@@ -1,4 +1,7 @@
-"""The keys of a snapshot: seal ▸ root key ▸ keyring ▸ records. A namespace with its own seal has the same chain.
+"""Decrypts the records in a snapshot of Vault or OpenBao (the *source*), for an import.
+
+The source's seal decrypts the root key, the root key decrypts the keyring, and the keyring's keys decrypt the records. A
+namespace with its own seal has the same chain. Each key of a keyring has a number, its *term*.
 
 A *blob* is a value that a seal has encrypted. A *barrier value* is one that a key of the keyring has encrypted: term (4
 bytes, big endian), version (1), nonce (12), AES-256-GCM ciphertext and tag. Version 2 has its path as associated data.
@@ -30,11 +33,14 @@ _CIPHERTEXT_AT: Final = _NONCE_AT + NONCE_BYTES
 _VERSION_WITHOUT_PATH: Final = 1
 _VERSION_WITH_PATH: Final = 2
 
+# The protobuf messages in which the source stores a blob; each field has its number and its type.
 _KeyInfo: Final = message("KeyInfo", mechanism=(1, int), key_id=(3, str), wrapped_key=(5, bytes))
 _Blob: Final = message("Blob", ciphertext=(1, bytes), iv=(2, bytes), key=(5, _KeyInfo))
 
 
 class Blob(Struct, frozen=True):
+    """A value that a seal has encrypted. The meaning of the fields depends on the seal's type; see `seals.py`."""
+
     ciphertext: bytes
     iv: bytes
     mechanism: int
@@ -43,6 +49,8 @@ class Blob(Struct, frozen=True):
 
 
 class Seal(Protocol):
+    """The source's seal: an unseal key, or a key service."""
+
     def open(self, blob: Blob) -> bytes | None:
         """Return the plaintext; None if the key does not fit.
 
@@ -52,11 +60,11 @@ class Seal(Protocol):
 
     @property
     def mismatch(self) -> str:
-        """The sentence for a key that does not open the root key."""
+        """The message for the operator if `open` returns None for the root key."""
 
 
 class SealConfig(Struct, frozen=True):
-    """The source's seal. With an automatic one, the numbers have no meaning."""
+    """The source's record `SEAL_CONFIG`. With an automatic seal, `shares` and `threshold` have no meaning."""
 
     type: Annotated[str, Meta(pattern=r"^[\w-]{0,40}\Z")] = SHAMIR
     shares: Annotated[int, Meta(ge=0, le=SHARES_MAX)] = msgspec.field(default=0, name="secret_shares")
@@ -88,7 +96,7 @@ class Keyring:
 
     Args:
         root_keys: the plaintext of the record `ROOT_KEY`: a JSON list, whose first item is the root key.
-        stored: records by path, with its `KEYRING` below `prefix`.
+        stored: the encrypted records by path. The keyring is the one at `prefix + KEYRING`.
     """
 
     def __init__(self, root_keys: bytes, stored: Mapping[str, bytes], prefix: str = "") -> None:
@@ -145,6 +153,7 @@ def aes_gcm_open(key: bytes, nonce: bytes, ciphertext: bytes) -> bytes | None:
 
 
 def blob_of(encoded: bytes) -> Blob:
+    """Decode a stored blob, or raise `Unreadable`."""
     try:
         blob: Any = _Blob.FromString(encoded)
     except DecodeError, UnicodeDecodeError:
@@ -159,7 +168,7 @@ def required(stored: Mapping[str, bytes], path: str) -> bytes:
 
 
 def parsed[T](content: bytes, kind: type[T], name: str) -> T:
-    """Decode JSON. The decoder's own message may quote a key."""
+    """Decode the JSON of the record `name`, or raise `Unreadable`. The decoder's message is dropped: it may quote a key."""
     try:
         return msgspec.json.decode(content, type=kind)
     except ValueError, RecursionError:

@@ -1,7 +1,10 @@
 """A server: one node (`system/assembly.py`) on the storage of a configuration, with its listeners and workers.
 
 It decides nothing about requests, consensus or storage: it starts the parts, and stops them in the reverse order, each within
-a bound.
+a time limit. `Server.__init__` builds and connects the parts; `start`, `stop` and `reloads` are the rest of their life.
+
+Within the node, `vault` is the core, which serves requests. `node.provided` holds what the routes of `sys/` need from the
+server. A *managed* certificate is one that the cluster issues and renews itself, for listeners with `tls_managed`.
 
 A node that cannot start prints one line that names the cause (`StartFailed`), and exits with code 1.
 """
@@ -55,7 +58,7 @@ from conclave.storage.errors import StorageError
 from conclave.storage.state.store import LmdbState
 from conclave.system.assembly import STOP_SECONDS_MAX, NodeOptions, VaultNode, bounded
 from conclave.system.backup.schedule import remove_unfinished
-from conclave.system.lifecycle.declared_audit import check
+from conclave.system.lifecycle.declared_audit import check as check_audit_devices
 from conclave.system.lifecycle.external_keys.hsm import Libraries
 from conclave.system.lifecycle.join.requests import JoinTarget
 from conclave.system.lifecycle.node import Lifecycle
@@ -79,6 +82,7 @@ NO_RECOVERY: Final = "nodes on an external store need no recovery, because any o
 
 def recover_directory(directory: Path, *, is_dry: bool) -> int:
     """Describe a stopped node's data, or make that node the only member; return the process's exit code."""
+    # The marker shows that the state is only the cache of an external store.
     if not is_directory(directory / "state") or exists(directory / CACHE_MARKER):
         print(f"Error recovering: {directory} holds no node's data; {NO_RECOVERY}", file=sys.stderr)  # noqa: T201  (there is no log)
         return 1
@@ -155,7 +159,7 @@ class Server:
         self.metrics.certificate_expiry.follow(lambda: self._warnings.expiries)
         self.metrics.disk_free.follow(lambda: self._warnings.free_bytes)
         self._stop_traces: Callable[[], Awaitable[None]] | None = None
-        self._renewal = ENDED
+        self._renewal = ENDED  # the scope of the task that renews the managed certificate; none runs yet
         self._pool: Pool | None = None
         if fork_server is not None:
             assert isinstance(self._storage.state, LmdbState), "only LMDB can be shared"
@@ -198,7 +202,7 @@ class Server:
             StartFailed: an address is in use, a certificate cannot be read, the data is corrupt, a block has failed.
         """
         try:
-            check(declared_devices(self.config))
+            check_audit_devices(declared_devices(self.config))
             if self.config.traces is not None:
                 self._stop_traces = traces.start(self.config.traces, self._node_id, self.vault)
             managed = await self._prepare_certificate(self.config)  # first, because retry_join may name its ca.pem
@@ -237,7 +241,7 @@ class Server:
         """Return the managed certificate of a configuration, once its file exists; raises like its `prepare`."""
         if (path := managed_file(config)) is None:
             return None
-        present = self._warnings.managed
+        present = self._warnings.managed  # the certificate in use, which `_renew` has set
         if present and present.path == path:
             return present
 
@@ -246,7 +250,7 @@ class Server:
         return managed
 
     def _renew(self, managed: ManagedCertificate | None) -> None:
-        """Keep this certificate valid from now on, instead of the previous one."""
+        """Renew this certificate from now on, instead of the previous one; None ends the renewals."""
         if managed is self._warnings.managed:
             return
         self._renewal.end()
@@ -272,6 +276,8 @@ class Server:
     async def _stop_parts(self) -> None:
         labels = self._pod_labels
         await self.node.prepare_hand_over()
+        # In Kubernetes, a Service finds the leader by a label of its pod. The label stays during the handover, so that this
+        # Service is never empty (`service_registration.py`).
         if labels is not None:
             await bounded("the pod's labels", labels.freeze())
         await self.node.hand_over()
@@ -305,7 +311,8 @@ class Server:
         wanted = listener_settings(config, self._node_id)
         try:
             managed = await self._prepare_certificate(config, is_serving=True)
-        except ValueError:  # The rules of the listeners must apply all the same.
+        except ValueError:
+            # There is no managed certificate to load. Each listener keeps its TLS settings, but gets all other changes.
             kept = {each.name: each.tls for each, _ in self.listeners.states()}
             await self.listeners.reload([structs.replace(each, tls=kept.get(each.name)) for each in wanted])
             raise
@@ -319,7 +326,7 @@ class Server:
         """Return the managed certificate that a listener serves: the newly configured one, or else the previous one."""
         served_files = set()
         for settings, _ in self.listeners.states():
-            if settings.tls and not settings.tls.key_file:
+            if settings.tls and not settings.tls.key_file:  # A managed certificate has its key in the same file.
                 served_files.add(Path(settings.tls.cert_file))
         for certificate in (configured, self._warnings.managed):
             if certificate and certificate.path in served_files:

@@ -2,6 +2,9 @@
 
 It uses the same requests as an operator, without shortcuts into the core. For experiments on a local machine only: the root
 token is printed, and all data is lost when the process exits.
+
+The steps, in order: `prepared` creates certificates, and `dev_config` returns the configuration. Once the node runs,
+`prepare` initialises it. Then `notice` returns the text for the terminal, and `store` saves the root token.
 """
 
 import contextlib
@@ -29,7 +32,7 @@ EVERYWHERE: Final = ("", "0.0.0.0", "::")  # noqa: S104  (compared with, not bou
 
 
 class DevVault(Struct, frozen=True):
-    """The result of the preparation."""
+    """The credentials that `prepare` has created."""
 
     unseal_key: str
     root_token: str
@@ -88,7 +91,7 @@ async def prepare(vault: Handler, options: DevOptions) -> DevVault:
     key = created["keys_base64"][0]
     token = created["root_token"]
     await _send(vault, "sys/unseal", {"key": key})
-    if options.root_token_id:
+    if options.root_token_id:  # The generated root token creates one with the chosen id, and then revokes itself.
         wanted = {"id": options.root_token_id, "policies": ["root"], "no_parent": True, "display_name": "root"}
         await _send(vault, "auth/token/create", wanted, token)
         await _send(vault, "auth/token/revoke-self", {}, token)
@@ -121,13 +124,13 @@ def store(created: DevVault, options: DevOptions, api_address: str) -> str:
 def _write_private(file: str, content: str) -> None:
     descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     with os.fdopen(descriptor, "w") as opened:
-        os.fchmod(descriptor, 0o600)
+        os.fchmod(descriptor, 0o600)  # The mode in `os.open` applies only to a new file.
         opened.write(content)
 
 
 def notice(created: DevVault, options: DevOptions, api_address: str) -> str:
     """Return the message for the start of development mode."""
-    file = str(Path(options.tls_directory) / AUTHORITY_FILE).replace("'", r"'\''")
+    file = str(Path(options.tls_directory) / AUTHORITY_FILE).replace("'", r"'\''")  # for a shell's single quotes
     authority = f"\n    export VAULT_CACERT='{file}'" if options.has_tls else ""
     engine = f"A kv-v{options.kv_version} engine is mounted at secret/.\n" if options.kv_version else ""
     return f"""\

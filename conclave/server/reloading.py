@@ -1,7 +1,8 @@
 """Reloading the configuration while the server runs: at SIGHUP, and through the API.
 
-The subsystems below can change without a restart. Each is reloaded separately: a failure is logged, leaves that subsystem
-unchanged, and does not affect the others. Other changes are logged, because they need a restart.
+A *subsystem* is a part that can change without a restart: "log", which is reloaded here, and "listener", "audit" and
+"settings", whose steps come from `Server.reloads` in `assembly.py`. Each is reloaded separately: a failure is logged, leaves
+that subsystem unchanged, and does not affect the others. Other changes are logged, because they need a restart.
 
 The files are read in a thread, because their disk may hang.
 """
@@ -47,7 +48,7 @@ class Reloader:
     Args:
         config: the configuration at the start of the server.
         load: reads it again; may block.
-        steps: applies the configuration to each subsystem.
+        steps: for each subsystem's name, the function that applies a configuration to it.
     """
 
     def __init__(
@@ -68,7 +69,8 @@ class Reloader:
             config = await self._read()
             has_failed = False
             for name in self._steps:
-                if not await self._is_done(name, config or self._used[name]):
+                # Without a new configuration, the steps still run, so that log files are opened again.
+                if not await self._try_to_use(name, config or self._used[name]):
                     has_failed = True
             if not has_failed:
                 log.info("reloaded", extra={"subsystems": ", ".join(self._steps)})
@@ -103,7 +105,7 @@ class Reloader:
         await self._steps[name](config)
         self._used[name] = config
 
-    async def _is_done(self, name: str, config: ServerConfig) -> bool:
+    async def _try_to_use(self, name: str, config: ServerConfig) -> bool:
         try:
             await self._use(name, config)
         except _FAULTS as error:

@@ -18,7 +18,7 @@ from conclave.sdk.errors import PermissionDenied
 COOKIE: Final = "csrf"
 FIELD: Final = "csrf"
 
-_TOKEN: Final = re.compile(r"[\w-]{43}", re.ASCII)
+_TOKEN: Final = re.compile(r"[\w-]{43}", re.ASCII)  # 32 random bytes in Base64, as `token_for` creates them
 
 
 class Forged(PermissionDenied):
@@ -36,6 +36,7 @@ def host_of(headers: Mapping[str, str]) -> str:
 
 
 def is_same_origin(headers: Mapping[str, str]) -> bool:
+    """Tell whether a request passes the first check. One without either header does; only the second check protects it."""
     site = headers.get("sec-fetch-site")
     origin = headers.get("origin")
     if site is not None:

@@ -7,8 +7,10 @@
     async def rotate_key(ctx: PageContext, name: str) -> Response: ...
 
 A page responds to a GET, and changes nothing. An action responds to a POST whose field `action` has its name. Patterns are
-those of `@operation`. Of several that match, the one with the most literal characters applies. Whole paths come first, then
-the patterns of the mount's engine, then those of any engine.
+those of `@operation`. Of several that match, the one with the most literal characters applies.
+
+A pattern is either a *whole path*, which includes the mount, or a path below a mount. The argument `engine` says which.
+`dispatch.py` calls `find` for the whole paths first, then for the mount's engine, and then for `ANY_ENGINE`.
 """
 
 import re
@@ -19,10 +21,13 @@ from starlette.responses import Response
 
 from conclave.sdk.engine import compile_pattern, generality
 
+# Special values of `engine`.
 WHOLE_PATH: Final = ""
-ANY_ENGINE: Final = "*"
-NO_MOUNT: Final = "-"
+ANY_ENGINE: Final = "*"  # a path below a mount of any type
+NO_MOUNT: Final = "-"  # a whole path that applies only if no mount has that path
+
 FOREIGN_POST: Final = "foreign POST"
+"""Stands in for the HTTP method of the routes of `foreign_post`, so that an ordinary POST does not find them."""
 
 type Handler = Callable[..., Awaitable[Response]]
 

@@ -1,9 +1,18 @@
 """The storage keys of the event log (docs/internals/storage.md).
 
-A row's key is the table's id (16 bytes), the time of its entry (8), and the size of all rows up to its end (8). If all its
-events have one topic, that (8) and their number (4) follow. So the keys alone tell the age and the size of the log, and let a
-node pass rows that nobody wants. The ids are the same in every cluster: a restore drops the rows of a snapshot without
-its keys.
+The *event log* stores the events that clients subscribe to. Each Raft entry with events adds one record to it, a *row*. The
+key of a row has these bytes:
+
+    0 to 15    `EVENT_TABLE`
+    16 to 23   the time of the row's entry
+    24 to 31   the size of all rows up to the end of this one
+    32 to 39   the topic of its events, only if all have the same
+    40 to 43   their number, only with a topic
+
+So the keys alone tell the age and the size of the log, and let a node skip rows that no subscriber wants.
+
+`EVENT_TABLE` and `RECORDING_KEY` are the same in every cluster. So a restore can find and drop the rows in a snapshot without
+having that snapshot's encryption keys.
 """
 
 import struct
@@ -26,7 +35,9 @@ def row_key(time_ns: int, end_bytes: int = 0, events: Sequence[bytes] = ()) -> b
     """Return the key of a row; without `end_bytes`, the lowest key of that time."""
     key = _KEY.pack(EVENT_TABLE, time_ns, end_bytes)
     topics = {each[:TOPIC_BYTES] for each in events}
-    return key + topics.pop() + len(events).to_bytes(4, "big") if len(topics) == 1 and events[0] else key
+    if len(topics) == 1 and events[0]:
+        return key + topics.pop() + len(events).to_bytes(4, "big")
+    return key
 
 
 def time_of(key: bytes) -> int:

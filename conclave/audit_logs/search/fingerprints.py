@@ -1,4 +1,10 @@
-"""Short digests of the keys and the hashed values in a record, to compare them with today's secret. Pure."""
+"""Fingerprints: short digests of the keys and values in the data of an audit record. Pure.
+
+`system/access/exposure/` asks whether a secret still has the values that somebody has read, and whether a write had a field
+that sets a credential. The audit log has the keys of that data, and hashes of its values. A search's result (a `Row` of
+`query.py`) keeps only their fingerprints. The caller compares these with the fingerprints of today's data, in the form that
+the log would give it.
+"""
 
 import hashlib
 import re
@@ -8,21 +14,27 @@ from typing import Final
 from msgspec import json
 
 KEY: Final = "key "
-"""Starts the fingerprint of a key."""
+"""Starts the fingerprint of a key, so that it differs from that of a value with the same text."""
 FINGERPRINTS_MAX: Final = 256
-"""Of one row. A row with more has none."""
+"""The limit for one row. A row that would have more gets none, which means that its data is unknown."""
 SETTINGS: Final = re.compile(r"/(?:config|users|certs|mfa/method)(?:/|$)")
-"""In the paths of writes that can set a credential. Their keys tell whether they did."""
+"""Occurs in the path of each write that can set a credential. The keys of the write's data tell whether it has set one."""
 
 
 def logged_in(line: bytes) -> tuple[str, ...]:
-    """Return the fingerprints of the data that a request has read or written; none if the record lacks that data."""
+    """Return the fingerprints of the data logged in a line of an audit file; none if the record lacks that data.
+
+    For a read, that is the data of the response. For any other operation, it is the data of the request.
+    """
     try:
         record = json.decode(line[line.find(b"{") :])
         request = record["request"]
         response = record.get("response", {}).get("data")
         data = response if request["operation"] == "read" else request.get("data")
-        if response and "created_time" in response.get("metadata", response) and "/data/" in request["path"]:
+        # kv version 2 nests the secret in a further "data". Its responses have a `created_time`: that of a read within
+        # "metadata", and that of a write at the top.
+        is_kv_v2 = response and "created_time" in response.get("metadata", response) and "/data/" in request["path"]
+        if is_kv_v2:
             data = data["data"]
     except ValueError, LookupError, TypeError, AttributeError, RecursionError:
         return ()
@@ -31,7 +43,7 @@ def logged_in(line: bytes) -> tuple[str, ...]:
 
 
 def fingerprints(data: object) -> Iterator[str]:
-    """Yield one for each key, string and number in a JSON value."""
+    """Yield a fingerprint for each key, string, number and boolean in a JSON value, at any depth."""
     waiting = [data]
     while waiting:
         value = waiting.pop()

@@ -1,4 +1,7 @@
-"""`operator generate-root`: a new root token, created by several holders of key shares."""
+"""`operator generate-root`: a new root token, created by several holders of key shares.
+
+The server returns the token encrypted, with a one-time password (OTP) or a PGP key. `cli/ceremony.py` sends the requests.
+"""
 
 import secrets
 from typing import Any, Final
@@ -15,12 +18,13 @@ from conclave.client.errors import EXIT_OK, CommandError, UsageError
 from conclave.formats.documents.json_text import Fields, cell, scalar
 from conclave.formats.text import clean_value
 
-_BASE: Final = Paths("sys/generate-root-token", "sys/generate-root")
+_BASE: Final = Paths("sys/generate-root-token", "sys/generate-root")  # Vault and OpenBao each have only one of them.
 _OF_SECONDARY: Final = "sys/replication/dr/secondary/generate-operation-token"
 _OTP_NOTICE: Final = """\
 The field OTP is a new one-time password. The new token will be encrypted with
 it, and -decode needs it: keep it until then."""
 _LETTERS: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789"
+_OTP_LENGTH_DEFAULT: Final = 26  # if the server names no length
 
 
 @command(
@@ -54,14 +58,14 @@ def generate_root(call: Call) -> int:
     """
     flags = call.flags
     base = Paths(_OF_SECONDARY, _OF_SECONDARY) if flags.boolean("dr-token") else _BASE
-    at = Endpoints(base.below("attempt"), base.below("update"))
+    at = Endpoints(state=base.below("attempt"), update=base.below("update"))
     if flags.boolean("recovery-token"):
         raise UsageError("-recovery-token is not supported: there is no recovery mode; see `operator raft recover`")
     if flags.boolean("generate-otp"):
         with doing("Error reading the length of a token"):
-            length = fetch_data(call, "GET", at.state).get("otp_length") or 26
+            length = fetch_data(call, "GET", at.state).get("otp_length") or _OTP_LENGTH_DEFAULT
         otp = "".join(secrets.choice(_LETTERS) for _ in range(length))
-        return EXIT_OK if show_document(call, {"otp": otp, "otp_length": length}) else show_field(call, otp, missing="")
+        return _show_value(call, otp, document={"otp": otp, "otp_length": length})
     if flags.is_given("decode"):
         return _decode(call)
     if flags.boolean("init"):
@@ -90,7 +94,14 @@ def _decode(call: Call) -> int:
     if not otp:
         raise UsageError("-decode needs the one-time password in -otp")
     token = decode_token(encoded, otp)
-    return EXIT_OK if show_document(call, {"token": token}) else show_field(call, token, missing="")
+    return _show_value(call, token, document={"token": token})
+
+
+def _show_value(call: Call, value: str, *, document: dict[str, Any]) -> int:
+    """Print the document if the format is JSON or YAML, and otherwise only the value."""
+    if show_document(call, document):
+        return EXIT_OK
+    return show_field(call, value, missing="")
 
 
 def decode_token(encoded: str, otp: str) -> str:

@@ -3,6 +3,9 @@
 A `Folder` is the place that an argument names, even if that is a single secret. Each command first lists the paths of its
 secrets, relative to that place; the path "" is the secret at the place itself. One name can be both a secret and a folder,
 as with `shop` and `shop/db`. The command then asks for confirmation if needed, and gets one `Outcome` for each path.
+
+An outcome's `result` is empty if its secret was left out. The `Report` collects the reasons for that (`skipped`), and notes
+about single secrets (`changed`). A `Remote` is the connection to the server.
 """
 
 import time
@@ -104,7 +107,8 @@ def _transfer(call: Call, remote: Remote, report: Report, *, is_move: bool) -> i
     done = list(with_progress(call, "Moving" if is_move else "Copying", outcomes, len(paths)))
     if is_move and is_recursive and not is_dry_run:
         _report_new(call, remote, source, done, report)
-    return _show(call, "moved" if is_move else "copied", done, report, [*map(target.shown, others + confirmed)])
+    targets = [target.shown(path) for path in others + confirmed]  # in the order of `done`
+    return _show(call, "moved" if is_move else "copied", done, report, targets)
 
 
 def _source_and_target(call: Call, *, is_move: bool) -> tuple[Folder, Folder]:
@@ -163,7 +167,8 @@ def delete_tree(call: Call, *, is_permanent: bool) -> int:
         is_dry_run = call.flags.boolean("dry-run")
         if is_permanent:
             require_versions(folder)
-        is_permanent |= not folder.is_versioned
+        if not folder.is_versioned:  # Without versions, no deletion can be undone.
+            is_permanent = True
         paths = _paths(call, remote, folder, report, is_deletion=True)
         if not (paths or report.skipped):
             raise nothing_at(folder.shown(""))
@@ -184,7 +189,7 @@ def undelete_tree(call: Call) -> int:
     if call.flags.is_given("versions"):
         raise UsageError("-versions cannot be used with -recursive, -since or -dry-run")
     since_seconds = _since_seconds(call)
-    is_asked = call.flags.boolean("recursive") and not call.flags.boolean("yes")
+    needs_confirmation = call.flags.boolean("recursive") and not call.flags.boolean("yes")
     with connected(call, "Error undeleting") as (remote, report):
         folder = _exact_folder(call, 0)
         is_dry_run = call.flags.boolean("dry-run")
@@ -197,17 +202,17 @@ def undelete_tree(call: Call) -> int:
         if not (found or report.skipped):
             list_findings(call, report)
             raise ServerError(f"Nothing matched. No secret there was deleted recently. {_EARLIER}")
-        if is_asked and not is_dry_run:
+        if needs_confirmation and not is_dry_run:
             call.confirm(_effect("undeletes the newest version of", folder, [each.path for each in found]))
-        done = list(
-            with_progress(call, "Undeleting", undelete(remote, folder, found, is_dry_run=is_dry_run), len(found))
-        )
+        outcomes = undelete(remote, folder, found, is_dry_run=is_dry_run)
+        done = list(with_progress(call, "Undeleting", outcomes, len(found)))
     if report.changed:
         report.notices.append(_EARLIER)
     return _show(call, "undeleted", done, report)
 
 
 def _since_seconds(call: Call) -> float:
+    """Return the time of the earliest deletion to undo, in seconds since 1970; 0 undoes a deletion of any age."""
     if not call.flags.is_given("since"):
         return time.time() - RECENT_SECONDS if call.flags.boolean("recursive") else 0
     for text in (call.flags.text("since"), call.flags.text("since") + " ago"):
@@ -227,7 +232,7 @@ def check_folder(call: Call, place: KvPath, *, tolerates_folder: bool, is_change
     Raises:
         UsageError: the argument means the folder.
     """
-    if call.client.settings.show:
+    if call.client.settings.show:  # The command only prints its request, as with -output-curl-string.
         return
     client = call.client.replaced(wrap_ttl="").without_approvals()
     has_slash = not place.key or call.argument(0).endswith("/")
@@ -264,7 +269,10 @@ def _look_for_namesake(settings: Settings, folder: Folder) -> _Found:
 
 
 def _is_folder_meant(folder: _Found, namesake: _Found, *, has_slash: bool, tolerates_folder: bool) -> bool:
-    """Decide about a name that is a folder, or may be one."""
+    """Tell whether an argument means the folder, and not its namesake.
+
+    The caller has ruled out the other cases: either the folder exists, or that is unknown and the argument has a slash.
+    """
     if tolerates_folder:
         return has_slash and namesake == "no"
     if namesake == "no":
@@ -292,6 +300,7 @@ def tree_settings(call: Call) -> Settings:
 
 
 def with_progress[T](call: Call, label: str, items: Iterable[T], total: int = 0) -> Iterator[T]:
+    """Yield the items, and show their count on stderr meanwhile. `total` is 0 if their number is unknown."""
     with closing(Progress(call.stderr)) as progress:
         for count, item in enumerate(items, 1):
             progress.show(label, count, total)
@@ -299,6 +308,7 @@ def with_progress[T](call: Call, label: str, items: Iterable[T], total: int = 0)
 
 
 def list_findings(call: Call, report: Report) -> None:
+    """Print a report's skipped paths and notes as warnings."""
     for label, findings in (("Left out", report.skipped), ("Note", report.changed)):
         for each in findings:
             call.warn(printable(f"{label}: {each.path}: {each.reason.removesuffix('.')}. {each.remedy}".rstrip()))
@@ -307,7 +317,7 @@ def list_findings(call: Call, report: Report) -> None:
 
 
 def _paths(call: Call, remote: Remote, folder: Folder, report: Report, *, is_deletion: bool = False) -> list[str]:
-    """Return the secrets that the first argument means. With -recursive, a slash at its end leaves only the folder."""
+    """Return the secrets that the first argument means. With -recursive, `shop` includes the secret `shop`; `shop/` not."""
     if not call.flags.boolean("recursive"):
         check_folder(call, KvPath(*folder), tolerates_folder=is_deletion)
         is_known_to_be_missing = exists(remote, folder) is False  # None: the token cannot find out
@@ -325,6 +335,7 @@ def _report_new(call: Call, remote: Remote, source: Folder, done: list[Outcome],
 
 
 def _effect(verb: str, folder: Folder, paths: list[str]) -> list[str]:
+    """Return the lines of a prompt that say what the command will do, and to which secrets."""
     if not paths:
         return []
     lines = [f"This {verb} {_secrets(len(paths))}:"]

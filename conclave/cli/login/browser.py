@@ -2,7 +2,11 @@
 
 The server returns the address of the provider's login page. From there, the browser is redirected to a local listener of this
 command, with a code that the server exchanges for a token. In the response mode `form_post`, it posts the code or an ID token
-instead. The listener rejects requests that do not belong to this login.
+instead.
+
+Two random values tie these steps together. The *state* is in the address of the login page, and comes back with the browser;
+the listener rejects any request without it. The *nonce* is chosen here, and goes to the server both at the start of the login
+and at its end.
 
 Source: Vault's page "JWT/OIDC auth method", section "OIDC login (CLI)"; RFC 8252.
 """
@@ -23,7 +27,7 @@ from conclave.client.errors import CommandError, ServerError, UsageError
 from conclave.client.responses import Secret
 
 LOGIN_SECONDS_MAX: Final = 600
-"""Time limit of the server for a login."""
+"""The server's own time limit for a login, so waiting longer is useless."""
 FORM_BYTES_MAX: Final = 128 * 1024
 _PATH: Final = "/oidc/callback"
 _DEFAULTS: Final = {
@@ -94,7 +98,7 @@ def _login_page(client: Client, path: str, role: str, redirect_uri: str, nonce: 
 
 def _open_browser(call: Call, page: str, *, is_required: bool) -> None:
     try:
-        # Windows and macOS would also start a program that the server names.
+        # Open only web addresses. Given anything else, Windows and macOS would start a program that the server names.
         is_open = page.lower().startswith(("https://", "http://")) and webbrowser.open(page)
     except webbrowser.Error:
         is_open = False
@@ -105,9 +109,12 @@ def _open_browser(call: Call, page: str, *, is_required: bool) -> None:
 
 
 class _Listener(TCPServer):
-    """Waits for the browser's redirect. `HTTPServer` would look up its own name, which can take long on macOS."""
+    """Waits for the browser's redirect. Call `expect`, then `awaited`; `_Return` serves each request, and calls `finish`.
 
-    allow_reuse_address = sys.platform != "win32"  # There, it would share the port with another listener.
+    It is no `HTTPServer`, because that class looks up the host's name, which can take long on macOS.
+    """
+
+    allow_reuse_address = sys.platform != "win32"  # On Windows, this option would share the port with another listener.
     timeout = 0.5  # seconds; Windows delivers Ctrl+C only between two waits
 
     def expect(self, client: Client, path: str, page: str, nonce: str) -> None:
@@ -131,23 +138,30 @@ class _Listener(TCPServer):
         return self.secret or Secret()
 
     def finish(self, query: dict[str, str]) -> None:
-        """Finish the login at the server."""
+        """Finish the login at the server, and set `secret` or `error`. Either ends the loop of `awaited`."""
         path = f"auth/{self.path}/oidc/callback"
         fields = {"state": self.state, "client_nonce": self.nonce, "code": query.get("code", "")}
         fields |= {name: query[name] for name in ("error", "error_description") if name in query}
         try:
             with doing("Error authenticating"):
-                if id_token := query.get("id_token"):  # It must not be part of an address.
+                # The read has its fields in the URL, where an ID token must not appear. So a POST sends that token first.
+                if id_token := query.get("id_token"):
                     self.client.replaced(wrap_ttl="").request("POST", path, body=fields | {"id_token": id_token})
                 self.secret = self.client.read(path, fields) or Secret()
         except ServerError as error:
             self.error = error
 
 
+class _Listener6(_Listener):
+    """The listener at an IPv6 address."""
+
+    address_family = socket.AF_INET6
+
+
 def _listener(host: str, port: str) -> _Listener:
     if not port.isdecimal() or int(port) > 65535:
         raise UsageError(f"port={port}: a number up to 65535 is expected")
-    kind = type("_Listener6", (_Listener,), {"address_family": socket.AF_INET6}) if ":" in host else _Listener
+    kind = _Listener6 if ":" in host else _Listener
     try:
         listener: _Listener = kind((host, int(port)), _Return)
     except OSError as error:
@@ -170,6 +184,7 @@ class _Return(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         """Accept the posted form of this login."""
         length = self.headers.get("Content-Length", "")
+        # The digits are counted first, because `int` raises for thousands of them.
         is_short = length.isdecimal() and len(length) < 10 and int(length) <= FORM_BYTES_MAX
         self._take(self.rfile.read(int(length)).decode(errors="replace") if is_short else "")
 

@@ -1,12 +1,15 @@
 """Creates namespaces, and deletes them in limited steps.
 
-A deletion marks the record, which ends all access at once. Each later step finds its work in the state, so any leader can
-continue:
+A namespace can hold more records than one write may delete. So a deletion first marks the namespace's record, which ends all
+access at once. `namespace_cleanup.py` runs the later steps. Each finds its work in the state, so any leader can continue:
 
     1. All leases are revoked, and the mounts are disabled. Jobs remove the accounts in external systems.
     2. When no lease is left, the built-in mounts and the areas are deleted, and then the record and the quotas.
 
-A sealed namespace is abandoned: its leases cannot be read, so its accounts remain.
+An *area* is a directory of the core's own records, such as policies or tokens (`core/state/view.py`).
+
+A namespace can have its own seal. If it is deleted while sealed, it is *abandoned*: its leases cannot be read, so the first
+phase is left out, and its accounts in external systems remain.
 """
 
 from msgspec import structs
@@ -46,7 +49,7 @@ def create(
 ) -> Namespace:
     """Create a child with the built-in mounts and the default policy; with a seal and its key, it starts sealed.
 
-    An import passes the `ids` that it had: id and uuid.
+    An import passes in `ids` the id and the uuid that the namespace had at its source. The id is replaced if it is taken.
 
     Raises:
         InvalidRequest: the name is not available, or the parent is too deep.
@@ -77,7 +80,9 @@ def create(
     for mount in mounts.create_defaults(view.random, view.now_ns, NAMESPACE_TYPE_PREFIX):
         index_mount(view, mount)
     PolicyStore.of(view).create_defaults(view.now_ns)
-    if not former.may_exist(parent):  # Then the upgrade is finished.
+    # Older nodes store grants in a former format (`core/grants/former.py`). If the parent is marked as free of those, the
+    # upgrade is finished, and no node can write one any more. So the child gets the same mark.
+    if not former.may_exist(parent):
         former.note_none_left(view)
     emit_namespace(parent, "namespace/create", namespace)
     return namespace
@@ -100,22 +105,28 @@ def abandon(view: StateView) -> None:
 
 
 def deletion_step(view: StateView, limit: int) -> bool:
-    """Do the next step in a namespace that has no other cleanup; return False if it must wait."""
+    """Do the next step of a deletion, which removes up to `limit` records of an area; return False if it must wait.
+
+    Call it only if the namespace has no other cleanup to do.
+    """
     if view.namespace.is_abandoned:  # Its children go first, one at a time.
         child = next(view.namespaces.children(view.namespace), None)
         if child is not None:
-            if child.is_abandoned:
+            if child.is_abandoned:  # The child's own steps are deleting it.
                 return False
             abandon(view.within(child))
             return True
     else:  # Its mounts are disabled first, and their leases must end.
-        if view.is_sealed or next_clearing_ns(view) is not None:
+        if (
+            view.is_sealed or next_clearing_ns(view) is not None
+        ):  # The latter: revoked leases still await their deletion.
             return False
         mount = next((each for each in view.router.mounts if each.path not in FIXED_PATHS), None)
         if mount is not None:
             MountTable(view.area(AREA_MOUNTS)).remove(mount.path)
             revoke_mount(view, mount)
             return True
+        # A disabled mount is kept until its jobs in external systems are done (`core/leases/disabled_mounts.py`).
         if disabled_mounts(view) or view.area(AREA_LEASES).directory.count(limit=1):
             return False
     _delete_next_part(view, limit)
@@ -139,6 +150,7 @@ def _delete_next_part(view: StateView, limit: int) -> None:
 
 
 def _remove(view: StateView) -> None:
+    """Delete what the root namespace stores about an emptied namespace: its record, its marks, and the quotas at its path."""
     namespace = view.namespace
     root = view.root
     root.namespaces.remove(namespace)

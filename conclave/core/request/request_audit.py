@@ -2,6 +2,9 @@
 
 If the request is denied, both records have the reason. Only this module decides which records a request gets.
 `core/audit` has their format, and writes them to the devices.
+
+A `Subject` is the data that both records share: the request, its token and its mount. A `Style` is the settings of one
+device's records, such as its hashing. The `AuditBroker` passes a record to all devices of the node.
 """
 
 import contextlib
@@ -35,7 +38,15 @@ class Audit(Protocol):
 
 
 class DeferredAudit(Struct, kw_only=True):
-    """The `Audit` of a read or a prepared write. Its handler has no effect, so both records can follow it."""
+    """The `Audit` of a read or a prepared write. Its handler has no effect, so both records can follow the handler.
+
+    This class writes nothing. It keeps the decision until its owner asks for the `lines`.
+
+    Attributes:
+        is_audited: whether there are audit devices; the owner sets it. Without devices, `subject` and `denial` stay None.
+        describe: set if the token was authorized, so that `reading.py` can pass the decision on to a `RequestAudit`.
+        denial: the error, if the token was denied.
+    """
 
     is_audited: bool = False
     describe: Describe | None = None
@@ -67,7 +78,7 @@ class RequestAudit(Audit):
     """
 
     subject: Subject | None = None
-    _describe: Describe | None = None
+    _describe: Describe | None = None  # set by `authorized`; without it, `recorded` writes no record
 
     def __init__(self, broker: AuditBroker) -> None:
         self._broker = broker
@@ -91,7 +102,7 @@ class RequestAudit(Audit):
             self._broker.request(describe(), error)
 
     def large_lines(self, response: Response) -> Lines:
-        """Return the `lines` for `recorded`, in a thread."""
+        """Format the record of a large response for each device, as the `lines` for `recorded`. This runs in a thread."""
         assert self.subject is not None, "the caller has checked that"
         now_ns = self._broker.now_ns()
         styles = self._broker.styles.values()
@@ -103,7 +114,7 @@ class RequestAudit(Audit):
         `lines` are the records of a large response, formatted in a thread.
         """
         if isinstance(outcome, RequestError):
-            forget_frames(outcome)
+            forget_frames(outcome)  # The traceback would keep the request in memory.
         if self._describe is None or not self._broker.has_devices:
             return outcome
         try:  # A request without a subject began before the first device was enabled.
@@ -116,7 +127,7 @@ class RequestAudit(Audit):
 
 
 class SecondaryAudit(RequestAudit):
-    """For a secondary, which has no devices: the server's log names who writes.
+    """The audit on a DR secondary, which has no open audit devices. Instead, the server's log names who writes.
 
     The request that promotes the secondary opens the devices while it runs. So that request gets both records at its end,
     and a failing device does not change its outcome.
@@ -138,4 +149,4 @@ class SecondaryAudit(RequestAudit):
             with contextlib.suppress(RequestError):
                 self._broker.request(self.subject)
                 self._broker.response(self.subject, outcome)
-        return super().recorded(outcome)
+        return super().recorded(outcome)  # It writes no further record, because `_describe` is never set here.

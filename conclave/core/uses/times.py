@@ -1,11 +1,14 @@
-"""The stored times of use: one small record for each secret or role, at `last-used/<hash>` in its mount's storage.
+"""Stores when each secret or role (an *object*) was last used, so that reports can find the unused ones.
+
+Each object has one small record, at `last-used/<hash>` in its mount's storage. An object is identified by its name and by the
+`directories` in which its engine may keep it. The engine declares these as a `Stored` in `Engine.reported`.
+
+A *note* is a use or a creation that a process has seen (`notes.py`). A write for each use would be too many, so a stored use
+stands for all uses within the next `resolution_ns`.
 
 No prepared write reads these records, so they conflict with none. They are deleted in the step that deletes
 their object, and with their mount. They hold only times, and do not use the key of a sealable namespace; so a node can still
 store its notes after that namespace is sealed.
-
-A *note* is a use or a creation that a process has seen (`notes.py`). A write for each use would be too many, so a stored use
-stands for all uses within the next `resolution_ns`.
 """
 
 from collections.abc import Sequence
@@ -48,15 +51,18 @@ def changed_times(view: StateView, note: Note, resolution_ns: int) -> UseTimes |
     times = read_times(view, mount_uuid, directories, name)
     if is_created:
         return structs.replace(times, created_ns=time_ns) if time_ns > times.created_ns else None
+    # A stored use far in the future would otherwise hide all real uses until then.
     is_from_wrong_clock = times.used_ns > view.wall_ns + resolution_ns
-    if time_ns < min(times.until_ns, times.used_ns + resolution_ns) and not is_from_wrong_clock:
+    # The two ends differ if the resolution has changed since the use was stored.
+    covered_until_ns = min(times.until_ns, times.used_ns + resolution_ns)
+    if time_ns < covered_until_ns and not is_from_wrong_clock:
         return None
-    return UseTimes(time_ns, time_ns + resolution_ns, times.created_ns)
+    return UseTimes(used_ns=time_ns, until_ns=time_ns + resolution_ns, created_ns=times.created_ns)
 
 
 def store_note(view: StateView, note: Note, resolution_ns: int) -> None:
     """Store a note, unless its object has been deleted."""
-    mount_uuid, directories, name, _ = note[0]
+    (mount_uuid, directories, name, _is_created), _time_ns = note
     storage = view.root.mount_storage(mount_uuid)
     if _exists(storage, directories, name) and (times := changed_times(view, note, resolution_ns)):
         storage.put(_path(directories, name), times)
@@ -82,11 +88,14 @@ class ReportedRecords(Records):
         if not self.directory.delete(path):
             return False
         found = self._object_at(path)
-        if found is not None and not _exists(self, found[0].directories, found[1]):
-            self.directory.delete(_path(found[0].directories, found[1]))
+        if found is not None:
+            stored, name = found
+            if not _exists(self, stored.directories, name):  # It may have a record in another of its directories.
+                self.directory.delete(_path(stored.directories, name))
         return True
 
     def _object_at(self, path: str) -> tuple[Stored, str] | None:
+        """Return the declaration and the name of the object whose record has this path; None for any other record."""
         for each in self._reported:
             if isinstance(each, Stored) and path.startswith(each.directories):
                 return each, path.removeprefix(next(filter(path.startswith, each.directories)))
@@ -94,7 +103,7 @@ class ReportedRecords(Records):
 
 
 class NotingRecords(ReportedRecords):
-    """The same while uses are recorded. It also notes new objects, so that they are not taken for old and unused ones."""
+    """Replaces `ReportedRecords` while uses are recorded. It also notes new objects, so that they do not look long unused."""
 
     __slots__ = ("_mount_uuid", "_notes", "_view")
 
@@ -108,10 +117,14 @@ class NotingRecords(ReportedRecords):
     def put(self, path: str, value: bytes | Struct) -> None:
         super().put(path, value)
         found = self._object_at(path)
-        view = self._view
-        # With `Stored.describe`, the object's own record tells when it was created.
-        if found and found[0].describe is None and not view.transaction.is_committed(self.directory.key_of(path)):
-            self._notes.add(self._mount_uuid, *found, view.wall_ns, is_created=True)
+        if found is None:
+            return
+        stored, name = found
+        if stored.describe is not None:  # The object's own record tells when it was created.
+            return
+        is_new = not self._view.transaction.is_committed(self.directory.key_of(path))
+        if is_new:
+            self._notes.add(self._mount_uuid, stored, name, self._view.wall_ns, is_created=True)
 
 
 def _exists(storage: Records, directories: Sequence[str], name: str) -> bool:
@@ -119,4 +132,5 @@ def _exists(storage: Records, directories: Sequence[str], name: str) -> bool:
 
 
 def _path(directories: Sequence[str], name: str) -> str:
+    # Only the first directory counts, so the path stays the same when the object moves to a later one.
     return USE_TIMES + hash_text(directories[0] + name, "conclave-use")[:32]

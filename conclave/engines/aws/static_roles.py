@@ -1,7 +1,13 @@
 """Static roles: an existing IAM user whose access key the engine rotates.
 
 A user has at most two keys. A rotation deletes the one that is not current, and creates another, so the previous key stays
-valid for one more period. An `Attempt` is stored before IAM is called; if the new key is lost, a task deletes it.
+valid for one more period.
+
+IAM may create a key that this engine never stores, because the response is lost or the leader dies. So an `Attempt` is stored
+before the call, and a task later deletes such a key (`providers/aws/access_keys.py`). A task, and its lock, are named by the
+storage path of their role or attempt.
+
+No role may have the mount's *own* user, with which the mount itself logs in to AWS (`own_account.py`).
 """
 
 from collections.abc import Iterator
@@ -62,7 +68,8 @@ class StaticRole(Struct, frozen=True, array_like=True):
 
     Attributes:
         user_id: IAM's id of the user; another user with the same name has another id.
-        previous_id: of the role's key before `key`.
+        previous_id: the id of the role's key before `key`; empty if there was none.
+        due_ns: the time of the next rotation.
         is_deleting: whether its key may have been deleted. The key is not served, and the task finishes the deletion.
         rotated_ns: when `key` was created; 0 if it was imported, or an older version has written the record.
     """
@@ -139,12 +146,13 @@ class StaticRoleOperations(Engine):
             role = _changed(await latest(ctx, STATIC_ROLES.path(name), StaticRole), body)
             role = replace(role, user_id=await _user_id(client_of(ctx), role))
             _check_not_own(ctx, role)
-            if role.is_deleting:
+            if role.is_deleting:  # Finish the interrupted deletion, and then create the role anew.
                 await _delete(ctx, name, role)
                 role = replace(role, key=None, previous_id="", is_deleting=False)
             if role.key is None:
                 await _rotate(ctx, name, role)
             else:
+                # A shorter period may bring the next rotation forward, but a longer one does not postpone it.
                 due_ns = min(role.due_ns, ctx.now_ns + role.rotation_period * NANOSECONDS)
                 await ctx.atomically(lambda step: save(step, name, replace(role, due_ns=due_ns)))
         return Response(_described(name, role))
@@ -201,11 +209,11 @@ async def run_task(ctx: MountContext, path: str) -> None:
             return
         if role.is_deleting:
             await _delete(ctx, name, role)
-        elif role.due_ns > ctx.now_ns:
+        elif role.due_ns > ctx.now_ns:  # The rotation is not due, and `save` schedules the task for its time.
             await ctx.atomically(lambda step: save(step, name, role))
         else:
             _rotation(name).emit_on_failure(ctx)
-            await _user_id(client_of(ctx), role)
+            await _user_id(client_of(ctx), role)  # It raises if the user is gone, or was replaced.
             await _rotate(ctx, name, role)
 
 
@@ -295,7 +303,7 @@ async def _rotate(ctx: MountContext, name: str, role: StaticRole) -> None:
     current_id = role.key.access_key if role.key else ""
     async with locked(ctx, [path], _SUBJECT):
         await ctx.atomically(lambda step: check_free(step, name, role))
-        earlier = await _settle(ctx, path)  # Its key may still appear.
+        earlier = await _settle(ctx, path)
         client = role.acting(client_of(ctx))
         listed = list(await list_keys(client, role.username))
         if await client_of(ctx).own_key_id() in listed:
@@ -305,11 +313,13 @@ async def _rotate(ctx: MountContext, name: str, role: StaticRole) -> None:
             await delete_key(client, role.username, outdated)
 
         async def record(intent: Intent | None) -> None:
+            # None means that IAM has certainly created no key. An earlier attempt is then stored again, because its key
+            # may still appear at IAM.
             attempt = Attempt(replace(role, key=None), intent) if intent else earlier
             await ctx.atomically(lambda step: _begin(step, attempt) if attempt else _forget(step, path))
 
         known_ids = [current_id, *listed] if current_id else listed
-        key = await create_recorded(client, role.username, known_ids, record, outdated)
+        key = await create_recorded(client, role.username, known_ids, record, deleted_id=outdated)
 
         def commit(step: MountContext) -> None:
             _forget(step, path)
@@ -333,7 +343,11 @@ def _outdated(listed: list[str], current_id: str, previous_id: str) -> str:
 
 
 async def _delete(ctx: MountContext, name: str, role: StaticRole) -> None:
-    """Delete a role with its keys. If IAM has certainly kept the current key, the role stays."""
+    """Delete a role with its keys.
+
+    The role is marked with `is_deleting` before its current key is deleted, so that the task can finish after a failure.
+    If the call fails and IAM has certainly kept that key, the mark is removed again, unless an earlier deletion has set it.
+    """
     assert role.key is not None, "a stored role has a key"
     client = role.acting(client_of(ctx))
     path = STATIC_ROLES.path(name)
@@ -348,8 +362,8 @@ async def _delete(ctx: MountContext, name: str, role: StaticRole) -> None:
         await ctx.atomically(begin)
     try:
         await delete_key(client, role.username, role.key.access_key)
-    except InvalidRequest, NotSent:
-        if not role.is_deleting:
+    except InvalidRequest, NotSent:  # IAM has rejected the call, or has never received it.
+        if not role.is_deleting:  # `role` is still the record from before `begin`.
             await ctx.atomically(lambda step: save(step, name, role))
         raise
     await ctx.atomically(lambda step: _forget(step, path, role.owner_path))
@@ -364,11 +378,13 @@ async def _settle(ctx: MountContext, path: str) -> Attempt | None:
 
 
 def _begin(ctx: MountContext, attempt: Attempt) -> None:
+    """Store an attempt, and schedule the task that cleans up after it."""
     ctx.storage.put(attempt.role.attempt_path, attempt)
     ctx.schedule(attempt.role.attempt_path, ctx.now_ns + RESUME_SECONDS * NANOSECONDS, target=TARGET, is_cleanup=True)
 
 
 def _forget(ctx: MountContext, *paths: str) -> None:
+    """Delete records, and cancel their tasks."""
     for path in paths:
         ctx.storage.delete(path)
         ctx.unschedule(path)

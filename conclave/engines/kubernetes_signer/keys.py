@@ -1,4 +1,12 @@
-"""config, keys and rotate: the operations that change or publish the keys, and the task that rotates them."""
+"""config, keys and rotate: the operations that change or publish the keys, and the task that rotates them.
+
+These keys sign the tokens of Kubernetes service accounts, and Kubernetes' API server verifies the tokens with the published
+public keys. A new key is *pending* at first: published, but not signing yet. It then *signs*, and is *retired* when the next
+key takes over (`keyring.py`). *External* keys verify tokens that were signed elsewhere (`external_keys.py`).
+
+Generating a key is slow. So a write that needs one does that in a thread, and then returns a `Step`, which runs atomically on
+the latest state. Other requests may have run in between, so the step reads the settings again.
+"""
 
 from typing import Annotated, Any, Final, override
 
@@ -61,6 +69,7 @@ class KeyOperations(Engine):
                 keyring = Keyring(first.published(step.now_ns))
             else:
                 keyring = _current(step, before)
+                # Tokens signed so far have the old `max_token_ttl`, so their key must stay published that long.
                 keyring = structs.replace(keyring, signing=keyring.signing.used_until(step.now_ns, before))
             _warn_of_effects(step, before, config)
             step.storage.put(CONFIG, config)
@@ -136,6 +145,7 @@ async def _generated(ctx: Context, algorithm: str) -> Key:
 
 
 def _current(ctx: Context, config: Config) -> Keyring:
+    """Return the keys in their present states. The stored record may be behind, because states change with time alone."""
     return stored_keyring(ctx.storage).at(ctx.now_ns, config)
 
 
@@ -154,9 +164,8 @@ def _with_next(ctx: Context, key: Key, config: Config) -> Keyring:
         expiry = rfc3339(min(each.expires_ns for each in keyring.retired))
         raise InvalidRequest(f"{RETIRED_MAX} retired keys are still published; rotate after {expiry}")
     ctx.emit("kubernetes-signer/rotate", "keys", key_id=key.public.key_id, emergency="false")
-    return structs.replace(keyring, pending=key.published(ctx.now_ns, config.publish_period_seconds)).at(
-        ctx.now_ns, config
-    )
+    pending = key.published(ctx.now_ns, wait_seconds=config.publish_period_seconds)
+    return structs.replace(keyring, pending=pending).at(ctx.now_ns, config)  # Without a wait, the key signs at once.
 
 
 def _save(ctx: MountContext, keyring: Keyring, config: Config) -> None:
@@ -169,7 +178,10 @@ def _save(ctx: MountContext, keyring: Keyring, config: Config) -> None:
 
 
 def _published(ctx: Context, config: Config) -> list[dict[str, Any]]:
-    """Return each key once. The API server refuses tokens of an own key that is also listed as external."""
+    """Return the mount's keys and the external ones, each id once.
+
+    If a key is both, it is listed as the mount's. The API server would refuse its tokens if it were also listed as external.
+    """
     by_id: dict[str, dict[str, Any]] = {}
     for each in _current(ctx, config).describe() + published_external_keys(ctx.storage, ctx.now_ns):
         by_id.setdefault(each["key_id"], each)

@@ -28,11 +28,12 @@ class SignatureRules(Struct, frozen=True):
     """The signature options of a request."""
 
     hash_name: str = "sha2-256"  # or NO_HASH, MU
-    is_prehashed: bool = False
+    is_prehashed: bool = False  # for ECDSA and RSA: the input is a hash that the client has computed
     marshaling: str = "asn1"  # for ECDSA: "asn1" or "jws"
     rsa_scheme: str = "pss"  # or "pkcs1v15"
     salt_bytes: int = SALT_AUTO  # for PSS; or SALT_AUTO, SALT_AS_HASH
-    signs_digest: bool = False  # for external Ed25519 and ML-DSA keys: the input's hash is the message
+    # For Ed25519 and ML-DSA keys in an external service: the input's hash is the message. Only `external.py` applies it.
+    signs_digest: bool = False
 
 
 def sign(key: PrivateKey, message: bytes, rules: SignatureRules) -> bytes:
@@ -47,7 +48,7 @@ def sign(key: PrivateKey, message: bytes, rules: SignatureRules) -> bytes:
             return to_jws(signature, key.curve) if rules.marshaling == "jws" else signature
         if isinstance(key, ed25519.Ed25519PrivateKey):
             return key.sign(message)
-        if not isinstance(key, rsa.RSAPrivateKey):
+        if not isinstance(key, rsa.RSAPrivateKey):  # ML-DSA, which has a class for each size
             return key.sign_mu(message) if rules.hash_name == MU else key.sign(message)
         algorithm = utils.NoDigestInfo() if rules.hash_name == NO_HASH else _hash(rules)
         return key.sign(message, _rsa_padding(rules, is_signing=True), algorithm)
@@ -67,10 +68,10 @@ def verifies(key: PublicKey, message: bytes, signature: bytes, rules: SignatureR
         elif isinstance(key, ec.EllipticCurvePublicKey):
             as_asn1 = _from_jws(signature, key.curve) if rules.marshaling == "jws" else _well_formed(signature)
             key.verify(as_asn1, message, _ecdsa(rules, message))
-        elif not isinstance(key, rsa.RSAPublicKey):
+        elif not isinstance(key, rsa.RSAPublicKey):  # ML-DSA
             verify = key.verify_mu if rules.hash_name == MU else key.verify
             verify(signature, message)
-        elif rules.hash_name == NO_HASH:  # `verify` does not accept an empty message, this does
+        elif rules.hash_name == NO_HASH:  # RSA. `key.verify` rejects an empty message, so recover the message instead.
             return key.recover_data_from_signature(signature, padding.PKCS1v15(), None) == message
         else:
             key.verify(signature, message, _rsa_padding(rules, is_signing=False), _hash(rules))
@@ -98,7 +99,10 @@ class _GivenHash(hashes.HashAlgorithm):
 
 
 def _ecdsa(rules: SignatureRules, message: bytes) -> ec.ECDSA:
-    """Return the options for ECDSA; only the bytes of a hash matter, not its function."""
+    """Return the options for ECDSA.
+
+    ECDSA uses only the bytes of a hash, and not the function that has made it. So a prehashed input may have any length.
+    """
     if not rules.is_prehashed:
         return _ecdsa_with(rules.hash_name)
     if not message:
@@ -136,7 +140,7 @@ def _coordinate_bytes(curve: ec.EllipticCurve) -> int:
 
 
 def to_jws(signature: bytes, curve: ec.EllipticCurve) -> bytes:
-    """Convert an ECDSA signature from DER to the form of JWS."""
+    """Convert an ECDSA signature from DER to the form of JWS: its numbers r and s, each padded to the curve's size."""
     length = _coordinate_bytes(curve)
     return b"".join(number.to_bytes(length, "big") for number in utils.decode_dss_signature(signature))
 

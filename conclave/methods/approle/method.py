@@ -1,10 +1,13 @@
 """The AppRole auth method: machines log in with a role id and, by default, a secret id.
 
-Neither id is stored in clear: a role id is found by its hash, a secret id by its hash within its role. The secret ids of a
-role are stored under a random key of the role, so removing the role invalidates all of them at once. Their records, and
-expired secret ids, are deleted in the background. Names of roles are lower case.
+No storage path has an id in clear: a role id is found by its hash, a secret id by its hash within its role. A secret id
+itself is not stored. Its *accessor* is a second id, with which it can be listed and destroyed, but not used.
 
-The lockout applies only to secret ids that could be guessed, so that one machine cannot lock out the others of its role.
+The secret ids of a role are stored under a random *role key*, so removing the role invalidates all of them at once. Their
+records, and expired secret ids, are deleted in the background, by `sweep`. Names of roles are lower case.
+
+The *lockout* blocks a role id after several failed logins. All machines of a role share that id, so one of them could lock
+out the others. Therefore the lockout applies only to secret ids that could be guessed.
 
 Storage: `role/<name>`, `role_id/<hash>` → name, `secret/<role key>/<hash>`, `accessor/<role key>/<accessor>` → hash,
 `orphaned/<role key>` of a removed role. The hash of an imported secret id is the one that Vault has stored.
@@ -73,7 +76,7 @@ TIDIED_MAX: Final = 64
 _REJECTED: Final = "invalid role or secret ID"
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 _RANDOM_DIGITS_MIN: Final = 7
-"""Different digits of a UUID that counts as random. One of a billion random ones has fewer."""
+"""A UUID counts as random if it has this many different digits. Only one in a billion random UUIDs has fewer."""
 
 
 # -- stored data --
@@ -114,7 +117,11 @@ class SecretId(Struct, array_like=True, frozen=True):
         return 0 < self.expires_ns <= now_ns
 
     def has_ended(self, ctx: Context) -> bool:
-        """Whether it is no longer accepted, which a step of the wall clock makes earlier than its deletion."""
+        """Whether logins must reject it.
+
+        Unlike `is_expired`, which decides its deletion, this also counts the time that the cluster's clock has missed, as
+        in a paused machine. Only the wall clock shows that time, and it may be wrong; so nothing is deleted for it.
+        """
         return self.expires_ns > 0 and ctx.has_ended(self.expires_ns, self.granted_ns)
 
 
@@ -195,19 +202,20 @@ class Credentials(Struct):
 class AppRole(Engine):
     """Logins of machines, with a role id and a secret id."""
 
+    # `Engine` in `sdk/engine/base.py` explains each of these declarations.
     type = "approle"
     transient_writes = ("*secret-id", "*/destroy")
     recoverable = (Recoverable("role/{role_name}", role_id=StoredRoleId(ROLES.path, Role)),)
     snapshot_reads = ("role/{role_name}/role-id",)
     leased = ("accessor/", "orphaned/", "secret/")
     compared = (
-        Compared(Loss.OLD_LOGINS, "role/", Role, lambda role: (role.role_id, role.key)),
+        Compared(Loss.OLD_LOGINS, "role/", Role, values=lambda role: (role.role_id, role.key)),
         Compared(
             Loss.USED_SECRET_IDS,
             "secret/",
             SecretId,
-            lambda secret: [(secret.accessor, secret.uses_left)],
-            lambda role, secret: f"role/{role} ({secret.accessor})",
+            values=lambda secret: [(secret.accessor, secret.uses_left)],
+            name=lambda role, secret: f"role/{role} ({secret.accessor})",
             expires_ns=lambda secret: secret.expires_ns,
             owners=_role_keys,
         ),
@@ -236,12 +244,17 @@ class AppRole(Engine):
     def login_alias(self, ctx: Context, path: str) -> str | None:
         if path != "login" or len(ctx.request.body) > FIELDS_BYTES_MAX:  # such a login is rejected
             return ""
-        sent = decode_fields(Credentials, ctx.request)[0]
-        return None if _is_random(sent.secret_id) else clean_value(sent.role_id)[:ID_CHARACTERS_MAX]
+        sent, _unknown_names = decode_fields(Credentials, ctx.request)
+        if _is_random(sent.secret_id):
+            return None  # exempt from the lockout
+        return clean_value(sent.role_id)[:ID_CHARACTERS_MAX]
 
     @override
     def login_role(self, ctx: Context, path: str) -> str:
-        return _role_with(ctx, decode_fields(Credentials, ctx.request)[0].role_id) if path == "login" else ""
+        if path != "login":
+            return ""
+        sent, _unknown_names = decode_fields(Credentials, ctx.request)
+        return _role_with(ctx, sent.role_id)
 
     @override
     def knows_login(self, ctx: Context, alias: str) -> bool:
@@ -275,8 +288,17 @@ class AppRole(Engine):
                 parameters = msgspec.structs.replace(parameters, bound_cidrs=secret.token_bound_cidrs)
         else:
             _check_source(ctx, role.secret_id_bound_cidrs)
-        confirm = partial(check_unchanged, path=ROLES.path(name), record=role)  # It may wait for a second factor.
-        return Response(login=Login(role.role_id, "", parameters, metadata, confirm=confirm, role=name))
+        # The login may wait for a second factor. It fails if the role changes before its token is created.
+        confirm = partial(check_unchanged, path=ROLES.path(name), record=role)
+        login = Login(
+            alias_name=role.role_id,
+            display_name="",
+            parameters=parameters,
+            metadata=metadata,
+            confirm=confirm,
+            role=name,
+        )
+        return Response(login=login)
 
     # roles
 
@@ -293,7 +315,7 @@ class AppRole(Engine):
         """Create or change a role."""
         before = _find(ctx, role_name)
         if before is None:
-            before = Role(clean_value(body.role_id) or new_uuid(ctx.random), new_uuid(ctx.random))
+            before = Role(role_id=clean_value(body.role_id) or new_uuid(ctx.random), key=new_uuid(ctx.random))
         elif body.local_secret_ids is not None and body.local_secret_ids != before.has_local_secret_ids:
             raise InvalidRequest("local_secret_ids can only be modified during role creation")
         role = _changed(ctx, before, body)
@@ -373,7 +395,8 @@ class AppRole(Engine):
         if not body.secret_id:
             raise InvalidRequest("missing secret_id")
         role = _known(ctx, role_name)
-        _remove(ctx.storage, role.key, _secret(ctx, role, body.secret_id)[0])
+        hashed, _ = _secret(ctx, role, body.secret_id)
+        _remove(ctx.storage, role.key, hashed)
         return Response()
 
     @operation("role/{role_name}/secret-id-accessor/lookup", update=WhichAccessor, writes=False)
@@ -431,7 +454,8 @@ class AppRole(Engine):
     def delete_field(self, ctx: Context, role_name: str, field: str) -> Response:
         """Reset one field of a role to its default."""
         role = _known(ctx, role_name)
-        defaults = _describe(Role("", ""))
+        defaults = _describe(Role(role_id="", key=""))
+        # A read shows some empty lists as None. In a write, None would leave the field unchanged.
         fields: dict[str, Any] = {name: [] if defaults[name] is None else defaults[name] for name in _names(field)}
         role = _changed(ctx, role, WriteRole(**fields))
         save_role(ctx, role_name, role, role.role_id)
@@ -444,7 +468,7 @@ class AppRole(Engine):
         paths = all_paths(ctx.storage, "secret")
         while piece := [f"secret/{path}" for path in islice(paths, TIDIED_MAX)]:
             await ctx.atomically(partial(self._tidy, piece))
-            await asyncio.sleep(0)  # A step without changes does not wait for a commit.
+            await asyncio.sleep(0)  # Let other requests run: a step without changes does not wait for a commit.
         warning = "Tidy operation successfully started. Any information from the operation will be printed to the logs."
         return Response(status=202, warnings=[warning])
 
@@ -552,13 +576,14 @@ def _sent_or_stored[T](sent: T | None, stored: T) -> T:
 
 
 def _save_with_id(ctx: MountContext, role_name: str, role: Role, role_id: str) -> None:
+    """Store a role whose id may change. The core knows the role's machines by that id, so it is told of the new one."""
     save_role(ctx, role_name, role, role_id)
     if role_id != role.role_id:
         ctx.rename_account(role.role_id, role_id)
 
 
 def save_role(ctx: Context, role_name: str, role: Role, role_id: str) -> None:
-    """Store a role under its name and its role id."""
+    """Store a role under its name and under `role_id`, which replaces `role.role_id`."""
     name = role_name.lower().encode()
     owner = ctx.storage.get(f"role_id/{_hash(role_id)}")
     if owner is not None and owner != name:
@@ -601,7 +626,8 @@ def _create_secret_id(ctx: Context, role_name: str, text: str, body: GenerateSec
         raise InvalidRequest("ttl cannot be negative")
     if role.secret_id_ttl_seconds and (ttl == 0 or ttl > role.secret_id_ttl_seconds):
         raise InvalidRequest("ttl cannot be longer than the role's secret_id_ttl")
-    if _secret(ctx, role, text)[1] is not None:
+    _, existing = _secret(ctx, role, text)
+    if existing is not None:
         raise InvalidRequest("SecretID is already registered")
     bound_cidrs, token_bound_cidrs = (
         check_cidrs(cidrs, keeps_length=True) for cidrs in (body.cidr_list, body.token_bound_cidrs)
@@ -610,12 +636,12 @@ def _create_secret_id(ctx: Context, role_name: str, text: str, body: GenerateSec
         raise InvalidRequest("cidr_list must lie within the role's secret_id_bound_cidrs")
     if not are_within(token_bound_cidrs, role.parameters.bound_cidrs):
         raise InvalidRequest("token_bound_cidrs must lie within the role's token_bound_cidrs")
-    lived = min(ttl, ctx.mount.max_lease_ttl_seconds)
+    effective_ttl = min(ttl, ctx.mount.max_lease_ttl_seconds)  # 0: no expiry
     secret = SecretId(
         accessor=new_uuid(ctx.random),
         created_ns=ctx.wall_ns,
         updated_ns=ctx.wall_ns,
-        expires_ns=ctx.now_ns + lived * NANOSECONDS if lived else 0,
+        expires_ns=ctx.now_ns + effective_ttl * NANOSECONDS if effective_ttl else 0,
         ttl_seconds=ttl,
         uses_left=uses,
         metadata=_metadata(body.metadata),
@@ -629,7 +655,7 @@ def _create_secret_id(ctx: Context, role_name: str, text: str, body: GenerateSec
             "secret_id": text,
             "secret_id_accessor": secret.accessor,
             "secret_id_num_uses": uses,
-            "secret_id_ttl": lived,
+            "secret_id_ttl": effective_ttl,
         }
     )
 
@@ -665,7 +691,10 @@ def _secret(ctx: Context, role: Role, text: str) -> tuple[str, SecretId | None]:
 
 
 def _hashes(role: Role, text: str) -> Iterator[str]:
-    """Yield the hashes that a secret id may be stored under. Vault removes white space, but no invisible characters."""
+    """Yield the hashes that a secret id may be stored under: this method's own, and then Vault's for an imported role.
+
+    `text.strip()` is tried for the latter, because Vault removes white space around an id, but no invisible characters.
+    """
     for spelling in _spellings(text):
         yield _hash(spelling, role.key)
     if role.imported_hmac_key:
@@ -685,6 +714,7 @@ def _is_random(text: str) -> bool:
 
 
 def _rejection(sent: Credentials) -> InvalidCredentials:
+    # With `guess`, repeats of the same wrong credentials do not count towards the lockout.
     return InvalidCredentials(_REJECTED, guess=hash_text(repr((sent.role_id, sent.secret_id)), "conclave-approle"))
 
 

@@ -1,6 +1,10 @@
 """Issuers at which anybody can get a token, and the roles that would admit all of these strangers. Pure.
 
-An audience is no protection there, because a CI job chooses its own, and anybody can open a login page.
+GitHub Actions, for example, signs a token for every repository's jobs. So a role that only checks the signature admits
+everybody. An audience is no protection there, because a CI job chooses its own, and anybody can open a login page. The role
+must *bind the owner*: demand a subject or a claim that only the issuer's one customer can have, such as `repo:acme/*`.
+
+A role with `allows_strangers` is not checked. Neither is one with None there, which is imported or older than that field.
 """
 
 import re
@@ -39,7 +43,7 @@ _WHOLLY_PUBLIC: Final = (
 """Issuers that are public with every address below them, such as that of their keys."""
 _PUBLIC_AT_ROOT: Final = ("oidc.circleci.com", "oidc.vercel.com", "token.actions.githubusercontent.com")
 """Issuers that are public only at their root. At a path below, each customer can have an issuer of its own."""
-_ADDRESS: Final = re.compile(r"(?:https?://)?([^/:]*?)\.?(?::443)?(/.*)?")
+_ADDRESS: Final = re.compile(r"(?:https?://)?(?P<host>[^/:]*?)\.?(?::443)?(?P<path>/.*)?")
 
 _ANYBODYS_CLAIMS: Final = frozenset(
     {
@@ -76,13 +80,14 @@ def binds_owner(role: Role) -> bool:
         return True
     for name, allowed in role.bound_claims.items():
         matches_other_owners = role.has_globs and not all(map(_fixes_owner, as_list(allowed)))
-        is_anybodys_claim = name.removeprefix("/") in _ANYBODYS_CLAIMS
+        is_anybodys_claim = name.removeprefix("/") in _ANYBODYS_CLAIMS  # A JSON pointer starts with a slash.
         if not is_anybodys_claim and not matches_other_owners:
             return True
     return False
 
 
 def _fixes_owner(glob: str) -> bool:
+    """Whether all values that match a glob belong to one customer."""
     if "*" not in glob or _AFTER_OWNER.fullmatch(glob):
         return True
     found = _BEFORE_DOMAIN.fullmatch(glob.lower())
@@ -101,7 +106,7 @@ def open_issuer(config: Config | None, role: Role) -> str:
 
 
 def check_role(config: Config | None, role: Role) -> None:
-    """Raise `InvalidRequest` if a role would admit strangers, and does not say so."""
+    """Raise `InvalidRequest` if a role would admit strangers, although its `allows_strangers` is False."""
     if role.allows_strangers is not False:
         return
     if issuer := open_issuer(config, role):
@@ -109,7 +114,11 @@ def check_role(config: Config | None, role: Role) -> None:
 
 
 def check_login(config: Config, role: Role, issuer: object) -> None:
-    """Check a role again at a login: the configuration may be newer, or have only the keys of the token's issuer."""
+    """Like `check_role`, at a login; `issuer` is the claim `iss` of its token.
+
+    The check at the role's write is not enough. The configuration may have changed since then. Or it has only public keys,
+    so that the token alone names the issuer.
+    """
     if role.allows_strangers is not False or binds_owner(role):
         return
     if public := _first_public([issuer]) or open_issuer(config, role):
@@ -117,12 +126,13 @@ def check_login(config: Config, role: Role, issuer: object) -> None:
 
 
 def _first_public(addresses: Iterable[object]) -> str:
+    """Return the first public issuer that one of the addresses belongs to; empty if there is none."""
     for address in addresses:
         parts = _ADDRESS.fullmatch(str(address).strip().lower())
         if parts is None:
             continue
-        host = parts[1]
-        path = (parts[2] or "").rstrip("/") + "/"
+        host = parts["host"]
+        path = (parts["path"] or "").rstrip("/") + "/"
         if host in _PUBLIC_AT_ROOT and (path == "/" or path.startswith("/.well-known/")):
             return host
         for public in _WHOLLY_PUBLIC:

@@ -4,7 +4,9 @@
     with `upndomain` only           bind as name@domain, then search as that user
     otherwise                       bind as userattr=name,userdn, then read that entry
 
-`userfilter` applies in all three cases. The *reader* is the method's own account, `binddn`.
+To *bind* is to log in at the directory, and a *DN* is the full name of an entry. `userfilter` applies in all three cases. The
+*reader* is the method's own account, `binddn`. The *alias* is the name under which the core knows the user: the entry's value
+of `userattr`, or with `username_as_alias` the typed name.
 
 One entry can have several *login names*: a filter may accept both `ada` and `ada@example.com`. A user must not escape a
 lockout or a group by typing another one. So a login finds all of them, checks the lockout as soon as the entry is known, and
@@ -58,7 +60,7 @@ class Account(NamedTuple):
 class Rejection(NamedTuple):
     """There is no such user, or the directory rejects the password. Only a search tells which."""
 
-    user_exists: bool | None
+    user_exists: bool | None  # None: unknown
 
 
 async def log_in(
@@ -81,26 +83,28 @@ async def log_in(
         Unavailable: the directory fails, or does not fit the configuration.
     """
     assert password, "a bind without a password always succeeds"
-    secrets = password, *config.bind_passwords(now_ns)
+    secrets = password, *config.bind_passwords(now_ns)  # to remove them from the directory's error messages
     try:
         if config.has_reader:
-            async with turn if config.next_password else nullcontext():  # Parallel failures could lock the account.
+            # During a rotation, a bind may fail before the right password is tried. If several logins failed like that
+            # at once, the directory could lock the reader's account.
+            async with turn if config.next_password else nullcontext():
                 config = await _bind_as_reader(connection, config, now_ns)
-        is_searched = config.has_reader or config.discoverdn
-        if is_searched:
+        searches_first = config.has_reader or config.discoverdn
+        if searches_first:
             user = await _find_user(connection, config, name)
         else:
             user = await _bind_then_search(connection, config, name, password)
         if user is None:
-            return Rejection(user_exists=False if is_searched else None)
+            return Rejection(user_exists=False if searches_first else None)
         login_names = await _login_names(connection, config, name, user)
         if known := _known_names(config, user, login_names):
             identify(known)
-        if is_searched and not await _accepts(connection, user.dn, password):
+        if searches_first and not await _accepts(connection, user.dn, password):
             return Rejection(user_exists=True)
         # The directory may accept a name in which characters outside ASCII stand for those of the entry's name. Without a
         # search, a failed bind finds no entry, so each such spelling would get its own guesses before a lockout.
-        if not is_searched and is_respelled(name, login_names):
+        if not searches_first and is_respelled(name, login_names):
             return Rejection(user_exists=None)
         groups = await _groups(connection, config, [name, *map(config.canonical, login_names)], user.dn)
     except DirectoryRejection as rejection:
@@ -110,7 +114,10 @@ async def log_in(
 
 
 def _known_names(config: Config, user: Entry, login_names: list[str]) -> list[str]:
-    """Return the names that identify an entry: its login names, or else the name of its alias, if the entry decides that."""
+    """Return the names whose lockout applies to an entry: its login names.
+
+    If it has none, its value of `userattr` stands in, provided that this value is the alias.
+    """
     if login_names or config.username_as_alias:
         return login_names
     return _values(user)[:1]
@@ -138,10 +145,11 @@ async def _login_names(connection: Connection, config: Config, typed: str, user:
         first_part = _NAME_PART.match(user.dn)
         if first_part is None:
             return []
-        return [normalized(_unescaped(first_part[2]))]
+        _attribute, value = first_part.groups()
+        return [normalized(_unescaped(value))]
     names: list[str] = []
-    for source in name_sources(config):
-        entries = [user]
+    for source in name_sources(config):  # each attribute that the user filter compares with the typed name
+        entries = [user]  # It was read with `userattr` alone, so any other attribute needs a further search.
         if source.attribute.lower() != config.userattr.lower():
             entries = await _visible(connection, Search(user.dn, "(objectClass=*)", source.attribute, is_base=True))
         names += source.names_in(value for entry in entries for value in _values(entry))
@@ -217,13 +225,16 @@ async def _visible(connection: Connection, search: Search) -> list[Entry]:
 
 
 async def _groups(connection: Connection, config: Config, names: list[str], dn: str) -> set[str]:
-    """Return the groups for all names of a user. Otherwise, another name would leave a group that needs a second factor."""
+    """Return the groups for all names of a user.
+
+    If only the typed name counted, a user could type another one to escape a group that needs a second factor.
+    """
     has_group_search = bool(config.groupdn and config.groupfilter)
     if not config.use_token_groups and not has_group_search:
         return set()
     if config.anonymous_group_search:
-        await connection.bind_as_reader("", "")
-    elif config.has_reader:
+        await connection.bind_as_reader("", "")  # An empty name and password make the bind anonymous.
+    elif config.has_reader:  # The check of the password has left the connection bound as the user.
         await connection.bind_as_reader(config.binddn, config.bindpass)
     if config.use_token_groups:
         return await _token_groups(connection, dn)
@@ -292,6 +303,7 @@ def common_name(text: str, *, needs_capitals: bool = False) -> str:
 
 
 def _unescaped(value: str) -> str:
+    # In a DN, a backslash precedes either a byte as two hex digits (group 1), or a character as it is (group 2).
     return _ESCAPE.sub(lambda found: found[2] or bytes([int(found[1], 16)]), value.encode()).decode(errors="replace")
 
 

@@ -1,4 +1,7 @@
-"""The policies that a mount gives to the users and groups of a provider, as the ldap and okta methods have them."""
+"""Maps the users and groups of an external provider to policies; the ldap and okta auth methods share this code.
+
+The provider tells only who a user is, and in which groups. An operator stores the policies for these names in the mount.
+"""
 
 from typing import Annotated, Final
 
@@ -10,19 +13,21 @@ from conclave.sdk.errors import or_not_found
 from conclave.sdk.fields.marks import POLICY_NAMES
 
 EXTRA_GROUPS_MAX: Final = 256
+"""The limit of `Grant.groups`, which each method checks when it writes a user."""
 
 
 class Grant(Struct, frozen=True, array_like=True):
-    """A stored user or group. New fields come last, with defaults."""
+    """The record of a user or group; not a grant in the sense of `core/grants/`. New fields come last, with defaults."""
 
     policies: list[str] = []
-    groups: list[str] = []
+    groups: list[str] = []  # only for a user: groups in addition to the provider's
 
 
 class WriteGroup(Struct):
     policies: Annotated[list[str], Meta(description="The policies of its members."), POLICY_NAMES] = []
 
 
+# A subclass implements `group_path`, and adds the operations on users and the lists of users and groups.
 class Mappings(Engine):
     """The groups of an auth method. Each method declares its users and lists, whose fields and names differ in Vault."""
 

@@ -1,5 +1,8 @@
 r"""Scans an SQL statement for placeholders, and finds the quoting that applies to each.
 
+Operators write statements with placeholders, and `statements.py` fills in names and passwords. A value must never become SQL
+itself. How to escape or restrict it depends on the placeholder's place, of which there are four kinds:
+
     CREATE ROLE "{{name}}"                      direct: read once, within quotes, so any value can be quoted for it
     EXECUTE 'CREATE ROLE "{{name}}"'            nested: the text may be read again as SQL, so no value may contain a quote
     EXECUTE 'CREATE ROLE ' || '{{name}}'        open: as nested, and it may be read without any quotes around it
@@ -16,7 +19,7 @@ from enum import Enum, auto
 from typing import Final, NamedTuple
 
 PLACEHOLDER: Final = re.compile(r"""\{\{[-\s.$]*+[^\W\d][^{},';]*+\}\}""")
-"""Also mistakes such as `{{.Password}}`. Arrays such as `{{1}}` and `{{a,b}}` do not match."""
+"""Matches `{{name}}`, and also mistakes such as `{{.Password}}`. Arrays such as `{{1}}` and `{{a,b}}` do not match."""
 QUOTES: Final = "'\"`"
 _LOOK_BACK_CHARACTERS: Final = 64
 # The scanner's patterns find the next token that matters, and the name of the group tells its kind.
@@ -86,8 +89,8 @@ class Span(NamedTuple):
         name: of a placeholder.
         quote: the character around a direct placeholder; empty within dollar quotes.
         has_escapes: whether a backslash escapes there.
-        is_protected: whether it keeps its quotes if SQL is joined from strings: an identifier, or an argument of
-        `quote_ident`.
+        is_protected: whether the value is still quoted if the statement joins strings into SQL. That holds for a quoted
+            identifier, and for the argument of a function such as `quote_ident`.
         has_dollars: whether the longer string around it may have dollar quotes of its own.
     """
 
@@ -114,7 +117,7 @@ def scan(text: str, syntax: Syntax, start: int = 0, end: int | None = None) -> I
         match found.lastgroup:
             case "placeholder":
                 yield Span(Kind.BARE, begin, after, name_of(found))
-            case "end" if not is_body:
+            case "end" if not is_body:  # A semicolon within a body does not end the outer statement.
                 yield Span(Kind.END, begin, after)
             case "block":
                 at = _comment_end(text, after, end, syntax)
@@ -168,20 +171,26 @@ def _closing_quote(text: str, quote: str, at: int, end: int, *, has_escapes: boo
 def _within_quotes(text: str, opening: int, closing: int, syntax: Syntax, *, has_escapes: bool) -> Iterator[Span]:
     quote = text[opening]
     is_identifier = quote == ("`" if syntax.is_mysql else '"')
-    # DO '…' and EXECUTE '…' run their text.
-    if not is_identifier and (
-        not PLACEHOLDER.fullmatch(text, opening + 1, closing) or _follows(_BEFORE_CODE, text, opening)
-    ):
-        yield from _within_text(text, opening + 1, closing)
-        return
+    if not is_identifier:
+        # A string with more than a placeholder may be SQL itself. DO '…' and EXECUTE '…' run their text in any case.
+        is_only_placeholder = PLACEHOLDER.fullmatch(text, opening + 1, closing) is not None
+        if not is_only_placeholder or _follows(_BEFORE_CODE, text, opening):
+            yield from _within_text(text, opening + 1, closing)
+            return
     for found in PLACEHOLDER.finditer(text, opening + 1, closing):
         is_protected = is_identifier or _follows(_BEFORE_QUOTED, text, opening)
-        yield Span(Kind.DIRECT, *found.span(), name_of(found), quote, has_escapes, is_protected)
+        yield Span(
+            Kind.DIRECT, *found.span(), name_of(found), quote=quote, has_escapes=has_escapes, is_protected=is_protected
+        )
 
 
 def _within_dollars(
     text: str, opening: re.Match[str], closing: int, syntax: Syntax, *, may_be_body: bool
 ) -> Iterator[Span]:
+    """Yield the spans of PostgreSQL's `$$…$$` or `$tag$…$tag$`; none if it has no placeholder.
+
+    The two delimiters are spans, too, because `statements.py` replaces them if a value contains `$`.
+    """
     if text.find("{{", opening.end(), closing) < 0:
         return
     yield Span(Kind.DELIMITER, *opening.span())
@@ -197,7 +206,10 @@ def _within_dollars(
 
 
 def _within_text(text: str, start: int, end: int, *, is_open: bool = False) -> Iterator[Span]:
-    """Yield the placeholders of a longer string, which may be SQL itself."""
+    """Yield the placeholders of a longer string, which may be SQL itself.
+
+    One that has the same quote on both sides is `NESTED`, and any other is `OPEN`. With `is_open`, all are `OPEN`.
+    """
     has_dollars = text.find("$", start, end) >= 0
     for found in PLACEHOLDER.finditer(text, start, end):
         before = text[found.start() - 1] if found.start() > start else ""
@@ -211,4 +223,5 @@ def _within_text(text: str, start: int, end: int, *, is_open: bool = False) -> I
 
 
 def _follows(pattern: re.Pattern[str], text: str, at: int) -> bool:
+    """Tell whether the text just before `at` matches a pattern. Looking back only a short way keeps the time linear."""
     return pattern.search(text, max(0, at - _LOOK_BACK_CHARACTERS), at) is not None

@@ -1,4 +1,8 @@
-"""Writes the destination of a migration: a node without listeners founds a cluster there, as for a restore."""
+"""The writing side of `operator migrate`, which copies a stopped cluster's encrypted records to an empty storage.
+
+A temporary node without listeners founds a new cluster in that storage, with the records from `source.py`. It does so as for
+the restore of a backup (`system/backup/founding.py`), and is never unsealed.
+"""
 
 import contextlib
 import shutil
@@ -19,14 +23,14 @@ from conclave.storage.snapshot.stream import Pairs
 from conclave.storage.state.overlay import Overlay
 from conclave.system.backup.founding import found_with
 
-BLOCK: Final = "storage_destination"
+BLOCK: Final = "storage_destination"  # of the configuration file; messages start with it
 NOT_EMPTY: Final = f"{BLOCK} is not empty: it holds a cluster, which a migration never replaces"
 UNFINISHED: Final = (
     f"{BLOCK} is not empty: it holds a node without data, as an interrupted migration leaves it; "
     "wipe {directory}, and run the command again"
 )
 NO_ADDRESS: Final = "operator-migrate:0"
-"""Among the nodes of a store, the migration must not take the place of a running one."""
+"""The temporary node's address on an external store. It is no real one, so that it takes no running node's place there."""
 LOOPBACK: Final = "127.0.0.1"
 
 
@@ -51,8 +55,9 @@ def _require_empty_directory(settings: AnyStorage) -> None:
         return
     log_store, state = open_storage(ServerConfig(storage=settings, listener=()))
     with contextlib.closing(log_store), contextlib.closing(state):
-        if state.get(KEYRING_KEY) is not None:
+        if state.get(KEYRING_KEY) is not None:  # Every initialised cluster has a keyring.
             raise MigrationFailed(NOT_EMPTY)
+        # A node has a Raft id once it has founded or joined a cluster.
         if (stored := log_store.get_identity()) and decode_identity(stored).raft_id:
             raise MigrationFailed(UNFINISHED.format(directory=directory))
 
@@ -60,35 +65,44 @@ def _require_empty_directory(settings: AnyStorage) -> None:
 async def write(config: MigrationConfig, records: AsyncIterator[Pairs], time_ns: int, in_flight_max: int) -> str:
     """Found a cluster with these records, and return the id of its node. After a failure, the destination is empty again.
 
+    `time_ns` is the cluster's time of the records. It and `in_flight_max` are passed on to `found_with`.
+
     Raises:
         MigrationFailed: it has failed.
     """
     settings = config.storage_destination
+    # `stack` stops the node in any case. After that, `undo` removes the node's data, unless all has succeeded.
     with failing_as(BLOCK), contextlib.ExitStack() as undo:
         async with contextlib.AsyncExitStack() as stack:
             storage = open_node_storage(ServerConfig(storage=settings, listener=()), _addresses(config))
             stack.callback(storage.close)
             machine = new_machine(Overlay(storage.state))
             stack.push_async_callback(machine.stop)
-            node = storage.new_node(machine, lambda _index, _pairs: False)  # Only an unsealed node writes checkpoints.
+            # The function authenticates records for a checkpoint. It accepts none: only an unsealed node writes checkpoints.
+            node = storage.new_node(machine, lambda _index, _pairs: False)
             machine.connect(node)
             machine.start()
             stack.push_async_callback(node.stop, hand_over=False)
             await node.start()
-            if node.node_state is not NodeState.DETACHED:
+            if node.node_state is not NodeState.DETACHED:  # A detached node belongs to no cluster yet.
                 raise MigrationFailed(NOT_EMPTY)
             undo.callback(_remove_data, settings.data_directory)
             await found_with(machine, node, records, time_ns, in_flight_max)
+            # The records were staged, and the entry at `swapped_at` has made them the state. Write that to the disk.
             await machine.flush_up_to(machine.overlay.swapped_at)
         undo.pop_all()
     return storage.node_id
 
 
 def _addresses(config: MigrationConfig) -> Addresses:
-    """Return the node's addresses. It needs no peer, so it listens on a port that nobody knows."""
+    """Return the temporary node's addresses.
+
+    With a data directory, its cluster address is `cluster_addr`. But it needs no peer, so it listens on any free port.
+    """
     url = urlsplit(config.cluster_addr)
     own = join(url.hostname or LOOPBACK, url.port or API_PORT + 1)
-    return Addresses("", NO_ADDRESS if config.storage_destination.data_directory is None else own, (LOOPBACK, 0))
+    is_external = config.storage_destination.data_directory is None
+    return Addresses(api="", cluster=NO_ADDRESS if is_external else own, cluster_listen=(LOOPBACK, 0))
 
 
 def _remove_data(directory: Path | None) -> None:

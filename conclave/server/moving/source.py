@@ -1,7 +1,11 @@
-"""Reads the source of a migration into a temporary state, and applies the whole log there. The source is never written.
+"""The reading side of `operator migrate`, which copies a stopped cluster's encrypted records to an empty storage.
 
-A data directory stays locked, so that its node cannot start. Nothing can lock out the other members of a Raft cluster, or the
-nodes of a store: they are looked for at the start, and again before the destination takes the records.
+The source is a node's data directory, or an external store. Its log may have entries that its state lacks, but the source
+must never be written. So it is read into a temporary state, and the whole log is applied there.
+
+A node that ran meanwhile could accept writes that the copy lacks. So a data directory stays locked, and its node cannot
+start. Nothing can lock out the other members of a Raft cluster, or the nodes of a store: they are looked for at the start,
+and again before the destination takes the records.
 """
 
 import asyncio
@@ -34,7 +38,7 @@ from conclave.tasks import together
 
 log = logging.getLogger(__name__)
 
-BLOCK: Final = "storage_source"
+BLOCK: Final = "storage_source"  # of the configuration file; messages start with it
 PROBE_SECONDS_MAX: Final = 3.0
 """How long another member of a Raft cluster may take to show that it runs."""
 READING: Final = "Reading the source"
@@ -70,6 +74,8 @@ async def open_source(settings: Storage, show: ShowProgress) -> AsyncIterator[So
                 assert settings.data_directory is not None, "the configuration has no other storage"
                 overlay, require_stopped = await _from_directory(settings.data_directory, stack, show)
             overlay.flush()
+            # The *clear* records are the few that unsealing reads, such as the seal's configuration. Every initialised
+            # cluster has them.
             records = {key: overlay.get(key, uncommitted=False) for key in CLEAR_KEYS}
             clear = {key: value for key, value in records.items() if value}
             if not clear:
@@ -95,12 +101,13 @@ class _FlushingOverlay(Overlay):
             self.finish_flush(job)
 
 
+# The temporary state with the whole log applied, and the function for `Source.require_stopped`.
 _Read = tuple[_FlushingOverlay, Callable[[], Awaitable[None]]]
 
 
 async def _from_store(settings: ExternalStorage, stack: contextlib.AsyncExitStack, show: ShowProgress) -> _Read:
     store = await stack.enter_async_context(offline_store(settings))
-    head = await store.founded_head()
+    head = await store.founded_head()  # the end of the store's log; None if the store holds no cluster
     if head is None:
         raise MigrationFailed(NO_DATA)
     log.info("checking that the source's nodes have stopped")
@@ -116,11 +123,12 @@ async def _from_store(settings: ExternalStorage, stack: contextlib.AsyncExitStac
 
 
 async def _from_directory(directory: Path, stack: contextlib.AsyncExitStack, show: ShowProgress) -> _Read:
-    require_unmarked(directory / "state")
+    require_unmarked(directory / "state")  # It raises if the node has marked its state as corrupt.
     copy = await _copy_locked(directory, stack, show)
     log_store = stack.enter_context(contextlib.closing(FileLog(copy / "log", fill_ahead_bytes=0)))
     state = stack.enter_context(contextlib.closing(LmdbState(copy / "state")))
     overlay = _FlushingOverlay(state, keeps_outcomes=False)
+    # The copy is treated as in `operator raft recover`, whose *survivor* is the one node that keeps its data.
     survivor = examine(log_store, overlay)
     await _require_others_stopped(survivor)
     if survivor.others:
@@ -133,7 +141,8 @@ async def _from_directory(directory: Path, stack: contextlib.AsyncExitStack, sho
                 "last_index": survivor.last_index,
             },
         )
-    recover(log_store, overlay, survivor)  # A client may have been told of any entry.
+    # This also applies the entries that the node does not know as committed: their writes may have been acknowledged.
+    recover(log_store, overlay, survivor)
     return overlay, partial(_require_others_stopped, survivor)
 
 

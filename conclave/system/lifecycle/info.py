@@ -18,11 +18,12 @@ class NodeInfo(Struct, frozen=True):
     cluster_name: str = ""  # of a cluster that this node founds; empty: generated
     storage_type: str = "raft"
     commit_date: str = conclave.BUILD_DATE  # of the program
-    takes_joins: bool = True  # both as in the storage block
-    is_ha: bool = True
-    is_tls_managed: bool = False  # by any listener
-    seal_blocks: tuple[Seal, ...] = ()  # with their secrets: see `invitations/seal_settings.py`
-    health_version: str = ""  # replaces `version` in sys/health
+    takes_joins: bool = True  # whether nodes become members by joining, and have votes; false on an external store
+    is_ha: bool = True  # whether clients see this node as part of a cluster: `ha_enabled` in the API
+    is_tls_managed: bool = False  # whether any listener has a certificate that the cluster issues and renews
+    # The `seal` blocks of the configuration, including their secrets. See `invitations/seal_settings.py`.
+    seal_blocks: tuple[Seal, ...] = ()
+    health_version: str = ""  # if set, it replaces `version` in sys/health
 
 
 class ClusterInfo(Struct, array_like=True, frozen=True):

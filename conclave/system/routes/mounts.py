@@ -4,6 +4,16 @@
 TTLs. Disabling or moving a mount revokes its leases, and disabling deletes its data in the background. Both take effect in
 one small step, however large the mount is.
 
+Other records refer to a mount, and each change here keeps them in step:
+
+* `index_mount` records the mount's namespace, for jobs that know only its uuid.
+* *Grants* give people access to its objects (`core/grants/`). *Former* grants are policies from older releases, which name
+  only the mount's path. `clear_path` deletes those at a path, and `convert_on` converts them to the present form.
+* The `KeyTable` says which mounts may use an external key. Such a permission, also called a grant, can wait at a free path.
+* Rate limits and lease quotas name its path.
+
+A node imports an engine's code only when it is needed. So the `…_when_loaded` functions first wait for that import.
+
 Source: Vault's API pages "sys/mounts", "sys/auth", "sys/remount"; recorded from a real server.
 """
 
@@ -79,6 +89,7 @@ _UNTUNABLE_PATHS: Final = frozenset({SYSTEM_PATH, CUBBYHOLE_PATH, IDENTITY_PATH}
 _UPGRADED: Final = "Upgrading mount from version 1 to version 2. Clients must use the paths of version 2 from now on."
 _VERSION: Final = "If set, it must be the installed version."
 _OPTIONS: Final = f"Such as `version` of kv, or `{CASE_OPTION}` of an auth method."
+# With this mark, policies compare a lifetime by its seconds, however a client spells it.
 _LIFETIME: Final = normalized(lambda text: 0 if text == "system" else seconds_in(text))
 
 # -- fields --
@@ -144,14 +155,17 @@ class NewSettings(Settings):
 
 
 def _types_meant(given: Mapping[str, Any]) -> list[str]:
-    """Return the engine that the fields of a new mount choose, under each of its names."""
+    """Return the engine that the fields of a new mount choose, under each of its names.
+
+    A policy that denies `type = "kv-v2"` must also deny `type = "kv"` with the option `version = "2"`.
+    """
     try:
         body = convert_fields(Enable, given)
         kind = _type_of(body, convert_fields(NewSettings, body.config))
     except InvalidRequest:  # The handler rejects it, too.
         return []
     # Only the engine of this mount matters, so `bytes` stands in for the source of randomness.
-    engine = new_mount("", kind, bytes, 0, body.options).engine_key
+    engine = new_mount("", kind, random=bytes, now_ns=0, options=body.options).engine_key
     if not kind:
         return []
     if engine == "kv":
@@ -255,7 +269,8 @@ class MountOperations:
     def disable_mount(self, ctx: RequestContext, path: str) -> Response:
         """Disable a secrets engine: its leases are revoked, its data is deleted."""
         full_path = _named(path, is_auth=False)
-        if is_auth_path(full_path) and _table(ctx).at(full_path) is not None:  # only sys/auth requires sudo
+        # Disabling an auth method needs sudo, which sys/auth requires and this route does not.
+        if is_auth_path(full_path) and _table(ctx).at(full_path) is not None:
             raise InvalidRequest(f'cannot unmount "{full_path}"')
         return _disable(ctx, full_path)
 
@@ -303,7 +318,8 @@ class MountOperations:
         move = next((move for move in moves if move.id == migration_id), None)
         if move is None:
             raise NotFound
-        status = "in-progress" if is_clearing(*namespace_routing.descend(ctx.view, move.source)) else "success"
+        view, old_path = namespace_routing.descend(ctx.view, move.source)
+        status = "in-progress" if is_clearing(view, old_path) else "success"
         info = {"source_mount": move.source, "target_mount": move.target, "status": status}
         return Response({"migration_id": move.id, "migration_info": info})
 
@@ -391,6 +407,7 @@ def _enable(ctx: RequestContext, mount: Mount, body: Enable, settings: NewSettin
     _check_new_lifetimes(mount, ctx.view.limits)
     if (feature := engine.feature) is not None:
         ctx.require(feature)
+    # A child namespace occupies its path, like a mount.
     child = ctx.view.namespaces.child(ctx.view.namespace, path.partition("/")[0])
     if child is not None:
         raise InvalidRequest(f"existing mount at {child.name}/")
@@ -427,7 +444,7 @@ def _check_kv_version(mount: Mount) -> None:
 
 def _new_lifetime(name: str, given: str | None) -> int:
     try:
-        return _lifetime(given, 0)
+        return _lifetime(given, before=0)
     except ValueError as error:
         raise InvalidRequest(f"unable to parse {name} TTL of {given}: {error}") from None
 
@@ -446,8 +463,8 @@ def _check_new_lifetimes(mount: Mount, limits: Limits) -> None:
 def _disable(ctx: RequestContext, path: str) -> Response:
     mount = _table(ctx).remove(path)
     if mount is not None:
-        # Grants in their former format name only this path. A leader with an older release would leave them to the next
-        # mount there.
+        # Former grants name only this path. `_enable` deletes them, but a leader with an older release would not, and so
+        # would leave them to the next mount there.
         clear_path(ctx.view, mount.path)
         emit_mount(ctx.view, "auth/disable" if mount.is_auth else "mount/disable", mount)
         revoke_mount(ctx.view, mount)
@@ -457,7 +474,9 @@ def _disable(ctx: RequestContext, path: str) -> Response:
         if mount.is_auth:
             delete_aliases_later(ctx.view, mount.accessor)
             identities = Identities.of(ctx.view)
-            identities.disabled_methods.put(mount.accessor, DisabledMethod(ctx.wall_ns, identities.mfa.covers(mount)))
+            # A later recovery of the method from a snapshot needs this record (`core/identity/disabled_methods.py`).
+            disabled = DisabledMethod(disabled_ns=ctx.wall_ns, needs_mfa=identities.mfa.covers(mount))
+            identities.disabled_methods.put(mount.accessor, disabled)
     return Response()
 
 
@@ -476,6 +495,7 @@ def _remount(ctx: RequestContext, source: str, target: str) -> Response:
 
 def _move(ctx: RequestContext, source: str, target: str) -> None:
     view = ctx.view
+    # Both paths may start with namespaces. `old` and `new` are the views of the namespaces that they lead to.
     old, old_path = namespace_routing.descend(view, source)
     new, new_path = namespace_routing.descend(view, target)
     if not old_path:
@@ -484,14 +504,17 @@ def _move(ctx: RequestContext, source: str, target: str) -> None:
         raise InvalidRequest("a mount cannot move between namespaces with different keys")
     convert_on(ctx, old, old_path)
     if moving := MountTable(old.area(AREA_MOUNTS)).at(old_path):
-        check_move(old, moving, new, new_path)
+        check_move(old, moving, new, new_path)  # Its grants must not escape a policy's `deny` at the old path.
     mount = MountTable(old.area(AREA_MOUNTS)).move(old_path, new_path, MountTable(new.area(AREA_MOUNTS)), new.router)
-    if new.namespace.id and not old.namespace.id:
-        new.engines_of(mount).require(mount.engine_key)  # its declarations go into the index
+    leaves_root = new.namespace.id and not old.namespace.id  # The id of the root namespace is empty.
+    if leaves_root:  # Only mounts outside the root are indexed, and `index_mount` needs their engine's declarations.
+        new.engines_of(mount).require(mount.engine_key)
     revoke_moved(old, mount)
-    note_arrival(new)
+    note_arrival(new)  # A deletion of that namespace that waits for an approval must not take this mount with it.
     index_mount(new, mount)
-    if old.namespace.id != new.namespace.id:  # Nobody could see or delete the grants from an earlier time there.
+    if old.namespace.id != new.namespace.id:
+        # The mount may have been in the new namespace before, and have left grants of external keys there. They must not
+        # apply again, because nobody could see or delete them while the mount was away.
         KeyTable(new).end_grants(mount.uuid)
     KeyTable(new).bind_grants(new_path, mount.uuid)
     clear_path(new, new_path)
@@ -546,7 +569,7 @@ def _tune(ctx: RequestContext, jobs: JobRunner, path: str, body: Tune) -> Respon
     _table(ctx).put(changed)
     index_mount(ctx.view, changed)
     emit_mount(ctx.view, "auth/tune" if mount.is_auth else "mount/tune", changed)
-    if changed.engine_key != mount.engine_key:
+    if changed.engine_key != mount.engine_key:  # kv goes from version 1 to version 2, which is another engine.
         convert_on(ctx, ctx.view, mount.path)
         check_versioning(ctx.view, mount)
         context = jobs.context(changed, ctx.view)
@@ -618,7 +641,8 @@ def _check_settings(ctx: RequestContext, mount: Mount, body: Settings) -> None:
     running = ctx.view.version_of(mount)
     if body.plugin_version and body.plugin_version not in (running, running.removeprefix("v"), mount.plugin_version):
         raise InvalidRequest(f"no version {body.plugin_version} of {mount.type}: this node has {running or 'none'}")
-    if body.trim_request_trailing_slashes and mount.path in FIXED_PATHS:  # some of their paths choose a namespace
+    # The built-in mounts cannot trim slashes, because some of their paths choose a namespace.
+    if body.trim_request_trailing_slashes and mount.path in FIXED_PATHS:
         raise InvalidRequest(f"cannot tune parameter trim_request_trailing_slashes of {mount.path}")
     if body.identity_token_key and not _has_signing_key(ctx, body.identity_token_key):
         raise InvalidRequest(f'key "{body.identity_token_key}" does not exist')
@@ -640,4 +664,5 @@ def _with_options(mount: Mount, given: dict[str, str]) -> Mount:
         raise InvalidRequest(f"invalid version provided: {version}")
     if mount.engine_key == "kv-v2" and version == "1":
         raise InvalidRequest("cannot downgrade mount from version 2")
+    # `generic` is the old name of kv. For that type, the option alone does not choose the engine, but `is_versioned` does.
     return msgspec.structs.replace(changed, is_versioned=mount.type == GENERIC and version == "2")

@@ -39,20 +39,22 @@ class SearchOperations:
 
     node: LocalNode
     indexes: Indexes
-    unlisted = ("search",)
+    unlisted = ("search",)  # The web interface offers no generated page for this path.
 
     @operation("search", read=SearchFields, is_granted=True, works=Works.IN_NAMESPACES)
     def search(self, ctx: RequestContext, body: SearchFields) -> Later:
         """Find the kv secrets that the client's token could find by listing and reading; values are not searched."""
-        if not 0 <= body.limit <= RESULTS_MAX:
+        if not 0 <= body.limit <= RESULTS_MAX:  # 0 stands for the default.
             raise InvalidRequest(f"limit must be between 1 and {RESULTS_MAX}")
         query = Query(body.query, clean_value(body.path).lstrip("/"), body.after, body.limit or RESULTS_DEFAULT)
         _check_words(query)
         search = Search(self.indexes, ctx, query)
 
         async def respond() -> Response:
+            # Each engine declares how its secrets are searched, so all of them must be imported first.
             await ctx.view.load_engines(mount for mount in ctx.view.router.one_of_each_engine() if not mount.is_auth)
-            await self.node.slices.run(search.steps())
+            await self.node.slices.run(search.steps())  # Other requests run between the steps (`core/slices.py`).
+            # A policy may permit folders by a wildcard, as in "apps/+/", although the token cannot list their names.
             unknown = {"unknown_folders": search.unknown_folders} if search.unknown_folders else {}
             return Response({"next": search.next, "results": to_builtins(search.results), **unknown})
 

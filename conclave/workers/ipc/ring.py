@@ -1,4 +1,7 @@
-"""A ring of records in shared memory, after the lease page. The records are log entries, encrypted as on the disk.
+"""A ring buffer in shared memory, through which the main process passes the newest log entries to its workers.
+
+Workers read the state from LMDB, which lacks the entries since the last flush. The main process appends those here
+(`pool/feed.py`), in *records* of one or more entries. They are encrypted as on the disk.
 
 The writer never waits for readers: it overwrites the oldest records. A position counts all bytes ever written. Each record
 contains its position and a checksum, so a reader detects that it was overtaken.
@@ -38,7 +41,8 @@ class Ring:
         self.end = 0
         self.size_bytes = len(memory) - PAGE_BYTES
         self._memory = memory
-        self._start = self._released = 0
+        self._start = 0  # the argument of the previous `release`
+        self._released = 0  # the position up to which `release` has returned memory
 
     def append(self, record: bytes) -> None:
         """Add a record. One that is larger than the ring cannot be read."""
@@ -56,7 +60,7 @@ class Ring:
 
         `start` is the position of the first record that LMDB lacks; it moves with each flush. Workers may still read the
         records of the latest flush. So memory is only returned up to `KEPT_BYTES` before the previous `start`, and only in
-        whole pieces of `RELEASE_BYTES`. `_released` is the position that earlier calls have reached.
+        whole pieces of `RELEASE_BYTES`.
         """
         if start == self._start or not isinstance(self._memory, mmap.mmap):
             return
@@ -65,12 +69,16 @@ class Ring:
         self._start = start
         if is_busy:
             return
+        # The memory of positions more than one round before the end already holds newer records.
         position = max(self._released, self.end - self.size_bytes)
         while position + RELEASE_BYTES <= until:
             offset = PAGE_BYTES + position % self.size_bytes
-            if offset % RELEASE_BYTES == 0:  # So the first piece, with the lease page, always stays.
+            # Only a piece that starts here is returned. The first piece has the lease page, and always stays, because no
+            # position has the offset 0.
+            if offset % RELEASE_BYTES == 0:
                 with suppress(OSError):  # a sandbox may forbid it
                     self._memory.madvise(mmap.MADV_REMOVE, offset, RELEASE_BYTES)
+            # Go on to the next piece, or to the end of the memory.
             position += min(RELEASE_BYTES - offset % RELEASE_BYTES, len(self._memory) - offset)
         self._released = position
 
@@ -85,4 +93,6 @@ class Ring:
     def _copy(self, position: int, length: int) -> bytes:
         offset = PAGE_BYTES + position % self.size_bytes
         head = bytes(self._memory[offset : offset + length])
-        return head + self._memory[PAGE_BYTES : PAGE_BYTES + length - len(head)] if len(head) < length else head
+        if len(head) < length:  # The rest has wrapped around to the start of the ring.
+            return head + self._memory[PAGE_BYTES : PAGE_BYTES + length - len(head)]
+        return head

@@ -1,6 +1,10 @@
 """The workers of a node, in the main process: starts, configures, watches and replaces them.
 
 All processes accept from the same sockets (`api/load/balance.py`). So a node works while its workers start, hang or fail.
+
+For each worker, a *keeper* task (`Pool._keep`) starts a process (a `Child`), and replaces it when it ends. Meanwhile a `Host`
+responds to the worker's messages, and the keeper *polls* it: it asks for a report with the worker's metrics, which also shows
+that the worker is alive. All workers get new entries through the `Feed`, and keys and settings by `ipc/config_sync.py`.
 """
 
 import asyncio
@@ -58,7 +62,8 @@ class Pool:
         vault, listeners, state: the node's parts, before they start.
 
     Attributes:
-        feed: needs the driver's reports of the read lease.
+        feed: publishes entries and the read lease to the workers. The owner must connect its `show_read_lease` to consensus.
+        traces: the settings of tracing, and the node's id; the owner sets them before `start`.
     """
 
     def __init__(
@@ -80,7 +85,7 @@ class Pool:
         self._prepares_writes = workers_prepare_writes(config)
         self._is_listening = False
         self._is_stopping = False
-        self._table = memory_file("conclave-balance")
+        self._table = memory_file("conclave-balance")  # the descriptor of the shared table with each process's load
         os.ftruncate(self._table, TABLE_BYTES)
         # With this number of connections, the main process accepts another only if no worker can.
         if self._is_sharing:
@@ -94,23 +99,31 @@ class Pool:
         self.feed = Feed(
             mmap.mmap(fork_server.memory, 0),
             vault.store.overlay,
+            # The fields `clock_offset_ns`, `ahead_ns` and `origin_ns` of `lease_page.Status`.
             lambda: (vault.store.now_ns() - boot_ns(), vault.store.ahead_ns, vault.store.clock_gate.origin_ns),
         )
-        vault.pipeline.metrics.workers.follow(lambda: self._is_sharing + sum(each.is_ready for each in self._children))
+        vault.pipeline.metrics.workers.follow(self._ready_count)
         vault.pipeline.metrics.cache_used_bytes.follow(
             lambda: BUDGET.used_bytes + sum(each.cache_bytes for each in self._children)
         )
         listeners.capacity.worker_shortages = lambda: (child.shortage for child in self._children)
         listeners.share(self.sync_config, self.metrics_page)
 
+    def _ready_count(self) -> int:
+        """Return the number of ready workers, including the main process if it is one of them."""
+        count = sum(child.is_ready for child in self._children)
+        return count + 1 if self._is_sharing else count
+
     async def start(self) -> None:
         """Start the workers, after the listeners are prepared.
 
-        Wait briefly for workers that were asked for, so that they get the first connections.
+        If the configuration sets `workers`, wait briefly for them, so that they get the first connections.
         """
         self.sync_config()
         ready = [asyncio.Event() for _ in range(self.child_count)]
-        self._keepers = [asyncio.create_task(self._keep(*each), name="worker") for each in enumerate(ready, 1)]
+        self._keepers = [
+            asyncio.create_task(self._keep(number, event), name="worker") for number, event in enumerate(ready, 1)
+        ]
         if not self._is_default:
             await _until_set(ready, 4 * POLL_SECONDS)
 
@@ -143,26 +156,29 @@ class Pool:
 
     def sync_config(self) -> None:
         """Send keys and settings to all workers, if they have changed."""
-        rules = config_sync.rules_of(self._vault, self._vault.rate_limiter.revision)
+        # Of the rate limits, these rules have only the revision, which shows whether they have changed. `_send_config` adds
+        # the limits that the workers lack.
+        rules = config_sync.rules_of(self._vault, known_revision=self._vault.rate_limiter.revision)
         level = logging.getLogger().level
         current = config_sync.WorkerConfig(
-            rules,
-            self._listeners.states(),
-            self._state.directory,
-            level,
-            BUDGET.limit_bytes,
-            plugins.added(),
-            self.traces,
-            self._prepares_writes,
+            rules=rules,
+            listeners=self._listeners.states(),
+            state_directory=self._state.directory,
+            log_level=level,
+            cache_bytes=BUDGET.limit_bytes,
+            plugins=plugins.added(),
+            traces=self.traces,
+            prepares_writes=self._prepares_writes,
         )
         if current != self._config:
             known_revision = self._config.rules.rate_limits.revision if self._config else None
             self._config = current
             self.feed.generation += 1
             self._send_config(self._children, known_revision)
-            self.feed.publish()
+            self.feed.publish()  # A worker that sees the new generation waits for this configuration.
 
     def _send_config(self, children: list[Child], known_revision: int | None = None) -> None:
+        """Send the configuration with the rate limits that have changed after `known_revision`; with all for None."""
         assert self._config is not None, "sync_config() comes first"
         rules = structs.replace(self._config.rules, rate_limits=self._vault.rate_limiter.changes_since(known_revision))
         frame = config_sync.encode(self.feed.generation, structs.replace(self._config, rules=rules))
@@ -179,7 +195,7 @@ class Pool:
 
     async def _keep(self, number: int, ready: asyncio.Event) -> None:
         """Keep one worker running."""
-        failures = 1
+        failures = 1  # sets the pause before a restart; 1 gives the shortest
         while not self._is_stopping:
             child = Child(number)
             try:
@@ -189,7 +205,7 @@ class Pool:
                 # The reason is enough for an operator; log.exception would add a traceback.
                 log.error("cannot start a worker", extra={"reason": str(error) or "timeout"})  # noqa: TRY400
                 if isinstance(error, TimeoutError):  # the fork server hangs
-                    self._fork_server.close()
+                    self._fork_server.close()  # The next start of a worker replaces it.
             finally:
                 pid = child.pid
                 code = await child.end()
@@ -220,8 +236,10 @@ class Pool:
             host.downloads.close()
 
     async def _is_alive(self, child: Child) -> bool:
+        """Poll a worker, and tell whether it reports in time. While its report is late, it is marked as not ready."""
         reported = self._poll(child)
-        for _ in range(MISSED_POLLS_MAX):  # counted, not timed: this process may have been stopped, too
+        # Many short waits replace one deadline. If this process is stopped, too, the pause then costs only one of them.
+        for _ in range(MISSED_POLLS_MAX):
             await _until_set([reported], POLL_SECONDS)
             if reported.is_set():
                 return not child.channel.closed.is_set()
@@ -238,6 +256,7 @@ class Pool:
         await _until_set([self._poll(child) for child in self._children if child.is_ready], 2 * POLL_SECONDS)
 
     def _poll(self, child: Child) -> asyncio.Event:
+        """Ask a worker for a report. The event is set by the reply, and also if the channel to the worker closes."""
         reported = asyncio.Event()
 
         def replied(reply: Reply) -> None:

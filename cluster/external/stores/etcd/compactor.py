@@ -36,7 +36,7 @@ STALLED_SECONDS: Final = 25 * 3600.0
 STALLED_BYTES: Final = 256 << 20
 """A history has stalled after this long, or after this node has written this much, without anybody's compaction."""
 STALLED_REVISIONS: Final = 100_000
-"""The same for a single check, which cannot watch the history."""
+"""`Compactor.problem` checks only once, and cannot watch the history. For it, a history of this length has stalled."""
 FUTURE_REVISION: Final = 1 << 62
 """etcd never reaches this revision. So a compaction to it changes nothing, and only tests the permission."""
 
@@ -98,7 +98,8 @@ class Compactor:
         if not obstacle:
             return ""
         response = await self._members.call(RANGE, rpc.RangeRequest(key=self._settings.prefix))
-        return obstacle if await self._is_kept(max(1, response.header.revision - STALLED_REVISIONS)) else ""
+        old_revision = max(1, response.header.revision - STALLED_REVISIONS)
+        return obstacle if await self._is_kept(old_revision) else ""
 
     async def stop(self) -> None:
         """Cancel a compaction that is in progress."""
@@ -133,7 +134,8 @@ class Compactor:
             await self._compact(FUTURE_REVISION)  # etcd checks the permission before the revision.
         except Denied:
             return DENIED
-        return SHARED if self._settings.compaction_seconds is None and await self._may_be_shared() else ""
+        has_default_interval = self._settings.compaction_seconds is None
+        return SHARED if has_default_interval and await self._may_be_shared() else ""
 
     async def _compact(self, revision: int) -> None:
         with contextlib.suppress(NoSuchRevision):  # Another client may have been first.
@@ -152,7 +154,8 @@ class Compactor:
                 path, end, _ = found[0].key.partition(PREFIX_END)
                 if not end:
                     return True
-                request.key = path + end.removesuffix(b"/") + b"0"  # the first key after this prefix
+                # "0" follows "/" in ASCII, so this is the first key after the cluster's prefix.
+                request.key = path + end.removesuffix(b"/") + b"0"
         except Denied:
             return True
         return False
@@ -165,11 +168,13 @@ class Compactor:
             self._uncompacted_bytes = 0
 
     def _is_problem(self, obstacle: str) -> bool:
+        """Tell whether to report an obstacle. `DENIED` needs no wait for a stall if nobody has ever compacted."""
         has_stalled = time.monotonic() >= self._stalls_at or self._uncompacted_bytes >= STALLED_BYTES
         was_never_compacted = self._oldest_revision == 1
         return has_stalled or (obstacle == DENIED and was_never_compacted)
 
     async def _find_oldest(self, revision: int) -> int:
+        """Return the oldest revision in the history, by a binary search up to the current `revision`."""
         low = 1
         high = revision
         while low < high:

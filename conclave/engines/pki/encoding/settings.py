@@ -1,6 +1,9 @@
 """The settings of a mount: its own address, the URLs in certificates, and the options of CRLs and OCSP.
 
-Each type declares the fields of a write, and is stored as it is, with the names of its fields.
+Each type is both the body of a write and the stored record. A record has the names of its fields, so they must not change.
+
+AIA (Authority Information Access) is the extension of a certificate that tells where to find its issuer and OCSP responder.
+As in Vault, the messages use that term for all of these URLs, including those of CRLs.
 """
 
 import re
@@ -20,7 +23,9 @@ CRL: Final = "config/crl"
 URLS_MAX: Final = 16
 """URLs of one kind; each certificate contains them all."""
 CRL_ENTRIES_DEFAULT: Final = 100_000
-_URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://[!-z|~][ -z|~]*")  # paths of LDAP URLs often have spaces
+# A scheme, and then printable ASCII without braces, so a template that is not filled does not match. Spaces are allowed
+# after the first character, because the paths of LDAP URLs often have some.
+_URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://[!-z|~][ -z|~]*")
 type _UrlList = Annotated[list[String], Meta(max_length=URLS_MAX)]
 type _Replicated = Annotated[bool, ignored("there is no performance replication")]
 
@@ -78,13 +83,14 @@ class Locations(Struct):
         return Locations(**{name: [fill(url) for url in urls] for name, urls in self.by_field().items()})
 
     def check(self, *, has_templates: bool) -> None:
-        """Reject entries that are not URLs."""
+        """Reject entries that are not URLs. With `has_templates`, sample values fill the templates for this check."""
         example = self.filled(Cluster("http://cluster", "http://cluster"), "issuer") if has_templates else self
         for name, urls in example.by_field().items():
             for url in urls:
                 check_url(url, f"Authority Information Access (AIA) parameter {name}")
 
 
+# Returns the four lists of a `Locations`, without the fields that a subclass adds.
 _url_lists: Final = attrgetter(*Locations.__struct_fields__)
 
 
@@ -132,7 +138,7 @@ class CrlSettings(Struct):
         expiry = duration_seconds(self.expiry, "expiry")
         grace = duration_seconds(self.auto_rebuild_grace_period, "auto_rebuild_grace_period")
         interval = duration_seconds(self.delta_rebuild_interval, "delta_rebuild_interval")
-        duration_seconds(self.ocsp_expiry, "ocsp_expiry")
+        duration_seconds(self.ocsp_expiry, "ocsp_expiry")  # only to reject an invalid one
         shorter = f"must be strictly shorter than CRL expiry ({self.expiry})"
         if not expiry:
             raise InvalidRequest("expiry must be greater than zero")

@@ -1,6 +1,7 @@
 """sys/policies/check: the errors and warnings of a policy that is not written yet. Vault and OpenBao do not have it.
 
-Every valid token may use it, because the check knows only the mounts, namespaces and groups that the token could list.
+`policies/lint.py` finds the warnings, such as a rule at whose path nothing is mounted. They could reveal what exists. So this
+module gives that check only the mounts, namespaces and groups that the token could list, and every valid token may use it.
 """
 
 from collections.abc import Callable, Iterable
@@ -22,6 +23,7 @@ from conclave.sdk.engine import Later, Operation, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 lazy from conclave.system.access.policies.lint import Finding, warnings_for
 
+# After this many rules or mounts, the check lets other requests run.
 RULES_AT_ONCE: Final = 256
 MOUNTS_AT_ONCE: Final = 256
 
@@ -56,9 +58,10 @@ async def _respond(ctx: RequestContext, text: str) -> Response:
         return Response({"errors": [parsed._asdict()], "warnings": []})
     known = _KnownMounts(ctx)
     here = ctx.view.namespace
-    await known.find_reached()
+    await known.drop_hidden()
+    # If some mounts are hidden, a rule without a known mount may be right, and gets no warning.
     found = warnings_for(
-        parsed, known.router(here), known.below, needs_mounts=known.are_all(here), has_group=group_check(ctx)
+        parsed, known.router(here), known.below, needs_mounts=known.knows_all(here), has_group=group_check(ctx)
     )
     return Response({"errors": [], "warnings": [each._asdict() for each in await first_findings(found)]})
 
@@ -90,12 +93,17 @@ class _KnownMounts:
         self._view = ctx.view
         self._routers: dict[str, Router] = {}
 
-    def are_all(self, namespace: Namespace) -> bool:
+    def knows_all(self, namespace: Namespace) -> bool:
+        """Tell whether the client may list all mounts of a namespace."""
         return self._may(self._prefix(namespace) + "sys/mounts", Operation.READ)
 
-    async def find_reached(self) -> None:
-        """Leave out the hidden mounts of the request's namespace. Those below are known completely, or not at all."""
-        if not self.are_all(self._view.namespace):
+    async def drop_hidden(self) -> None:
+        """Limit the router of the request's namespace to the mounts that the client may see. Call it before `router`.
+
+        A client that may not list all mounts sees those in which it has any permission. The mounts of a namespace below
+        are known completely, or not at all.
+        """
+        if not self.knows_all(self._view.namespace):
             mounts = cooperatively(self._view.router.mounts, MOUNTS_AT_ONCE)
             reached = [mount async for mount in mounts if self._acl.reaches(mount.path)]
             self._routers[self._view.namespace.id] = Router(reached)
@@ -106,11 +114,19 @@ class _KnownMounts:
         return self._routers[namespace.id]
 
     def below(self, start: str, /, *, is_open: bool) -> tuple[Router, str] | None:
-        """Find the namespace of a rule, as `lint.Below`. One whose mounts the client may not list counts as missing."""
+        """Return the router of a rule's namespace, and the rest of `start` within it. This implements `lint.Below`.
+
+        None means that the rule's mount is not checked: its namespace is sealed or locked, or its wildcard may match a
+        further namespace. A namespace whose mounts the client may not list counts as missing.
+
+        Args:
+            start: the rule's path up to its first wildcard.
+            is_open: whether the rule has a wildcard.
+        """
         namespaces = self._view.namespaces
         here = self._view.namespace
         namespace, rest = namespaces.descend(here, start)
-        if not self.are_all(namespace):
+        if not self.knows_all(namespace):
             namespace = here
             rest = start
         may_list = self._may(self._prefix(namespace) + "sys/namespaces/", Operation.LIST)

@@ -1,4 +1,12 @@
-"""The applied entries that are not archived yet. Every node keeps them, so that a new leader can continue an archive."""
+"""The applied entries that are not archived yet. Every node keeps them, so that a new leader can continue an archive.
+
+An *archive* is a continuous backup. The leader writes the log's entries to it in *segments* (`storage/archive/segment.py`).
+A `Position` identifies an entry, such as the last one that an archive has.
+
+The buffer also notes the *breaks* of the log: the time without entries around each change of the term. If the old term's
+last entry is from 12:00:00, and the next time in the log is 12:00:03, the break is between the two. An archive with an entry
+from 12:00:01 then has a write that this log has lost (`history.py`).
+"""
 
 from collections import deque
 from collections.abc import Callable
@@ -17,12 +25,14 @@ _ENTRY_OVERHEAD_BYTES: Final = 200
 
 
 class Buffer:
-    """Consecutive entries, up to the last applied one. Of the first, only the position counts.
+    """Consecutive entries, from `first_index` up to the last applied one.
+
+    The first entry is never read. It is only kept for its position, at which an archive may end.
 
     Attributes:
-        changed_index: of the last entry that has records. The others have at most the time.
-        breaks: the times without entries around recent changes of the term (`history.py`). The key is the time of the
-            last entry before the change, and the value is the next time in the log.
+        changed_index: of the last entry that changes records; 0 if none. Later entries only move the time, or are empty.
+        breaks: the recent ones. The key is the time of the last entry before the change of the term, and the value is the
+            next time in the log.
         inherited_ns: the end of the earlier terms: none of their entries has a later time.
     """
 
@@ -33,7 +43,10 @@ class Buffer:
         self.clear()
 
     def clear(self) -> None:
-        """Start again at the present state, whose time can be an earlier one."""
+        """Drop all entries, and start again at the present state.
+
+        That state may have an earlier time than the dropped entries. Breaks are then cut off at its time.
+        """
         overlay = self._store.overlay
         self.first_index = self.last_index = overlay.applied_index
         self.changed_index = 0
@@ -46,28 +59,31 @@ class Buffer:
 
     def add(self, index: int, data: bytes) -> None:
         """Keep the entry that has just been applied. This is all that a write pays for the archives."""
-        if index != self.last_index + 1:
+        if index != self.last_index + 1:  # The entries must be consecutive.
             self.clear()
             return
         overlay = self._store.overlay
         if overlay.applied_term != self._timed_term:
-            self.inherited_ns = since_ns = self._entries[-1][1]
+            _term, since_ns, _ahead_ns, _data = self._entries[-1]
+            self.inherited_ns = since_ns
+            # A term's first entry is empty, and has no time. So the break ends only with a later one that moves the time.
             if overlay.now_ns > since_ns:
                 self._timed_term = overlay.applied_term
                 self.breaks = dict([*self.breaks.items(), (since_ns, overlay.now_ns)][-BREAKS_MAX:])
                 self._on_break()
         self._entries.append((overlay.applied_term, overlay.now_ns, self._store.ahead_ns, data))
         self.last_index = index
-        if len(data) > KEY_BYTES_MIN:
+        if len(data) > KEY_BYTES_MIN:  # A shorter entry has no room for the storage key of a record.
             self.changed_index = index
         self.size_bytes += len(data) + _ENTRY_OVERHEAD_BYTES
         while self.size_bytes > BUFFER_BYTES_MAX and self.first_index < index:
             self.trim(self.first_index + 1)
 
     def trim(self, index: int) -> None:
-        """Keep only what an archive needs that ends at this index."""
+        """Drop the entries before this index. The one at the index stays, for its position."""
         for _ in range(min(index, self.last_index) - self.first_index):
-            self.size_bytes -= len(self._entries.popleft()[-1]) + _ENTRY_OVERHEAD_BYTES
+            _term, _time_ns, _ahead_ns, data = self._entries.popleft()
+            self.size_bytes -= len(data) + _ENTRY_OVERHEAD_BYTES
             self.first_index += 1
 
     def continues(self, position: Position) -> bool:
@@ -75,7 +91,11 @@ class Buffer:
         return self.first_index <= position.index <= self.last_index and self._position(position.index) == position
 
     def read(self, after_index: int) -> tuple[list[Entry], Position]:
-        """Return the entries for the next segment, and its last position. Those after a new keyring get a tag by its key."""
+        """Return the entries for the next segment, and its last position.
+
+        A segment ends when it is full, or with an entry that writes the keyring. The later entries then start a new
+        segment, whose tag (its MAC) is made with the new keyring's key.
+        """
         assert self.first_index <= after_index <= self.last_index, "the caller has asked `continues`"
         entries = []
         size_bytes = 0
@@ -83,14 +103,16 @@ class Buffer:
         for term, _, ahead_ns, data in islice(self._entries, after_index - self.first_index + 1, None):
             index += 1
             entries.append(entry_of(index, term, data, ahead_ns))
-            if (size_bytes := size_bytes + len(data)) >= ENTRIES_BYTES_MAX or KEYRING_KEY in data:
+            size_bytes += len(data)
+            if size_bytes >= ENTRIES_BYTES_MAX or KEYRING_KEY in data:
                 break
         return entries, self._position(index)
 
     @property
     def first_time_ns(self) -> int:
         """The cluster's time at the first entry."""
-        return self._entries[0][1]
+        _, time_ns, _, _ = self._entries[0]
+        return time_ns
 
     @property
     def last_date_ns(self) -> int:
@@ -99,7 +121,8 @@ class Buffer:
         return time_ns - ahead_ns
 
     def _position(self, index: int) -> Position:
-        return position_of(index, *self._entries[index - self.first_index][:2])
+        term, time_ns, _, _ = self._entries[index - self.first_index]
+        return position_of(index, term, time_ns)
 
 
 def position_of(index: int, term: int, time_ns: int) -> Position:

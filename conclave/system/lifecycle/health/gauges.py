@@ -1,7 +1,9 @@
 """Metrics that do not come from requests: consensus, leases, records, audit devices.
 
-Most are read on demand. The leader updates two of them every second: the number of leases, and the time since the last
-contact of each member. It counts leases in the table of expiry, a few at a time. The longer a count takes, the longer the
+Most are read on demand: `follow` gives a metric the function that returns its value. For the others, the leader runs a loop
+(`Gauges._run`). Every second, it notes the last contact of each member, and counts the leases and the failing revocations.
+
+It counts leases in the table of expiry, which has a row for each, a few at a time. The longer a count takes, the longer the
 pause after it, so counting uses only a small part of one core. Without a commit, nothing is counted again.
 """
 
@@ -37,7 +39,11 @@ class Gauges:
     """Updates the metrics of one node.
 
     Args:
-        has_votes: its cluster needs a quorum.
+        scrubber, comparison: check the node's records for damage, and against other members; metrics show their last runs.
+        has_votes: whether its cluster needs a quorum: true with Raft, and false on an external store.
+
+    Attributes:
+        turnover: notices frequent elections, and members that an external store has forgotten.
     """
 
     def __init__(
@@ -48,6 +54,7 @@ class Gauges:
         self._metrics = node.pipeline.metrics
         self._overload = OverloadWatch(node)
         self.turnover = Turnover()
+        # This counter calls its `watcher` whenever it grows.
         self._metrics.raft_leader.watcher = lambda: self.turnover.elected(
             node.replica.term, node.store.monotonic_seconds()
         )
@@ -66,7 +73,7 @@ class Gauges:
         metrics.last_scrub.follow(lambda: int(scrubber.completed_seconds))
         metrics.last_comparison.follow(lambda: int(comparison.completed_seconds))
         metrics.raft_peers.follow(lambda: len(peers()))
-        metrics.raft_applied_index.follow(lambda: node.store.applied[0])
+        metrics.raft_applied_index.follow(lambda: node.store.overlay.applied_index)
         metrics.raft_commit_index.follow(lambda: node.membership.committed_index)
         metrics.raft_term.follow(lambda: node.replica.term)
         metrics.autopilot_healthy.follow(lambda: all(peer.is_healthy for peer in peers()))
@@ -143,9 +150,9 @@ class Gauges:
         return now_seconds - self._unhealthy_since.get(node_id, now_seconds)
 
     async def _run(self) -> None:
-        count_again_seconds = 0.0
-        seen_index = -1
-        counted_version = -1
+        count_again_seconds = 0.0  # the earliest time of the next count of leases
+        seen_index = -1  # the applied index in the previous round; -1 differs from every index
+        counted_version = -1  # the same for `_leases_version` at the previous count
         while True:
             began_seconds = self._node.store.monotonic_seconds()
             index = self._node.store.overlay.applied_index
@@ -177,6 +184,7 @@ class Gauges:
             self.turnover.observe(self._node.membership.peers(), now_seconds)
 
     def _leases_version(self) -> int:
+        """Return a number that changes whenever the table of expiry does; 0 on a sealed node."""
         view = self._node.reading_if_unsealed()
         return view.transaction.version_of([area_id(view.barrier, TABLE_EXPIRY)]) if view else 0
 
@@ -196,6 +204,6 @@ class Gauges:
             count += len(keys)
             if len(keys) < BATCH_LEASES:
                 break
-            cursor = keys[-1] + b"\0"
+            cursor = keys[-1] + b"\0"  # the lowest possible key after the last one
             await asyncio.sleep(0)
         return count

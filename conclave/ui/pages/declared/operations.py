@@ -1,6 +1,11 @@
 """The page of an operation: a form for each of its methods, and the result of the one that was submitted.
 
-A placeholder that the address does not fill stays in it as "{name}", and becomes a field.
+The page is generated from an engine's declarations. The operation is an `Endpoint` of `outline.py`: one pattern, such as
+`creds/{name}`, with a `Call` for each HTTP method. Each call is shown as a `Card`. The `Place` (`places.py`) is the page's
+mount and path, with the token's permissions.
+
+A placeholder is *open* if the page's address does not fill it, but has "{name}" itself in its place. The form then gets a
+field for its value.
 """
 
 import base64
@@ -23,7 +28,7 @@ _IN_PATH: Final = "path-"
 
 
 class Result(NamedTuple):
-    """A response for people."""
+    """The response of the API, as the page shows it."""
 
     rows: list[Row]
     warnings: list[str]
@@ -40,9 +45,17 @@ class Result(NamedTuple):
 
 
 class Card:
-    """The form of one method."""
+    """The form of one method, and its result once it has run.
 
-    def __init__(self, call: Call, title: str, open_names: list[str], saved: dict[str, Any], taken: list[str]) -> None:
+    Args:
+        open_names: the open placeholders; each becomes a required field.
+        saved: the current values of the item that the call changes; empty if the form does not show them.
+        placeholders: all of the pattern. A declared field with such a name is left out, because the path has its value.
+    """
+
+    def __init__(
+        self, call: Call, title: str, open_names: list[str], saved: dict[str, Any], placeholders: list[str]
+    ) -> None:
         self.call = call
         self.kind = call.declared.operation
         self.title = call.hints.title or title
@@ -50,9 +63,9 @@ class Card:
             Field(_IN_PATH + name, description="Part of the path.", is_required=True, is_confidential=False)
             for name in open_names
         ]
-        self.form = Form(
-            [*in_path, *(field for field in call.fields if field.name not in taken)], saved=saved, is_blind=not saved
-        )
+        declared = [field for field in call.fields if field.name not in placeholders]
+        # A *blind* form may change a record that it does not show, so it applies no defaults.
+        self.form = Form([*in_path, *declared], saved=saved, is_blind=not saved)
         for name in open_names:
             self.form.controls[_IN_PATH + name].label = filters.label(name)
         self.is_prefilled = bool(saved)
@@ -70,7 +83,7 @@ async def operation_page(place: Place, endpoint: Endpoint, arguments: dict[str, 
     given = {name: value for name, value in arguments.items() if value != f"{{{name}}}"}
     collection = place.outline.owner_of(endpoint)
     name = _item_name(endpoint, collection, given)
-    paths = [place.path, f"{place.path}/"]
+    paths = [place.path, f"{place.path}/"]  # Policies name a LIST with a trailing slash.
     if collection and name:
         paths.append(collection.item_path(name))
     await place.load_permissions(paths, collection)
@@ -78,7 +91,8 @@ async def operation_page(place: Place, endpoint: Endpoint, arguments: dict[str, 
     open_names = [each for each in endpoint.placeholders if each not in given]
 
     async def card_of(call: Call) -> Card:
-        card = Card(call, title, open_names, await _prefilled(place, call, collection, name), endpoint.placeholders)
+        saved = await _prefilled(place, call, collection, name)
+        card = Card(call, title, open_names, saved, endpoint.placeholders)
         await card.form.load(place.ctx)
         return card
 
@@ -88,7 +102,8 @@ async def operation_page(place: Place, endpoint: Endpoint, arguments: dict[str, 
         if place.ctx.is_post and place.ctx.form.get("kind") == card.kind:
             await _run(place, endpoint, given, card)
             status = card.form.status
-            if card.result and card.is_prefilled:  # the next change must not conflict with this one
+            # The form has the item as it was before this change. Load it again, so that the next change does not conflict.
+            if card.result and card.is_prefilled:
                 card.form = (await card_of(card.call)).form
         elif card.is_viewable and not open_names and not place.ctx.is_post:
             await _view(place, endpoint, card)
@@ -137,7 +152,7 @@ async def _prefilled(place: Place, call: Call, collection: Collection | None, na
     item = collection.item
     if item is None or not item.is_record:
         return {}
-    is_partial = any(field.is_kept for field in call.fields)
+    is_partial = any(field.is_kept for field in call.fields)  # A write without such a field keeps its stored value.
     if not is_partial or not place.allows_item(collection, name):
         return {}
     return await place.read_if_set(item, collection.item_path(name))
@@ -161,16 +176,16 @@ async def _run(place: Place, endpoint: Endpoint, given: dict[str, str], card: Ca
     if found is None or found.endpoint is not endpoint:
         card.form.reject(InvalidRequest("this value would address another path"), _IN_PATH + next(iter(typed)))
         return
-    if card.call.loss and "confirmed" not in place.ctx.form:
+    if card.call.loss and "confirmed" not in place.ctx.form:  # `loss` is the warning of a destructive call.
         card.form.reject(InvalidRequest("confirm this operation first"))
         return
-    if card.call.hints.wipes:
+    if card.call.hints.wipes:  # The person must also have typed the path, up to its first open placeholder.
         check_confirmed(place.ctx, place.ctx.path.partition("{")[0])
     reply = await _send(place, card, path, fields)
     if reply is None:
         return
     card.result = Result.of(reply)
-    for control in card.form.controls.values():
+    for control in card.form.controls.values():  # The page shows the form again, but not the secrets typed into it.
         if confidential.takes_secret(control.field):
             control.text = ""
 

@@ -1,10 +1,15 @@
 """Sorts the declarations of an engine into what its pages show. Pure.
 
+The web interface generates pages for the paths that have none of their own. An engine only declares a flat list of routes.
+So this module groups them by pattern into *endpoints*, each with a `Call` for its read, write, list or deletion. It then
+sorts the endpoints into three kinds, which together are the engine's `Outline`:
+
 * A collection is a LIST, with the pattern of its items: `roles` and `roles/{name}`.
 * A setting is read and written at a path without placeholders: `config/urls`.
 * Every other pattern is an operation, of the mount or of a collection's items: `tidy`, `creds/{name}`.
 
-Second spellings, unauthenticated paths and those in `Engine.unlisted` are not offered, but their addresses have pages.
+A pattern is *offered* if pages link to it. These are not offered, although their addresses have pages: unauthenticated paths,
+those in `Engine.unlisted`, and *second spellings*, whose handlers all serve earlier patterns, too.
 
 A *hint* is what an engine says about a handler with the decorator `hints`. Without one, this module guesses from the pattern.
 """
@@ -29,6 +34,7 @@ _DESTRUCTIVE: Final = re.compile(
 # A read with one of these words in its pattern probably creates or reveals a secret, so opening a page must not send it.
 _PRODUCTIVE: Final = re.compile(r"\b(?:backup|creds?|credentials?|export|generate)\b")
 _LAST_PLACEHOLDER: Final = re.compile(r"/\{[^/]+\}\Z")  # "/{source}" in "tools/random/{source}"
+# The only operations that pages show, in the order of `Endpoint.calls`.
 _ORDER: Final = (Operation.READ, Operation.UPDATE, Operation.LIST, Operation.DELETE)
 
 
@@ -76,7 +82,7 @@ class Endpoint(Struct, frozen=True, eq=False):
 
     @property
     def fields(self) -> tuple[Field, ...]:
-        """Those of its write."""
+        """The fields of its write; none if it has no write."""
         return self.update.fields if self.update else ()
 
     @property
@@ -86,6 +92,7 @@ class Endpoint(Struct, frozen=True, eq=False):
             return False
         if self.read.hints.is_viewable is not None:
             return self.read.hints.is_viewable
+        # A write without declared fields may take any data, as that of a secret does.
         is_free_form = self.update is not None and self.update.declared.fields is None
         if self.read.declared.writes or is_free_form:
             return False
@@ -98,6 +105,7 @@ class Endpoint(Struct, frozen=True, eq=False):
 
     @property
     def is_editable(self) -> bool:
+        """Whether it is a record whose write changes it, and has a field that a form can show."""
         if not self.is_record or self.update is None or not self.update.hints.edits:
             return False
         return any(not field.is_ignored and not field.is_hidden for field in self.fields)
@@ -128,9 +136,9 @@ class Collection(Struct, frozen=True, eq=False):
 
     Attributes:
         listing: a LIST, or a read with the hint `lists`.
-        item: None if its names have no paths.
+        item: the endpoint of one item, such as `roles/{name}`; None if the listed names have no paths.
         creator: the write that adds an item: the item's own, or one that chooses an id.
-        operations: each with the placeholder that takes the item's name.
+        operations: the other endpoints that work on an item, each with the placeholder that takes the item's name.
     """
 
     path: str
@@ -145,10 +153,12 @@ class Collection(Struct, frozen=True, eq=False):
     def noun(self) -> str:
         """The name of one item within a sentence: "password policy", "OIDC client"."""
         singular = _singular(self.title)
-        return singular if singular[:2].isupper() else singular[:1].lower() + singular[1:]
+        starts_with_acronym = singular[:2].isupper()
+        return singular if starts_with_acronym else singular[:1].lower() + singular[1:]
 
     @property
     def has_folders(self) -> bool:
+        """Whether the names of its items may have slashes, as a placeholder like `{name...}` allows."""
         return self.item is not None and self.item.pattern.endswith("...}")
 
     @property
@@ -214,6 +224,7 @@ def _derived(engine: type[Engine]) -> Outline:
     endpoints = _endpoints(engine)
     offered = frozenset(_offered(endpoints, engine.unlisted))
     collections = list(_collections(engine, endpoints, offered))
+    # The endpoints of a collection's list and of its items are neither settings nor operations.
     taken = {each for collection in collections for each in (endpoints.get(collection.path), collection.item)}
     settings = []
     operations = []
@@ -270,6 +281,7 @@ def _collections(
         listing = _listing_call(endpoint)
         if listing is None or endpoint.pattern not in items:
             continue
+        # `items` has a list with a placeholder only if it covers the whole mount, as `{path...}` does.
         path = "" if endpoint.placeholders else endpoint.pattern
         item_pattern = items[endpoint.pattern]  # It is empty if the items have no paths.
         item = endpoints.get(item_pattern) if item_pattern else None
@@ -297,6 +309,7 @@ def _creator(path: str, item: Endpoint | None, endpoints: Mapping[str, Endpoint]
 
 
 def _lists_folders(endpoint: Endpoint, collections: Iterable[Collection]) -> bool:
+    """Tell whether an endpoint only lists the folders of a collection. The collection's own page shows those."""
     start = endpoint.pattern.partition("{")[0]
     is_list = set(endpoint.calls) == {Operation.LIST}
     return is_list and any(each.has_folders and each.list_path == start for each in collections)
@@ -321,7 +334,7 @@ def _owner(endpoint: Endpoint, collections: Iterable[Collection]) -> tuple[Colle
         is_below_item = endpoint.pattern.startswith(each.item.pattern.partition("{")[0] + "{")
         if is_below_item or hinted_path:
             by_path.append((each, endpoint.placeholders[0]))
-        item_words = (each.item.placeholders[0], each.path.removesuffix("s"))
+        item_words = (each.item.placeholders[0], each.path.removesuffix("s"))  # "name" and "role" for `roles/{name}`
         by_placeholder += [(each, name) for name in endpoint.placeholders if name in item_words]
     for candidates in (by_path, by_placeholder):
         if len(candidates) == 1:

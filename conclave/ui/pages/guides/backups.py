@@ -1,4 +1,11 @@
-"""Sets up backups: the kind of place, then its address and the days to keep. `restore_trial.py` has the last step."""
+"""The guide that sets up backups. It creates an *archive*: a continuous backup of the cluster, in a bucket or a directory.
+
+The first page asks for the kind of place. The second asks for its address and the days to keep. Its form is the one that the
+API declares for an archive's settings, with the important fields first and in simpler words. An archive takes a full snapshot
+(a *base*) every `interval`, and keeps `retain` of them; the guide computes both from the days.
+
+`restore_trial.py` has the last step.
+"""
 
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
@@ -23,7 +30,7 @@ _FIRST_NAME: Final = NEW_ARCHIVE.removeprefix(ARCHIVES)
 
 
 class Question(NamedTuple):
-    """A field that this page asks for first, in its usual words or in these."""
+    """A field that the form shows first. An empty `label` or `hint` keeps the text that the API declares."""
 
     label: str = ""
     hint: str = ""
@@ -31,7 +38,7 @@ class Question(NamedTuple):
 
 
 class Place(NamedTuple):
-    """A kind of place for an archive, with the settings that lead to it."""
+    """A kind of place for an archive. `questions` and the prefilled values in `proposed` are by the API's field names."""
 
     title: str
     summary: str
@@ -85,14 +92,17 @@ _IN_EACH_PLACE: Final = {
 
 @page(ARCHIVES.removesuffix("/"), view="new")
 async def new_archive(ctx: PageContext) -> Response:
-    """Replace the declared form, whose defaults keep no time before the newest base."""
+    """Redirect from the generated form for a new archive to this guide.
+
+    With the defaults of that form, an archive could restore no time before its newest base.
+    """
     return ctx.redirect(ctx.url(BACKUPS_PATH))
 
 
 @page(BACKUPS_PATH)
 @action(BACKUPS_PATH, "create")
 async def set_up(ctx: PageContext) -> Response:
-    require_root(ctx)
+    require_root(ctx)  # the root namespace
     names = await _names(ctx)
     if "place" not in ctx.query:
         return ctx.render("guides/backup_places.html", places=PLACES, names=names)
@@ -120,7 +130,8 @@ async def _names(ctx: PageContext) -> list[str] | None:
 
 def _form(ctx: PageContext, place: Place, taken: list[str]) -> Form:
     """Ask the place's questions first, and fold away the other settings that apply to it."""
-    if ctx.subject is None:  # no rule of the token is about sys/
+    # The subject is the page's mount, sys/. A token does not see that mount unless it has a rule for a path in it.
+    if ctx.subject is None:
         raise Denied("update", NEW_ARCHIVE, "")
     declared = Form.of(
         ctx.subject,
@@ -157,6 +168,7 @@ def _worded(field: Field, question: Question | None) -> Field:
 
 async def _create(ctx: PageContext, place: Place, form: Form, values: Mapping[str, Any]) -> Reply | None:
     """Write the settings, which tries the place; None if the form has an error."""
+    # `keep_existing` raises `retain` to the number of bases that the place already has, so that this write deletes none.
     fields = {**values, "storage_type": place.storage_type, "keep_existing": True}
     days = fields.pop("days")
     is_short_number = days.isascii() and days.isdigit() and len(days) < 10  # `int` raises for thousands of digits.
@@ -175,6 +187,7 @@ async def _create(ctx: PageContext, place: Place, form: Form, values: Mapping[st
 
 
 async def _exists(ctx: PageContext, name: str) -> bool | None:
+    """Tell whether an archive has this name; None if the token may neither read it nor list the archives."""
     try:
         return bool(await ctx.api.read(ARCHIVES + name))
     except NotFound:

@@ -1,4 +1,7 @@
-"""Listening sockets: TCP for one address or every interface, and sockets in the file system."""
+"""Listening sockets: TCP for one address or every interface, and sockets in the file system.
+
+The sockets are returned bound and non-blocking. The caller calls `listen` on them.
+"""
 
 import contextlib
 import errno
@@ -18,6 +21,8 @@ EVERYWHERE: Final = frozenset({"", "::"})
 """Hosts that mean every interface, with IPv4 and IPv6, as in Go; "0.0.0.0" is IPv4 only."""
 _NO_SUCH_FAMILY: Final = frozenset({errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL})
 """The errors of a machine without IPv6, or without IPv4."""
+_UNCHANGED_ID: Final = -1
+"""As a user or a group, this makes `os.chown` keep the present one."""
 
 
 class UnixSocket(Struct, frozen=True):
@@ -70,7 +75,7 @@ def _bound(family: int, address: tuple[object, ...]) -> socket.socket:
     bound = socket.socket(family, socket.SOCK_STREAM)
     try:
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        if family == socket.AF_INET6:
+        if family == socket.AF_INET6:  # Otherwise "::" could cover IPv4, too, which has its own socket on this port.
             bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         bound.bind(address)
     except OSError:
@@ -102,7 +107,7 @@ def unix_socket(settings: UnixSocket) -> socket.socket:
     listening = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         listening.bind(settings.path)
-        if user >= 0 or group >= 0:
+        if user != _UNCHANGED_ID or group != _UNCHANGED_ID:
             os.chown(path, user, group)
         if settings.mode:
             path.chmod(int(settings.mode, 8))
@@ -132,9 +137,11 @@ def remove_stale(path: Path) -> None:
 
 
 def _user(text: str) -> int:
-    """Return a user's number; -1 to keep the default."""
-    if not text or text.isdecimal():
-        return int(text or -1)
+    """Return the number of a user that is given by name or number."""
+    if not text:
+        return _UNCHANGED_ID
+    if text.isdecimal():
+        return int(text)
     try:
         return pwd.getpwnam(text).pw_uid
     except KeyError:
@@ -142,9 +149,11 @@ def _user(text: str) -> int:
 
 
 def _group(text: str) -> int:
-    """Return a group's number; -1 to keep the default."""
-    if not text or text.isdecimal():
-        return int(text or -1)
+    """Return the number of a group that is given by name or number."""
+    if not text:
+        return _UNCHANGED_ID
+    if text.isdecimal():
+        return int(text)
     try:
         return grp.getgrnam(text).gr_gid
     except KeyError:

@@ -2,6 +2,10 @@
 
     proposals, messages, durable writes, ticks ─▶ propose ▸ step ▸ ready ─▶ send ▸ write ▸ apply ▸ serve reads
 
+The *core* here is the pure state machine `Raft`, which has no clock, network or disk. The driver passes it ticks and
+messages (`step`), and carries out the work that it returns (`Ready`). The *read lease* is the time in which no other node can
+be elected, so that the leader may serve reads without asking a quorum (`read_lease.py`).
+
 Rules enforced here, beside those for a driver in the docstring of `cluster.raft`:
 
 * Proposals are appended and sent in batches (group commit), and their indexes are known at once. A batch stays open while
@@ -92,7 +96,10 @@ class Observer(Protocol):
         """Handle a new leader; 0: unknown."""
 
     def change_received(self, change: ConfChangeV2) -> None:
-        """Handle a membership change that may not be committed. Writes from here are durable before its entry."""
+        """Handle a membership change that may not be committed.
+
+        A write that the observer submits during this call is durable before the entry of the change is.
+        """
 
     def membership_changed(self, record: MembershipRecord) -> None:
         """Handle a change of the members."""
@@ -113,6 +120,7 @@ class Driver:
         send: sends a frame to a peer; False if it was dropped.
         take_snapshot: returns a snapshot that can be sent; called with the lowest useful index.
         observer: receives changes.
+        health: keeps this node's faults, including `fault`.
         clock: seconds, monotone; includes the time that the machine is suspended.
         random: for timeouts and the numbers of reads.
 
@@ -122,6 +130,8 @@ class Driver:
     Attributes:
         node_state: this node's role, as the state machine sees it.
         defers_campaign: whether it leaves elections to fitter members.
+        is_halted: whether it has stopped for good, after `halt` or `close`.
+        applied: passes committed entries to the state machine, and knows the last applied one.
         ticker: calls `tick` once its owner has started it.
         watch: lets tasks wait for a condition, which is checked after each iteration.
         on_read_lease: for other processes that read this node's state. It gets the expiry of the read lease (0.0: none)
@@ -159,7 +169,7 @@ class Driver:
         self._take_snapshot = take_snapshot
         self._observer = observer
         self._health = health
-        self._stall_ticks = 0
+        self._stall_ticks = 0  # added to the election timeout after this node's event loop has stalled; see `tick`
         self._clock = clock
         self._random = random
         self._read_lease = ReadLease(0.0 if timing.confirms_reads else timing.read_lease_seconds)
@@ -168,9 +178,9 @@ class Driver:
         self._is_scheduled = False
         self._is_batch_open = False
         self._has_disk_stalled = False
-        self._leading_term = 0
-        self._node_state_term = 0
-        self._revealed_index = 0
+        self._leading_term = 0  # the last term that this node has led; the read lease counts only its heartbeats
+        self._node_state_term = 0  # the term in which `node_state` was set
+        self._revealed_index = 0  # the commit index when this node last applied entries or sent a frame
         self._outbox = Outbox(lambda: self._raft, self._send_frame, lambda: self.may_change)
         self._jobs = AppendJobs(
             writer,
@@ -178,6 +188,7 @@ class Driver:
             change_received=observer.change_received,
             durable=self._durable,
         )
+        # Compaction keeps the newest entries up to a total size, which includes those from before this start.
         for index, size in newest_sizes(log, entries_max=TRAILING_ENTRIES, bytes_max=TRAILING_BYTES):
             self._jobs.retained.appended(index, (size,))
         self.applied = AppliedLog(raft_id, machine, self._change_applied, health.message(Check.STATE))
@@ -189,15 +200,16 @@ class Driver:
         self._jobs.begin()
         self._outbox.forget_notices()
         self._inbox: list[Message] = []
-        self._snapshot_source = NO_NODE
+        self._snapshot_source = NO_NODE  # the sender of the last offer of a snapshot
         storage = DurableLog(self._log, self.record.conf_state, self.applied.log_index, self._snapshot)
         self._raft = Raft(core_settings(self._raft_id, self.applied.index), storage, self._random)
         self.applied.attach(self._raft)
         self._proposals = Proposals(self._raft, self._clock)
 
     def _snapshot(self) -> Snapshot:
-        # A new member rejects a snapshot from before its admission. The sender keeps offering its open snapshot unless that
-        # is older than the requested index, so the index must include the last admission.
+        # The core calls this for a member that needs entries which the log no longer has. A new member rejects a snapshot
+        # from before its admission. `take_snapshot` returns the snapshot that is already open, unless that is older than
+        # the requested index. So this index must include the last admission.
         snapshot = self._take_snapshot(max(self._log.first_index - 1, self.applied.last_addition))
         state = snapshot.meta.conf_state
         known = {*state.voters, *state.learners, *state.voters_outgoing}
@@ -269,7 +281,7 @@ class Driver:
 
     @property
     def cap_first(self) -> int:
-        """The start of the entries within the hard cap; see `compaction.RetainedBytes`."""
+        """The first index within the most bytes that the log may keep for peers; see `compaction.RetainedBytes`."""
         return self._jobs.retained.cap
 
     @property
@@ -302,6 +314,7 @@ class Driver:
     def _is_sole_leader(self) -> bool:
         """Tell whether no other node can lead at this moment, so that this node knows every committed entry."""
         raft = self._raft
+        # In a transfer, TIMEOUT_NOW lets its receiver be elected despite the read lease. A single voter has no rival.
         return (
             self.node_state is NodeState.LEADER
             and not raft.has_sent_timeout_now
@@ -322,7 +335,9 @@ class Driver:
         self._report_read_lease()
 
     def _send_frame(self, peer: int, channel: Channel, frame: Frame) -> bool:
-        self._reveal_commit()  # the frame may carry the commit index, or end the peer's stickiness
+        # The frame may tell the peer of a commit. It may also let the peer elect another leader at once, as a resignation
+        # does. Either limits the reads of this node's state, so the readers must know before the frame leaves.
+        self._reveal_commit()
         return self._send(peer, channel, frame)
 
     # -- proposing --
@@ -378,6 +393,7 @@ class Driver:
             return self.applied.index
         if self.is_halted:
             raise NoQuorum("this node takes no part in the cluster")
+        # A sole leader knows the commit index, and only has to apply up to it. Any other node needs a confirmed index.
         index = self._raft.log.committed
         deadline = self._clock() + READ_SECONDS_MAX
         if not self._is_sole_leader():
@@ -389,6 +405,7 @@ class Driver:
         return self.applied.index
 
     def _request_read_index(self, context: int) -> None:
+        # `context` is the number by which `ReadRounds` recognizes the response.
         raft = self._raft
         if raft.role is Role.FOLLOWER and raft.leader != NO_NODE:
             self._outbox.send_all([Message(MessageKind.READ_INDEX, raft.leader, raft.id, sequence=context)])
@@ -447,7 +464,7 @@ class Driver:
         raft = self._raft
         is_stalled = late_seconds > self._timing.election_seconds / 2
         if is_stalled:
-            # A stall of this node says nothing about the leader, whose messages are still unread.
+            # The leader only seems silent, because its messages are still unread. So wait longer before a campaign.
             self._stall_ticks = ELECTION_TICKS
             log.warning("the event loop was busy for too long", extra={"late_seconds": round(late_seconds, 3)})
         elif raft.election_elapsed == 0:
@@ -480,7 +497,10 @@ class Driver:
         if self.is_halted:
             return
         for message in messages:
-            if message.source == peer and message.kind in _FROM_NETWORK and not self._settle_read(message):
+            if message.source != peer or message.kind not in _FROM_NETWORK:
+                continue
+            is_handled = self._settle_read(message)
+            if not is_handled:
                 self.ticker.catch_up()
                 self._inbox.append(message)
                 self.schedule()
@@ -506,7 +526,8 @@ class Driver:
         if self.is_halted:
             return
         try:
-            if not (self._is_batch_open and self._is_stable()):
+            may_keep_batch_open = self._is_batch_open and self._is_stable()
+            if not may_keep_batch_open:
                 self._proposals.flush()
             self._step_received()
             self._perform(self._raft.ready())
@@ -527,6 +548,7 @@ class Driver:
     def _is_stable(self) -> bool:
         """Tell whether the next steps of the core will neither change the term nor append an entry."""
         raft = self._raft
+        # With `auto_leave`, the core itself appends the entry that ends a joint configuration.
         return (
             raft.role is Role.LEADER
             and not raft.tracker.configuration.auto_leave
@@ -562,7 +584,7 @@ class Driver:
             if raft.term != self._leading_term:
                 self._leading_term = raft.term
                 self._read_lease.reset()
-            # Before they are sent, so that the read lease starts too early rather than too late.
+            # Note the time before the heartbeats are sent, so that the read lease starts too early rather than too late.
             self._read_lease.sent(raft.heartbeat_sequence, self._clock())
         self._outbox.send_all(ready.messages)
         if ready.append is not None:
@@ -573,6 +595,7 @@ class Driver:
             self._rounds.response_received(read.context, read.index)
 
     def _soft_changed(self, soft: SoftState) -> None:
+        """Handle a change of the core's *soft state*: its role, and the leader that it knows."""
         if soft.role is not Role.LEADER:
             self._outbox.forget_notices()
             self._read_lease.reset()
@@ -587,6 +610,7 @@ class Driver:
         """Release the responses of a job, which is durable together with all earlier ones."""
         if self.is_halted:
             return
+        # Responses to this node tell its own core of the write. The others, such as votes and acknowledgements, go to peers.
         own = [message for message in responses if message.to == self._raft_id]
         if len(own) < len(responses):
             self._outbox.send_all([message for message in responses if message.to != self._raft_id])
@@ -616,7 +640,7 @@ class Driver:
     # -- committed entries --
 
     def _apply(self, job: ApplyJob) -> None:
-        self._reveal_commit()  # applying an entry sends its response
+        self._reveal_commit()  # applying an entry sends the response to its client
         self.applied.apply(self._raft, job.entries)
         if not self._is_stable():  # the indexes of proposals are fixed, so they come before the core's own entries
             self._proposals.flush()
@@ -624,7 +648,7 @@ class Driver:
             self._raft.step(response)
 
     def _change_applied(self, change: ConfChangeV2) -> None:
-        self._read_lease.void(self._raft.heartbeat_sequence)
+        self._read_lease.void(self._raft.heartbeat_sequence)  # Earlier heartbeats were counted for another quorum.
         self._observer.membership_changed(self.record)
         if removes(change, self._raft_id):
             self.become_removed()
@@ -651,7 +675,10 @@ class Driver:
                 self._change_node_state(NodeState.LEADER)
 
     def _record_lowest_version(self) -> None:
-        """Shut out older programs before the first write. This node leads once that entry is applied."""
+        """Raise the cluster's version to `PROTOCOL_MIN`, which shuts out older releases before the first write.
+
+        The node state becomes LEADER once that entry is applied.
+        """
         own = self.record.member(self._raft_id)
         assert own is not None, "only a member is elected"
         self._raft.propose_conf_change(change_for(ConfChangeKind.UPDATE, own, version=PROTOCOL_MIN))
@@ -678,7 +705,12 @@ class Driver:
             self.fault = ""
 
     def disk_failed(self, text: str, is_final: bool) -> None:
-        """Handle a report of the writer: no space or file descriptor, the end of that (no text), or a failed disk."""
+        """Handle a report of the writer.
+
+        Args:
+            text: why it cannot write; empty once it can write again.
+            is_final: True for a failed disk; False for a lack of space or of file descriptors, which may pass.
+        """
         if is_final:
             log.critical("the disk failed", extra={"reason": text})
             self.halt(text)
@@ -705,6 +737,7 @@ class Driver:
             return
         self.fault = fault
         self._raft.resign()
+        # No iteration follows. So send a leader's resignation here, which lets the others elect a new one without waiting.
         self._outbox.send_all([m for m in self._raft.ready().messages if m.kind is MessageKind.RESIGNED])
         self.is_halted = True
         self._outbox.close()

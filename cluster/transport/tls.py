@@ -10,8 +10,9 @@ The life of a connection, with the dialing side (`_Outbound`) above and the acce
     `_dial`   ─▶ TLS handshake ─▶ `greeted`: sends HELLO ─────▶ gets WELCOME ──▶ `is_open` ─▶ `is_draining` ─▶ `closed`
     `_accept` ─▶ TLS handshake ─▶ `greeted`: waits for HELLO ─▶ sends WELCOME ─▶ `is_open` ─▶ `is_draining` ─▶ `closed`
 
-A connection can close in any phase, and drains only if an authority is dropped. A *greeting* is an accepted connection
-during its TLS handshake.
+A connection can close in any phase, and drains only if an authority is dropped. The *authority* is the cluster's own
+certificate authority (`certificates.py`). An *incarnation* is the random id of a node's data directory, so a node that has
+lost its directory is not taken for the member that it was. A *greeting* is an accepted connection during its TLS handshake.
 
 Rules enforced here:
 
@@ -84,12 +85,19 @@ The dial may be waiting for the previous address of a replaced pod. A new dial r
 SHUTDOWN_SECONDS_MAX: Final = 1.0
 """How long an orderly close may take; then the connection is aborted."""
 DRAIN_SECONDS: Final = 3.0
-"""Members drop an authority within about a second of each other, and then need a handshake."""
+"""How long a draining connection stays open.
+
+Members drop an authority within about a second of each other, and the successor then needs time for its handshake.
+"""
 INBOUND_CONNECTIONS_MAX: Final = 256
-"""Limit of authenticated connections, and of those in their handshake."""
+"""Limit of the accepted connections that are authenticated. Those in their handshake have the same limit, or a lower one."""
 HANDSHAKES_MIN: Final = 16
 FILES_PER_HANDSHAKE: Final = 16
-"""Anybody can start a handshake, so handshakes get only this fraction of the limit of open files. The oldest makes room."""
+"""Anybody can start a handshake, so handshakes must not use up the open files of the process.
+
+One handshake is allowed for this many files of the process's limit, but at least `HANDSHAKES_MIN`. With a limit of 1,024
+files, the 65th handshake aborts the oldest one.
+"""
 TCP_USER_TIMEOUT_MILLISECONDS: Final = 2000
 """Data that stays unacknowledged for this long breaks a connection, so that a lost machine is noticed."""
 
@@ -136,7 +144,7 @@ class Receiver(Protocol):
         """Handle a peer whose certificate has expired or is not valid yet, by this node's clock."""
 
     def left_behind(self, peer: int) -> None:
-        """Handle a peer that has a successor of this node's authority, and has not accepted this node's certificate."""
+        """Handle a peer that has rejected this node's certificate, because this node has missed a change of the authority."""
 
     def peer_disconnected(self, peer: int, channel: Channel) -> None:
         """Handle a lost connection, or one that the peer's machine has rejected."""
@@ -180,13 +188,14 @@ class _Connection(asyncio.Protocol):
     """The common part of both sides: frames in, frames out, and a limit for waiting data."""
 
     owner: TlsTransport
+    cluster_id: str  # from the peer's certificate, after the TLS handshake
 
     def __init__(self, connections: set[_Connection]) -> None:
         self.connections = connections  # the live ones of this node
         self.closed: asyncio.Future[bool] = asyncio.get_running_loop().create_future()  # whether it was ever open
         self.transport: asyncio.Transport | None = None
         self.decoder = Decoder(GREETING_BYTES_MAX)
-        self.peer = 0
+        self.peer = 0  # the Raft id in the peer's certificate; 0 until the TLS handshake has ended
         self.channel = Channel.CONTROL
         self.is_open = False  # after HELLO and WELCOME
         self.is_draining = False
@@ -248,7 +257,7 @@ class _Connection(asyncio.Protocol):
         self.outgoing_bytes += len(encoded)
         if isinstance(frame, Messages):
             self.flush()
-        elif len(self.outgoing) == 1:
+        elif len(self.outgoing) == 1:  # The first waiting frame schedules the flush for all.
             asyncio.get_running_loop().call_soon(self.flush)
         return True
 
@@ -366,12 +375,12 @@ class _Outbound(_Connection):
     ) -> None:
         super().__init__(owner.connections)
         self.owner = owner
-        self.expected = to
+        self.expected = to  # the Raft id that was dialed; `peer` is the one that has responded
         self.channel = channel
-        self.incarnation = incarnation
-        self.continues = continues
-        self.has_response = False
-        self.changed = asyncio.Event()
+        self.incarnation = incarnation  # which the peer must have
+        self.continues = continues  # whether this is the successor of a draining connection
+        self.has_response = False  # whether any frame has arrived
+        self.changed = asyncio.Event()  # wakes `wait_until`
 
     async def wait_until(self, condition: Callable[[], bool]) -> bool:
         """Wait for a condition on `is_open` or `is_draining`; return False if the connection has ended."""
@@ -413,7 +422,7 @@ class _Outbound(_Connection):
                 raise FrameError("the peer's data directory is not the one that joined")
             self.open(self.channel)
             self.changed.set()
-            if not self.continues:
+            if not self.continues:  # `_dial` puts a successor in place, without telling the `Receiver`.
                 self.owner.opened(self)
         else:
             raise FrameError("the first frame must be WELCOME")
@@ -460,9 +469,9 @@ class TlsTransport(Transport):
         self._greeting: dict[asyncio.Task[None], socket.socket] = {}  # connections during their TLS handshake
         self._peers: dict[int, PeerAddress] = {}
         self._dialers: dict[tuple[int, Channel], asyncio.Task[None]] = {}
-        self._awake: dict[tuple[int, Channel], asyncio.Event] = {}
+        self._awake: dict[tuple[int, Channel], asyncio.Event] = {}  # each ends the pause of a dialer; see `_dial`
         self._attempts: dict[asyncio.Timeout, _Attempt] = {}
-        self._open: dict[tuple[int, Channel], _Outbound] = {}
+        self._open: dict[tuple[int, Channel], _Outbound] = {}  # the connections that `send` uses
 
     @property
     def receiver(self) -> Receiver:
@@ -505,7 +514,7 @@ class TlsTransport(Transport):
 
     @override
     def renew(self, *, certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes) -> None:
-        # New contexts, because one can forget neither an authority nor its session tickets.
+        # This needs new contexts: an `SSLContext` can forget neither an authority nor its session tickets.
         pems = {"certificate_pem": certificate_pem, "private_key_pem": private_key_pem, "authority_pem": authority_pem}
         before = self._server_context
         self._server_context, self._client_context = server_context(**pems), client_context(**pems)
@@ -513,9 +522,11 @@ class TlsTransport(Transport):
             self._drain()
 
     def _drain(self) -> None:
+        # Every dialed connection drains, because this node may have presented its old certificate on it. An accepted one
+        # drains only if the peer's certificate is from a dropped authority.
         for connection in list(self.connections):
-            if isinstance(connection, _Outbound):  # each one, because this node may have shown its old certificate
-                connection.changed.set()
+            if isinstance(connection, _Outbound):
+                connection.changed.set()  # wakes `_successor_of`, which runs after `is_draining` is set below
             elif knows_issuer(self._server_context, connection.certificate_der):
                 continue
             connection.is_draining = True
@@ -540,7 +551,11 @@ class TlsTransport(Transport):
                 timeout.reschedule(attempt.began_at + STALE_DIAL_SECONDS)
 
     def supersede(self, new: _Inbound, hello: Hello) -> None:
-        """Continue a peer's earlier connection on a channel, or close it: its frames may come from an earlier process."""
+        """Handle the peer's earlier connections on the channel of a new one.
+
+        If the new one is a successor, it takes over their replies. Otherwise they are closed, because their unread frames
+        may come from an earlier process of the peer.
+        """
         earlier = [
             each for each in self.inbound if each.is_open and each.peer == new.peer and each.channel == hello.channel
         ]
@@ -592,7 +607,7 @@ class TlsTransport(Transport):
             oldest, accepted = next(iter(self._greeting.items()))
             with contextlib.suppress(OSError):
                 accepted.shutdown(socket.SHUT_RDWR)
-            await asyncio.wait([oldest])
+            await asyncio.wait([oldest])  # Its handshake fails, and the end of the task removes it from `_greeting`.
 
     async def _greet(self, accepted: socket.socket) -> None:
         try:
@@ -630,7 +645,7 @@ class TlsTransport(Transport):
         When the peer connects to this node, `is_there` sets `awake`, which ends the pause between two dials. If
         `may_shorten` is set, it also limits a running dial to `STALE_DIAL_SECONDS`.
         """
-        failures = 1
+        failures = 1  # for the backoff, in which 1 means the shortest pause
         may_shorten = True
         awake = self._awake[peer, channel] = asyncio.Event()
         while True:
@@ -652,7 +667,9 @@ class TlsTransport(Transport):
             failures = 1 if was_open else failures + 1
             if connection is not None:
                 awake.clear()  # signs of life from before the end of the connection no longer count
-            may_shorten = not awake.is_set()  # not twice in a row, because the network may just be slow
+            # If `awake` is still set, the peer has connected during a dial that then failed, perhaps by the shortened limit.
+            # The next dial gets the full time, because the network may just be slow.
+            may_shorten = not awake.is_set()
             await self._pause_before_dial(failures, awake)
 
     def _report_failed_dial(self, peer: int, channel: Channel, error: Exception) -> None:
@@ -678,7 +695,7 @@ class TlsTransport(Transport):
             new = await self._connect(old.expected, old.channel, address, may_shorten=False, continues=True)
         except OSError:
             return None
-        with contextlib.ExitStack() as failure:
+        with contextlib.ExitStack() as failure:  # closes `new` unless it is returned, also on a cancellation
             failure.callback(new.close)
             if not await new.wait_until(lambda: new.is_open) or not old.is_open:
                 return None

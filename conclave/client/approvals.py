@@ -1,7 +1,10 @@
 """Waits for the approval of a request, and releases it.
 
-The wait uses only the wrapping token, whose lookup fails until the approval. So it needs no rule, and spends no use of the
-requester's token. OpenBao rejects that lookup with the same words whether the request is pending or gone.
+If a policy requires an approval (a control group), the server does not run a request. It *holds* the request, and responds
+with a wrapping token. After the approval, unwrapping that token *releases* the request: it runs, and its response comes back.
+
+The wait uses only the wrapping token, whose lookup fails until the approval. So it needs no rule in a policy, and spends no
+use of the requester's token. OpenBao rejects that lookup with the same words whether the request is pending or gone.
 """
 
 import math
@@ -22,7 +25,7 @@ from conclave.formats.text import printable
 
 ROUTES: Final = "sys/control-group/"
 POLL_SECONDS_MAX: Final = 5.0
-"""Each lookup leaves records in the audit log."""
+"""The pause between two lookups grows to this, because each lookup leaves records in the audit log."""
 WITHDRAW_SECONDS_MAX: Final = 5.0
 _OUTAGES: Final = frozenset({412, 429, 502, 503, 504})
 
@@ -32,9 +35,10 @@ class _Denied(ServerError):
 
 
 def wait_for_result(warn: Callable[[str], None], settings: Settings, held: Held) -> HttpReply:
-    """Return the response of a request after its approval. If the wait ends otherwise, withdraw it: nobody has its token.
+    """Return the response of a request after its approval.
 
-    Only for the main thread.
+    If the wait ends without an approval or a denial, as by Ctrl-C, the request is withdrawn. Only this process has its
+    wrapping token, so nobody could release it. Call this only on the main thread, because it sets a signal handler.
 
     Raises:
         ServerError: it was denied, has ended, or has failed.
@@ -42,11 +46,12 @@ def wait_for_result(warn: Callable[[str], None], settings: Settings, held: Held)
     info = held.response["wrap_info"]
     client = Client(settings).without_approvals().replaced(wrap_ttl="")
     which = {"accessor": info["accessor"]}
+    # SIGTERM raises `SystemExit`, so that the request is withdrawn below. 128 + N is a shell's exit code for signal N.
     before = signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     try:
         warn(f"{held}\nWaiting for at most {format_short(info['ttl'])}.")
         return released(client, info["token"], warn, seconds_max=info["ttl"], is_conclave=held.is_from_conclave)
-    except _Denied as error:
+    except _Denied as error:  # Add who has denied it and why, if the server tells.
         with suppress(ServerError):
             denial = client.fetch("PUT", ROUTES + "request", which)["data"]["denial"]
             error.args = (printable(f"{error} by {denial['entity_name']}: {denial['reason'] or 'no reason given'}"),)
@@ -71,21 +76,22 @@ def released(
     Raises:
         ServerError: the request was denied, has ended, or has failed.
     """
-    holder = client.replaced(token=token, retries_max=0)
+    with_token = client.replaced(token=token, retries_max=0)
     body = {"token": token}
     deadline = time.monotonic() + seconds_max
     attempts = 0
-    may_have_run = False
-    outage = ""
+    may_have_run = False  # whether an unwrap has met an outage
+    outage = ""  # the last error of the present outage; only its first error is shown as a warning
     while time.monotonic() < deadline and (is_conclave or not may_have_run):
         is_approved = False
         try:
-            holder.replaced(wrap_ttl="").write("sys/wrapping/lookup", body)
+            with_token.replaced(wrap_ttl="").write("sys/wrapping/lookup", body)
             is_approved = True
-            return holder.request("PUT", "sys/wrapping/unwrap", body=body)
+            return with_token.request("PUT", "sys/wrapping/unwrap", body=body)
         except (NoResponse, Rejected) as error:
             if isinstance(error, NoResponse) or error.status in _OUTAGES:
-                may_have_run |= is_approved
+                if is_approved:
+                    may_have_run = True
                 if not outage:
                     warn(f"Warning: {' '.join(str(error).split())}")
                 outage = str(error)

@@ -1,8 +1,11 @@
 """Tells the server's responses from those of a proxy or gateway in front of it. Pure.
 
 A proxy's 404 does not mean that a secret is missing, and its 200 does not mean that a request has run. The status and
-the body decide, because gateways add and change headers. A plugin may send any body, which Conclave marks with a header.
-Vault and OpenBao do not, so without the header, only callers that pass a body on unread, or check its mount, accept it.
+the body decide, because gateways add and change headers.
+
+A plugin may send any body, which then looks like a proxy's. Conclave marks such a response with the header
+`x-conclave-format`, but Vault and OpenBao do not. Without the header, only two kinds of callers accept it: those that pass
+the body on unread (`may_be_raw`), and those that catch `Intercepted`, and ask the server whether the mount is a plugin's.
 
 Most of the server's responses have the *envelope*: Vault's JSON object with `request_id`, `data` and so on, or with `errors`.
 The patterns below describe the exceptions. A *route* is a method and a URL without "/v1", as in "GET /secret/data/app".
@@ -29,6 +32,7 @@ _ENVELOPED: Final = re.compile(
 )
 """Routes whose data comes in the API's envelope."""
 _PKI_FILE: Final = re.compile(r"/(ca|ca_chain|crl|crl/delta|cert/[^/]+/raw)(/pem|/der)?$")
+"""Routes of the PKI engine that return a certificate or a CRL as a bare file."""
 _FILE_START: Final = re.compile(rb"\s*-----BEGIN |0[\x03\x81-\x84]|ssh-|ecdsa-|# (HELP|TYPE) ")
 """PEM, DER, an SSH key, or metrics for Prometheus."""
 _FREE_FORM: Final = re.compile(
@@ -41,7 +45,10 @@ _EMPTY_404: Final = re.compile(r"^PATCH |/acme/(directory|new-\w+)$")
 
 
 def check_origin(sent: HttpRequest, reply: Reply, *, may_be_raw: bool = False) -> None:
-    """Raise `Intercepted` for a response that is not the server's. Its body is not shown: it may repeat the request."""
+    """Raise `Intercepted` for a response that is not the server's. Its body is not shown: it may repeat the request.
+
+    With `may_be_raw`, a response that a plugin could have sent is accepted, too.
+    """
     route = f"{sent.method} /{sent.url.partition('/v1/')[2]}"
     if reply.stream or reply.status not in _DOUBTED_STATUSES or sent.method in ("HEAD", "OPTIONS"):
         return
@@ -57,7 +64,10 @@ def check_origin(sent: HttpRequest, reply: Reply, *, may_be_raw: bool = False) -
 
 
 def may_be_stream(head: Reply) -> bool:
-    """Tell whether a head can be that of a snapshot, a log or events. Other responses must be read and checked."""
+    """Tell by its status and headers whether a response can be a stream: a snapshot, a log or events.
+
+    `check_origin` accepts every stream. So any other response must be read whole, and then checked.
+    """
     is_document = head.header("content-length") and _media_type(head) in ("text/plain", "application/json")
     is_empty = head.header("content-length") == "0" and _media_type(head) != "text/event-stream"
     return head.status == 200 and not (_is_page(head) or is_document or is_empty)
@@ -75,6 +85,8 @@ def _is_from_server(route: str, reply: Reply) -> bool:
     if reply.status == 404:
         return not reply.body and _media_type(reply) == "application/json" and bool(_EMPTY_404.search(route))
     if reply.status in (202, 204) and not reply.body:
+        # An empty success is accepted, except for a read whose data comes in the envelope. The route of a PKI file is no
+        # such read, even if it happens to match `_ENVELOPED`, as "GET /data/ca" does.
         needs_envelope = route.startswith(("GET", "LIST")) and _ENVELOPED.search(route)
         return not needs_envelope or bool(_PKI_FILE.search(route))
     return bool(_FREE_FORM.search(route))
@@ -94,7 +106,8 @@ def _may_be_from_plugin(route: str, sent: HttpRequest, reply: Reply) -> bool:
 
 
 def _is_envelope(content: dict[str, Any], status: int) -> bool:
-    """Gateways have fields such as `request_id`, `data` and `errors`, too, but beside others or with other types."""
+    # The JSON of a gateway can have `request_id`, `data` or `errors`, too, but beside other fields or with other types. So
+    # unless both ids are there, every field must be one of the envelope's, and `errors` must be a list of strings.
     if "request_id" in content and "lease_id" in content:
         return True
     errors = content.get("errors") or []

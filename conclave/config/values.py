@@ -2,6 +2,9 @@
 
 Numbers and booleans may be quoted ("true", "30"), as in Vault; lists may also be one string with commas. Durations have the
 usual form ("90s", "768h", 30). Surrounding white space is ignored.
+
+The fields are those of `schema.py`. A field's type chooses its conversion (`_CONVERSIONS`), except that a name that ends in
+`_seconds` means a duration. Some fields have further rules by their names: see `_WITH_TEMPLATES` and `_CHECKS` at the end.
 """
 
 import ipaddress
@@ -23,9 +26,10 @@ from conclave.formats.text import clean_value
 
 _TRUTHS: Final = {"true": True, "1": True, "t": True, "false": False, "0": False, "f": False}
 _LEVELS: Final = {"warning": "warn", "err": "error", "notice": "info"}
-_ADDRESS: Final = re.compile(r"(\[[0-9A-Fa-f:.%]+\]|[^\s\[\]:/]*):(\d{1,5})")
+"""Other names of log levels. `_choice` replaces them in any field with a fixed set of values."""
+_ADDRESS: Final = re.compile(r"(\[[0-9A-Fa-f:.%]+\]|[^\s\[\]:/]*):(?P<port>\d{1,5})")
 PORT_MAX: Final = 65535
-_URL: Final = re.compile(r"https?://(\[[0-9A-Fa-f:.%]+\]|[^\s\[\]:/]+)(:\d{1,5})?/?")
+_URL: Final = re.compile(r"https?://(\[[0-9A-Fa-f:.%]+\]|[^\s\[\]:/]+)(?::(?P<port>\d{1,5}))?/?")
 _MODE: Final = re.compile(r"0?[0-7]{3,4}")
 _STATUS: Final = re.compile(r"default|[1-5](xx|[0-9]{2})")
 _HEADER_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
@@ -48,7 +52,8 @@ def is_empty(value: Any) -> bool:
 def convert(field: structs.FieldInfo, value: Any, warn: Callable[[str], None] | None = None) -> Any:
     """Convert a value to the type of its field.
 
-    With `warn`, a value that only Vault can use is replaced (`limits.py`), and `warn` gets a sentence about that.
+    With `warn`, a value that Vault accepts but this server cannot use is replaced by the nearest usable one (`limits.py`),
+    and `warn` gets a sentence about that.
 
     Raises:
         WrongValue: that is impossible.
@@ -64,13 +69,13 @@ def convert(field: structs.FieldInfo, value: Any, warn: Callable[[str], None] | 
             converted = _CONVERSIONS[kind](value)
         if converted == 0 and _is_zero_the_default(field):
             return field.default
-        if field.name in _TEMPLATES:
+        if field.name in _WITH_TEMPLATES:
             converted = resolve(converted)
         if warn is not None:
             used = limited(field, meta_of(field), converted)
             if used != converted:
                 warn(_replacement_warning(field, converted, used))
-                if used == field.default:
+                if used == field.default:  # The checks below are only for configured values, not for defaults.
                     return used
                 converted = used
         _check_range(field, converted)
@@ -165,7 +170,7 @@ def _boolean(value: Any) -> bool:
 def _integer(value: Any) -> int:
     if isinstance(value, str):
         digits = clean_value(value)
-        if digits.removeprefix("-").isdecimal() and len(digits) < 19:
+        if digits.removeprefix("-").isdecimal() and len(digits) < 19:  # Up to 18 digits always fit into 64 bits.
             return int(digits)
     if isinstance(value, bool) or not isinstance(value, int):
         raise WrongValue(f"{value!r} is not a whole number")
@@ -210,6 +215,7 @@ def _shown(field: structs.FieldInfo, value: Any) -> str:
 
 
 def _is_zero_the_default(field: structs.FieldInfo) -> bool:
+    # A duration or size of 0 stands for the default, unless the field declares 0 as a value of its own with `ge=0`.
     return field.name.endswith(("_seconds", "_bytes")) and meta_of(field).ge != 0
 
 
@@ -238,13 +244,13 @@ _UNREACHED: Final = 1 << 31
 
 def _check_address(text: str) -> None:
     fits = _ADDRESS.fullmatch(text)
-    if fits is None or int(fits[2]) > PORT_MAX:
+    if fits is None or int(fits["port"]) > PORT_MAX:
         raise WrongValue(f"{text!r} is not an address like 127.0.0.1:8200")
 
 
 def _check_url(text: str) -> None:
     fits = _URL.fullmatch(text)
-    if fits is None or int((fits[2] or ":0")[1:]) > PORT_MAX:
+    if fits is None or int(fits["port"] or 0) > PORT_MAX:
         raise WrongValue(f"{text!r} is not a URL like https://10.0.0.1:8200")
 
 
@@ -281,7 +287,8 @@ _CONVERSIONS: Final[Mapping[Any, Callable[[Any], Any]]] = {
     tuple[str, ...]: _strings,
     Mapping[str, str]: _pairs,
 }
-_TEMPLATES: Final = frozenset({"address", "cluster_address", "api_addr", "cluster_addr"})
+_WITH_TEMPLATES: Final = frozenset({"address", "cluster_address", "api_addr", "cluster_addr"})
+"""The fields that may contain a template such as `{{ GetPrivateIP }}`; see `address_templates.py`."""
 _CHECKS: Final[Mapping[str, Callable[[Any], object]]] = {
     "address": _check_address,
     "allowed_addresses": AddressRules,
@@ -294,3 +301,4 @@ _CHECKS: Final[Mapping[str, Callable[[Any], object]]] = {
     "workers": _check_workers,
     "x_forwarded_for_authorized_addrs": _check_networks,
 }
+"""By the field's name, in any block. Each gets the converted value unless that is empty, and may raise `ValueError`."""

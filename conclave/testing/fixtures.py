@@ -18,6 +18,7 @@ def pytest_configure(config: pytest.Config) -> None:
 def vault(request: pytest.FixtureRequest) -> Iterator[Server]:
     """Yield a new Conclave server in memory. `@pytest.mark.conclave(…)` has its arguments; the closest marker wins."""
     arguments = {}
+    # `iter_markers` starts with the test's own marker. In reverse, that one overrides those of its class and its module.
     for marker in reversed(list(request.node.iter_markers("conclave"))):
         if marker.args:
             raise TypeError("pytest.mark.conclave takes keyword arguments only, such as engines=[…]")
@@ -32,12 +33,15 @@ def conclave_server(
 ) -> Iterator[RunningServer]:
     """Yield a new server with kv-v2 at secret/. During the test, VAULT_ADDR and VAULT_TOKEN lead to it."""
     home = tmp_path_factory.mktemp("conclave")
+    # The developer's variables, stored token and default server could lead a client in the test to a real server.
     for name in [each for each in os.environ if each.startswith(PREFIXES)]:
         monkeypatch.delenv(name)
     monkeypatch.setenv("VAULT_TOKEN_PATH", str(home / "token"))
     monkeypatch.setenv("VAULT_CONFIG_PATH", os.devnull)  # no token helper
     monkeypatch.setenv("CONCLAVE_SERVER", "-")  # no default server
-    if (direct := os.environ.get("no_proxy", os.environ.get("NO_PROXY", ""))) != "*":
+    # Clients must reach the server without an HTTP proxy. "*" already exempts all hosts.
+    direct = os.environ.get("no_proxy", os.environ.get("NO_PROXY", ""))
+    if direct != "*":
         for name in ("no_proxy", "NO_PROXY"):
             monkeypatch.setenv(name, f"{direct},127.0.0.1".lstrip(","))
     with running_server(home) as server:

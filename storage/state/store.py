@@ -1,5 +1,14 @@
 """The applied state on disk: encrypted records by storage key, and the log position that they reflect.
 
+A node applies entries in memory, in the *overlay* (`overlay.py`), and later *flushes* many of them to this store together.
+A whole state can be replaced in two ways:
+
+* *Staging* is for a restore. Entries of the log fill a second table with the new records, and a last entry makes it live.
+* An *installation* is for a snapshot from elsewhere, such as another member. It is built in `<directory>.new`, which then
+  replaces the directory.
+
+A *guest* is another process, such as a worker, that only reads the state.
+
 Rules it enforces:
 
 * The applied index, its term, the time and the membership are written in the same transaction as the data. So after a
@@ -9,8 +18,8 @@ Rules it enforces:
 * The applied index never decreases.
 * There are two tables of records; `Applied` says which one is live. The other one is empty, or holds a snapshot that is being
   restored. The flush that makes it live also empties the old one.
-* The owner verifies the file before it opens it. A state that is marked as damaged stays so until it is replaced; its file is
-  then kept in `<directory>.damaged`, instead of an earlier one.
+* The process that owns the state verifies the file before it opens it. A state that is marked as damaged stays so until it
+  is replaced. Its file is then kept in `<directory>.damaged`, where it overwrites an earlier damaged file.
 
 This module decrypts nothing. Values are encrypted, and their authentication tags detect corruption. The records that a
 sealed node can read are as opaque here as all others.
@@ -54,12 +63,15 @@ TABLES: Final = ("data", "staged", "meta")
 DATA_TABLES: Final = ("data", "staged")
 """The two tables of records, by number: `int(applied.is_swapped)` is the live one's."""
 DAMAGE_MARKER: Final = "DAMAGED"
-"""A file with the finding. It is in the state's directory, so one rename replaces both."""
+"""A file whose text, the *finding*, describes the damage. It is in the state's directory, so one rename replaces both."""
 COPY_MARKER: Final = "COPIED"
 """An empty file in the same place; see `StateStore.is_copy`."""
 RECENT_RECORDS_MAX: Final = 256
 RECENT_BYTES_MAX: Final = 4096
-"""The first records read after a flush are kept. Most requests read the same few: a configuration, a marker."""
+"""`get` caches the first `RECENT_RECORDS_MAX` records of at most this size that it reads after a `refresh`.
+
+Most requests read the same few records, such as a configuration or a marker.
+"""
 
 
 class Applied(msgspec.Struct, frozen=True, array_like=True):
@@ -123,7 +135,10 @@ class StateReader(Protocol):
         """Iterate over the records whose keys come after `after`, in order."""
 
     def remains(self) -> Iterator[tuple[bytes, bytes]]:
-        """Iterate over unchecked records, and skip damaged pages, at which LMDB would abort the process."""
+        """Iterate over the records that are left in a damaged state, without checking them.
+
+        Damaged pages are skipped. At those, LMDB would abort the process.
+        """
 
     def keys(self) -> Iterator[bytes]:
         """Iterate over all keys, in order. Reads no values."""
@@ -205,7 +220,10 @@ class StateStore(Protocol):
         """Show flushed changes to `get`, `keys` and `applied`. Call it on the reading thread."""
 
     def open_reader(self, *, is_salvage: bool = False) -> StateReader:
-        """Begin a consistent read of the flushed state. A salvage takes the applied record from memory."""
+        """Begin a consistent read of the flushed state.
+
+        A *salvage* saves what is left of a damaged state. It takes the applied record from memory, not from the file.
+        """
 
     @property
     def has_readers(self) -> bool:
@@ -244,7 +262,7 @@ class LmdbState(StateStore):
     def __init__(self, directory: Path, *, map_bytes: int = MAP_BYTES, is_guest: bool = False) -> None:
         """Open the state in `directory`. Create it if it is missing, and finish a replacement that a crash interrupted.
 
-        A guest only reads the state of another process.
+        With `is_guest`, only read the state of another process, without creating, completing or verifying it.
 
         Raises:
             Corrupt: the file or the applied record is corrupt, or the directory has another format.
@@ -254,22 +272,21 @@ class LmdbState(StateStore):
         self._map_bytes = map_bytes
         self._guard = threading.Lock()  # readers are opened and counted by any thread
         self._reader_count = 0
-        self._kind = GuestEnvironment if is_guest else Environment
+        self._environment_class = GuestEnvironment if is_guest else Environment
         if not is_guest:
             recover(directory)
             _verify(directory)
         self._open()
 
     def _open(self) -> None:
-        self._env = self._kind(self.directory, TABLES, map_bytes=self._map_bytes)
+        self._env = self._environment_class(self.directory, TABLES, map_bytes=self._map_bytes)
         try:
             self._tables = tuple(self._env.table(name) for name in DATA_TABLES)
             self._meta = self._env.table("meta")
             self._begin_view()
             self._applied = load_applied(self._view, self._meta)
-            if self._view.get(b"applied", db=self._meta) is None and any(
-                self._view.stat(table)["entries"] for table in self._tables
-            ):
+            lacks_applied = self._view.get(b"applied", db=self._meta) is None  # Only an empty state may lack it.
+            if lacks_applied and any(self._view.stat(table)["entries"] for table in self._tables):
                 raise Corrupt("state: the applied record is missing")  # noqa: TRY301  (the handler only closes)
         except BaseException:
             self._env.close()
@@ -293,7 +310,7 @@ class LmdbState(StateStore):
     @override
     def get(self, key: bytes, table: int | None = None) -> bytes | None:
         if table is None:
-            table = self._applied.is_swapped
+            table = self._applied.is_swapped  # As an index, this is the live table's number; see `DATA_TABLES`.
         recent = self._recent[table]
         if key in recent:
             return recent[key]
@@ -307,8 +324,10 @@ class LmdbState(StateStore):
 
     @override
     def keys(self, prefix: bytes, start: bytes = b"", table: int | None = None) -> Iterator[bytes]:
+        if table is None:
+            table = self._applied.is_swapped
         try:
-            with self._view.cursor(self._tables[self._applied.is_swapped if table is None else table]) as cursor:
+            with self._view.cursor(self._tables[table]) as cursor:
                 if cursor.set_range(max(prefix, start)):
                     for key in cursor.iternext(keys=True, values=False):
                         if not key.startswith(prefix):
@@ -318,7 +337,9 @@ class LmdbState(StateStore):
             raise self._failed(error) from error
 
     def _begin_view(self) -> None:
-        self._recent: tuple[dict[bytes, bytes | None], ...] = ({}, {})  # by table; a view never changes
+        # The *view* is the read transaction of `get` and `keys`. Its content never changes, so the cache of each table
+        # stays valid as long as the view.
+        self._recent: tuple[dict[bytes, bytes | None], ...] = ({}, {})
         self._view = self._env.read()
 
     def _failed(self, error: lmdb.Error) -> StorageError:
@@ -394,6 +415,7 @@ class LmdbState(StateStore):
         self._view.abort()
         self._env.close()
         try:
+            # At index 0, this is the empty state that took the place of a damaged file. It must not overwrite that file.
             if self._applied.index and marked_damage(self.directory):
                 keep_damaged_file(self.directory)
             replace_directory(self.directory)
@@ -445,12 +467,13 @@ class _LmdbReader:
                 found = cursor.set_range(after) if after else cursor.first()
                 if found and cursor.key() == after:
                     found = cursor.next()
-                if found:  # Without a position, it would start at the first record.
+                if found:  # Without a position, `iternext` would start again at the first record.
                     yield from cursor.iternext()
         except lmdb.Error as error:
             raise self._owner._env.meaning(error) from error  # noqa: SLF001  # as in close()
 
     def remains(self) -> Iterator[tuple[bytes, bytes]]:
+        # LMDB's main database has a record for each table, by its name. That record leads to the table's pages.
         table = self._transaction.get(self._name) or b""
         page_bytes = self._transaction.stat(self._data)["psize"]
         return readable_pairs(self._owner.directory, table, page_bytes, self.pairs())
@@ -567,7 +590,7 @@ def load_applied(transaction: Transaction, meta: Table) -> Applied:
 
 
 def _verify(directory: Path) -> None:
-    """Verify a state's file, and drop an unfinished installation if that is damaged."""
+    """Raise `Corrupt` if a state's file is damaged. A damaged installation beside it is just removed."""
     make_private_directory(directory)
     lock = lock_directory(directory)
     try:
@@ -593,7 +616,7 @@ def marked_damage(directory: Path) -> str:
     marker = directory / DAMAGE_MARKER
     if not exists(marker):
         return ""
-    return marker.read_text(errors="replace").strip() or "it is marked as damaged"  # A full disk takes no text.
+    return marker.read_text(errors="replace").strip() or "it is marked as damaged"  # On a full disk, it stays empty.
 
 
 def require_unmarked(directory: Path) -> None:
@@ -656,7 +679,8 @@ def recover(directory: Path) -> None:
     """Complete a replacement that a crash interrupted; without one, change nothing."""
     if not exists(directory) and exists(_old(directory)):
         # Only replace_directory moves the old state aside, and only for a completed new one.
-        (_new(directory) if exists(_new(directory)) else _old(directory)).rename(directory)
+        survivor = _new(directory) if exists(_new(directory)) else _old(directory)
+        survivor.rename(directory)
         sync_directory(directory.parent)
     if exists(directory):
         remove_directory(_old(directory))

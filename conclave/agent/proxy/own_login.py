@@ -26,14 +26,15 @@ from conclave.formats.text import TextError
 
 
 def guarded(config: Config, certified: Upstream, anonymous: Upstream) -> Upstream:
-    """Return the upstream for the requests of clients."""
+    """Return the upstream for the requests of clients: plain `certified`, unless auto-auth logs in with its certificate."""
     file = certified.settings.client_cert
     if not (file and config.auto_auth):
         return certified
     login = config.auto_auth.method.config
     if not isinstance(login, Cert):
         return certified
-    with suppress(OSError, TextError):  # Without TLS, the files need not exist.
+    # Without TLS, the files need not exist. If one cannot be read, the certificates count as the same.
+    with suppress(OSError, TextError):
         login_certificate = _first_certificate(login.client_cert or file)
         if login_certificate != _first_certificate(file):
             return certified
@@ -56,16 +57,18 @@ class _Guarded(Upstream):
 
     @override
     def send(self, request: Request, timeout_seconds: float = 0) -> Reply:
+        # `target` is the path as it was sent. `path` is the normal form of the namespace and the target together: the
+        # namespace "team" and "/v1/auth/Cert//login" give "/team/auth/cert/login/".
         target = request.target.partition("?")[0]
         path = _normal(f"{request.headers.get('x-vault-namespace', '')}/{target.removeprefix('/v1/')}")
         is_api = target.startswith("/v1/") and "/../" not in path  # Redirects and proxies resolve `..`.
         looks_like_login = "/login/" in path.partition("/auth/")[2] and request.method not in ("GET", "LIST")
         # A login with a certificate ends in `login`. So a path is harmless if it has no escapes or unusual characters, and
         # its last segment does not start with `login`. An example is auth/userpass/login/alice.
-        has_other_end = re.fullmatch(r"(?ai)[\w/@.-]*/(?!login)\w[\w@.-]*", target)
+        has_harmless_end = re.fullmatch(r"(?ai)[\w/@.-]*/(?!login)\w[\w@.-]*", target)
         is_own_login = path.endswith(self._own_login)
-        may_be_certificate_login = is_own_login or (looks_like_login and not has_other_end)
-        if is_api and (not may_be_certificate_login or self._is_secret(target, request.headers)):
+        may_be_certificate_login = is_own_login or (looks_like_login and not has_harmless_end)
+        if is_api and (not may_be_certificate_login or self._is_in_secrets_engine(target, request.headers)):
             return self._certified.send(request, timeout_seconds)
         if is_own_login:
             return rejection(403, "this login would use the certificate of auto-auth; set use_auto_auth_token instead")
@@ -77,7 +80,7 @@ class _Guarded(Upstream):
             )
             raise
 
-    def _is_secret(self, target: str, headers: dict[str, str]) -> bool:
+    def _is_in_secrets_engine(self, target: str, headers: dict[str, str]) -> bool:
         """Tell whether a path that looks like a login belongs to a secrets engine.
 
         In `a/auth/b/login`, `a` may be a secrets engine or a namespace. So this asks the server, with the client's token.
@@ -87,6 +90,7 @@ class _Guarded(Upstream):
         namespace = headers.get("x-vault-namespace", "")
         if not (token and re.fullmatch(r"/v1(?!/auth/)(/\.?[\w@-][\w@.:+= -]*)+/?", unquote(target))):
             return False
+        # The server describes the mount that the path belongs to. The accessor of an auth method starts with "auth_".
         path = "sys/internal/ui/mounts" + target.removeprefix("/v1")
         try:
             mount = self._certified.call("GET", path, token, namespace=namespace).get("data") or {}
@@ -96,5 +100,7 @@ class _Guarded(Upstream):
 
 
 def _normal(path: str) -> str:
-    """Return a path between slashes. It is decoded twice, because a redirect may decode it once."""
-    return "/" + "".join(f"{each}/" for each in re.findall(r"[^/\\#?;\s]+", unquote(unquote(path)).lower()))
+    """Return one form for the spellings of a path: "auth//Cert/%6Cogin" becomes "/auth/cert/login/"."""
+    decoded = unquote(unquote(path))  # A redirect may decode the path once, and the server then decodes it again.
+    segments = re.findall(r"[^/\\#?;\s]+", decoded.lower())
+    return "/" + "".join(f"{each}/" for each in segments)

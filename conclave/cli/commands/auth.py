@@ -1,4 +1,7 @@
-"""Auth methods: enable, disable, tune, move, list, help."""
+"""The commands for auth methods: `auth enable, disable, tune, move, list, help`.
+
+Most of their work is the same as for secrets engines, so `cli/mounts/` does it. `AUTH` stands for the auth methods there.
+"""
 
 from typing import Final
 
@@ -56,7 +59,9 @@ def move(call: Call) -> int:
 
     $ conclave auth move people/ staff/
     """
-    source, target = (AUTH.prefix + call.path_argument(i).removeprefix(AUTH.prefix) for i in (0, 1))
+    # Both paths may be given with or without "auth/".
+    source = AUTH.prefix + call.path_argument(0).removeprefix(AUTH.prefix)
+    target = AUTH.prefix + call.path_argument(1).removeprefix(AUTH.prefix)
     return move_mount(call, AUTH.noun, source, target)
 
 
@@ -89,8 +94,9 @@ _HELP: Final = {
 def help_method(call: Call) -> int:
     """Print the arguments of `login` for a type of auth method, or for the method mounted at a path."""
     named = call.path_argument()
-    if named not in _HELP:
-        named = str((AUTH.mounted(call).get(named + "/") or {}).get("type") or named)
+    if named not in _HELP:  # It is no known type, so it may be the path of a mount.
+        mount = AUTH.mounted(call).get(named + "/") or {}
+        named = str(mount.get("type") or named)
     if named not in _HELP:
         raise UsageError(f"`login` does not support auth methods of the type {named}; use the HTTP API")
     call.out(f"Usage: conclave login -method={named} {_HELP[named]}")

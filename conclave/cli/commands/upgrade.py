@@ -1,4 +1,8 @@
-"""The trial period of an upgrade: `operator upgrade status, hold, finish`."""
+"""The commands for the trial period of an upgrade: `operator upgrade status, hold, finish`.
+
+Once all members run a new release, the cluster can still return to the old one for a while: the *trial*. Then the upgrade
+*finishes* by itself, unless an operator *holds* it. `system/lifecycle/upgrade.py` has the rules, and builds the status.
+"""
 
 from typing import Any, Final
 
@@ -15,13 +19,14 @@ def status(call: Call) -> int:
     """Show whether an upgrade can still be rolled back, and until when."""
     with doing("Error reading the state of the upgrade"):
         found = _send(call, "GET", "sys/upgrade")
-    if show_document(call, found):
+    if show_document(call, found):  # It has printed JSON or YAML.
         return EXIT_OK
     rows = [["State", found["state"]], ["Cluster Version", cell(found["cluster_version"])]]
     if found["held"]:
         rows.append(["Held", "until `conclave operator upgrade finish`"])
     if found["state"] == "trial":
-        rows.append(["Finishes", found["finish_time"] or "with the primary"])
+        rows.append(["Finishes", found["finish_time"] or "with the primary"])  # A secondary reports no time.
+    # `waiting_for` has the members that keep the upgrade from finishing, each with the reason.
     rows += [["Waiting For", f"{name}, which {reason}"] for name, reason in found["waiting_for"].items()]
     rows += [["Refused", f"{name}, which runs an older version; upgrade it"] for name in found["refused"]]
     return show_rows(call, rows)
@@ -40,13 +45,21 @@ def hold(call: Call) -> int:
 def finish(call: Call) -> int:
     """Make an upgrade final: all new features become available, and it cannot be rolled back."""
     with doing("Error finishing the upgrade"):
-        if not call.flags.boolean("yes") and (found := _send(call, "GET", "sys/upgrade"))["state"] != "finished":
-            if found["waiting_for"]:
-                raise ServerError("; ".join(map(" ".join, found["waiting_for"].items())))
-            call.confirm([_FINAL])
+        if not call.flags.boolean("yes"):
+            _confirm_finish(call)
         _send(call, "POST", "sys/upgrade/finish")
     call.out("Success! The upgrade is finished.")
     return EXIT_OK
+
+
+def _confirm_finish(call: Call) -> None:
+    """Ask the operator, unless the upgrade is finished already. If it cannot finish yet, fail without asking."""
+    found = _send(call, "GET", "sys/upgrade")
+    if found["state"] == "finished":
+        return
+    if found["waiting_for"]:
+        raise ServerError("; ".join(f"{name} {reason}" for name, reason in found["waiting_for"].items()))
+    call.confirm([_FINAL])
 
 
 def _send(call: Call, method: str, path: str) -> dict[str, Any]:

@@ -16,8 +16,9 @@ from conclave.cli.run.platforms import native
 
 PIECE_BYTES: Final = 1 << 16
 IDLE_SECONDS: Final = 0.2
+"""A time without output that counts as a pause."""
 LINGER_SECONDS: Final = 2.0
-"""The wait for processes that still have an output after the program's exit, such as the `tee` of `exec > >(tee log)`."""
+"""How long `close` waits for the program's children to close their channel, such as the `tee` of `exec > >(tee log)`."""
 LAST_PIECES_MAX: Final = 256
 """The limit of reads after `close` has stopped waiting, because a process that the program has left behind could write
 forever. It is enough to empty the buffer of a pipe or a terminal."""
@@ -27,10 +28,10 @@ class MaskedOutputs:
     """A channel and a thread for each output; only one if both go to the same place, which keeps their order.
 
     Attributes:
-        descriptors: what the program gets instead of 1 and 2.
+        descriptors: the program's end of each channel, by the descriptor that it replaces: 1 (stdout) or 2 (stderr).
         patterns: what to mask; replace the set to change it.
-        failure: why output was lost, unless its reader has gone.
-        is_cut_off: whether a process still had an output when that was closed.
+        failure: the error of a write to a target. A broken pipe, as after `| head`, does not count.
+        is_cut_off: whether a process still had a channel open when its thread stopped reading.
     """
 
     def __init__(self) -> None:
@@ -38,7 +39,7 @@ class MaskedOutputs:
         self.patterns: set[bytes] = set()
         self.failure: OSError | None = None
         self.is_cut_off = False
-        self._is_closed = False
+        self._is_closed = False  # set when `close` has waited `LINGER_SECONDS`; it tells the threads to end
         self._threads: list[threading.Thread] = []
         self.descriptors[1] = self._open(1)
         self.descriptors[2] = self.descriptors[1] if native.has_one_output() else self._open(2)
@@ -72,12 +73,14 @@ class MaskedOutputs:
             for piece in self._pieces(source):
                 if piece:
                     native.write(target, masker.feed(piece, self.patterns))
-                # The output pauses. A few held bytes may be the end of a prompt or an echoed key, which the user must see.
+                # The output pauses. The masker holds back bytes that may start a secret. If they are too few to be one, they
+                # are shown at a terminal: they may be the end of a prompt or an echoed key, which the user must see.
                 elif 0 < masker.held_bytes < MASKED_BYTES_MIN and os.isatty(target):
                     native.write(target, masker.flush(self.patterns))
             native.write(target, masker.flush(self.patterns))
         except OSError as error:
-            self.failure = self.failure if isinstance(error, BrokenPipeError) else error
+            if not isinstance(error, BrokenPipeError):
+                self.failure = error
         finally:
             os.close(source)  # after a failure, the program's next write fails, too
 
@@ -89,10 +92,11 @@ class MaskedOutputs:
                 was_closed = self._is_closed
                 is_ready = native.is_readable(source, IDLE_SECONDS)
                 piece = os.read(source, PIECE_BYTES) if is_ready else b""
-                if is_ready and not piece:
+                if is_ready and not piece:  # the end of the file: all processes have closed the channel
                     return
-                if was_closed and not piece:
-                    break
-                left -= was_closed
+                if was_closed:
+                    if not piece:  # The buffer is empty, but a process still has the channel open.
+                        break
+                    left -= 1
                 yield piece
             self.is_cut_off = True

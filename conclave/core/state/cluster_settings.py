@@ -1,7 +1,11 @@
 """Cluster-wide settings that operators change through the API: CORS, headers, rate limits, control groups.
 
-Area `settings`: one record each. They are read only after changes, not for each request. Source: Vault's API pages
-"sys/config/cors", "sys/config/ui", "sys/config/auditing" and "sys/quotas/config"; messages recorded from a real server.
+Each setting is one record in the *area* `settings`, a directory of the core's own storage (`view.py`). A missing record means
+the defaults. The HTTP layer does not read the records for each request: after a change, `Settings.show` copies them into its
+`HttpRules`.
+
+Source: Vault's API pages "sys/config/cors", "sys/config/ui", "sys/config/auditing" and "sys/quotas/config"; messages recorded
+from a real server.
 """
 
 import re
@@ -55,10 +59,11 @@ class HeaderNames(Struct, array_like=True, frozen=True):
     """The request headers in audit records, in lower case, and whether their values are hashed."""
 
     hashed: dict[str, bool] = {}
-    deleted: list[str] = []  # of `AUDITED_BY_DEFAULT`
+    deleted: list[str] = []  # the names of `AUDITED_BY_DEFAULT` that an operator has removed
 
     @property
     def with_defaults(self) -> dict[str, bool]:
+        """All audited headers, including the remaining defaults, each with whether its value is hashed."""
         return {name: False for name in AUDITED_BY_DEFAULT if name not in self.deleted} | self.hashed
 
 
@@ -80,11 +85,11 @@ class QuotaSettings(Struct, array_like=True, frozen=True):
 class ControlGroupSettings(Struct, array_like=True, frozen=True):
     """Settings for all control groups. New fields go last, with defaults."""
 
-    max_ttl_seconds: int = 0  # 0: none
+    max_ttl_seconds: int = 0  # the longest time that a request may wait for its approval; 0: no limit
 
 
 class Settings:
-    """The settings, in one directory."""
+    """The stored settings. Reading a property reads its record from `storage`, and assigning to it writes the record."""
 
     __slots__ = ("_storage",)
 
@@ -98,7 +103,7 @@ class Settings:
 
     @cors.setter
     def cors(self, value: Cors) -> None:
-        self._put("cors", value, len(value.allowed_origins) + len(value.allowed_headers))
+        self._put("cors", value, entries=len(value.allowed_origins) + len(value.allowed_headers))
 
     @property
     def audited_headers(self) -> HeaderNames:
@@ -107,7 +112,7 @@ class Settings:
 
     @audited_headers.setter
     def audited_headers(self, value: HeaderNames) -> None:
-        self._put("audited-headers", value, len(value.hashed))
+        self._put("audited-headers", value, entries=len(value.hashed))
 
     @property
     def ui_headers(self) -> UiHeaders:
@@ -116,7 +121,7 @@ class Settings:
 
     @ui_headers.setter
     def ui_headers(self, value: UiHeaders) -> None:
-        self._put("ui-headers", value, sum(map(len, value.values.values())))
+        self._put("ui-headers", value, entries=sum(len(lines) for lines in value.values.values()))
 
     @property
     def quotas(self) -> QuotaSettings:
@@ -125,7 +130,7 @@ class Settings:
 
     @quotas.setter
     def quotas(self, value: QuotaSettings) -> None:
-        self._put("quotas", value, len(value.exempt_paths) + len(value.absolute_exempt_paths))
+        self._put("quotas", value, entries=len(value.exempt_paths) + len(value.absolute_exempt_paths))
 
     @property
     def control_groups(self) -> ControlGroupSettings:

@@ -1,7 +1,10 @@
-"""Finds the addresses of the vault's members, and signs that they run in Kubernetes.
+"""Finds the addresses at which the plugins of kube-apiserver reach the vault, for `conclave kubernetes setup` (`plan.py`).
 
-A vault in the cluster that it serves cannot start again once all its pods are down. No sign tells in which cluster a pod
-runs, so the result is a warning, and it names its evidence.
+The *vault* is the Conclave cluster; "cluster" alone means a Kubernetes cluster here. With the plugins, kube-apiserver needs
+the vault. So if the vault runs in pods of the same cluster, neither can start again once all those pods are down.
+
+This module therefore also looks for *signs* that the vault runs in pods. No sign tells in which cluster a pod runs, so the
+result is only a warning, and it names its evidence.
 """
 
 import ipaddress
@@ -27,8 +30,8 @@ def locate(client: Client, plan: Plan, environment: Mapping[str, str], report: R
     """
     settings = client.settings
     root = client.replaced(namespace="")
-    status = _optional(root, "sys/ha-status")
-    config = _optional(root, "sys/config/state/sanitized")
+    status = _read_if_permitted(root, "sys/ha-status")
+    config = _read_if_permitted(root, "sys/config/state/sanitized")
     members = status.get("nodes") or []
     client_address = settings.address.rstrip("/")
     addresses = _plugin_addresses(plan, members, client_address, report)
@@ -81,7 +84,10 @@ def _plugin_addresses(
 
 
 def signs(addresses: Iterable[str], config: Mapping[str, Any], *, is_in_pod: bool = False) -> list[str]:
-    """Return the signs that a server with these addresses and this configuration runs in a pod."""
+    """Return the signs that a server with these addresses and this configuration runs in a pod.
+
+    `is_in_pod` tells that this command itself runs in a pod, and reaches the server on loopback.
+    """
     names = sorted({host for host in map(_host, addresses) if _CLUSTER_NAME.search(host)})
     found = [f"only a cluster's DNS knows {', '.join(names)}"] if names else []
     if "pod_name" in (config.get("service_registration") or {}):
@@ -91,8 +97,8 @@ def signs(addresses: Iterable[str], config: Mapping[str, Any], *, is_in_pod: boo
     return found
 
 
-def _optional(client: Client, path: str) -> dict[str, Any]:
-    """The administrator of a namespace may not read these paths."""
+def _read_if_permitted(client: Client, path: str) -> dict[str, Any]:
+    """Return the data at a path; empty if it is missing or denied, as it is to the administrator of a namespace."""
     try:
         return client.fetch("GET", path).get("data") or {}
     except Rejected as error:

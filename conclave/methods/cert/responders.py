@@ -4,8 +4,9 @@ A response counts if it is about this certificate, is current, and is signed by 
 `ocsp_ca_certificates`, or by a responder that one of these has certified for OCSP. It is cached until its `nextUpdate`.
 Addresses come from the role, or from a certificate that the role already trusts.
 
-A role that fails open admits a client only if no responder can be reached, or they do not know the certificate. An invalid
-response is not an outage, and a revocation counts however old it is.
+A role *fails open* if it has `ocsp_fail_open`: it admits a client without the status "good", but only if no responder can be
+reached, or the responders do not know the certificate. An invalid response is not such an outage, and a revocation counts
+however old it is. `method.py` makes that decision, from the status or the error that this module gives it.
 
 Source: RFC 6960, sections 3.2 and 4.2.2.2, and appendix A.
 """
@@ -61,7 +62,7 @@ class CacheSettings(Struct, frozen=True):
 
 class _Query(NamedTuple):
     request: ocsp.OCSPRequest
-    signers: Sequence[Certificate]
+    signers: Sequence[Certificate]  # trusted to sign the response: the issuer, and the role's `ocsp_ca_certificates`
     role: Role
     now: datetime
 
@@ -106,7 +107,7 @@ class Responders:
         """Return the status of the first certificate. Its issuer is among the others, or in the role.
 
         Raises:
-            Unverifiable: see there.
+            Unverifiable: a response is invalid, or the issuer or the responders are unknown.
             Unavailable: no responder can be reached.
         """
         certificate = certificates[0]
@@ -118,7 +119,7 @@ class Responders:
             raise Unverifiable("the certificate's issuer is unknown: add it to ocsp_ca_certificates")
         if not addresses:
             raise Unverifiable("the certificate names no OCSP responder: set ocsp_servers_override")
-        # If the role rejects the client, the next role needs time, too.
+        # A login may try several roles. If this one rejects the client, the next one needs a part of the request's time.
         with within(FAIL_OPEN_SECONDS if role.ocsp_fail_open else seconds_left() / 2):
             response = await self._decide(addresses, _Query(_request(certificate, issuer), (issuer, *extra), role, now))
         if response.status != "unknown":
@@ -132,7 +133,10 @@ class Responders:
         await self._clients.aclose()
 
     async def _decide(self, addresses: Sequence[str], query: _Query) -> _Response:
-        """Query the responders in order. "revoked" overrides "good", then come invalid responses, then "unknown"."""
+        """Query the responders in order, until one says "revoked", or "good" if the role need not ask all of them.
+
+        If their results differ, the first of these counts: "revoked", "good", an invalid response, "unknown", no response.
+        """
         responses: dict[Status, _Response] = {}
         failures: list[Unavailable] = []
         for tried, (address, seconds) in enumerate(in_turn(addresses)):
@@ -149,7 +153,7 @@ class Responders:
             responses[response.status] = response
         if "good" in responses:
             return responses["good"]
-        reasons = dict.fromkeys(map(str, failures))
+        reasons = dict.fromkeys(map(str, failures))  # in order, without repetitions
         if any(isinstance(each, Unverifiable) for each in failures):
             raise Unverifiable(*reasons)
         if not responses:
@@ -168,7 +172,10 @@ class Responders:
                 return _Attempts(_response_in(reply, address, query))
             except Unavailable as error:
                 failures.append(error)
-                if isinstance(error, NotSent) or not await backoff.pause(retry_after(reply) if reply else 0):
+                if isinstance(error, NotSent):  # The responder is unreachable, so the next one is asked at once.
+                    return _Attempts(None, failures)
+                may_retry = await backoff.pause(retry_after(reply) if reply else 0)
+                if not may_retry:
                     return _Attempts(None, failures)
 
 
@@ -182,7 +189,9 @@ def _response_in(reply: Reply, address: str, query: _Query) -> _Response:
 
 
 def _request(certificate: Certificate, issuer: Certificate) -> ocsp.OCSPRequest:
-    """Return a request with the issuer's name in its original bytes."""
+    # A request names the issuer by the hashes of its name and its key. The library gets a certificate's `view`, whose bytes
+    # can differ from the original ones (`formats/x509/reader.py`). So a first request only supplies the hash of the key,
+    # and the name is hashed here from its original bytes.
     algorithm = hashes.SHA1()  # noqa: S303  # It only names the issuer, and many responders support no other.
     builder = ocsp.OCSPRequestBuilder()
     key_hash = builder.add_certificate(certificate.view, issuer.view, algorithm).build().issuer_key_hash
@@ -216,14 +225,14 @@ def _verified(content: bytes, query: _Query) -> _Response:
         raise ValueError("it is about another certificate")
     try:
         return _Response(_STATUS[single.certificate_status], _current_until(single, query))
-    except ValueError:
+    except ValueError:  # The response is not current. A revocation counts nevertheless, but the next login asks again.
         if single.certificate_status is ocsp.OCSPCertStatus.REVOKED:
-            return _Response("revoked", query.now)
+            return _Response("revoked", cached_until=query.now)
         raise
 
 
 def _current_until(single: ocsp.OCSPSingleResponse, query: _Query) -> datetime:
-    """Return how long a response may be cached, or raise `ValueError` if it is not current."""
+    """Return until when a response may be cached, or raise `ValueError` if it is not current."""
     issued = single.this_update_utc
     expires = single.next_update_utc
     now = query.now

@@ -1,4 +1,8 @@
-"""The configuration and roles of a jwt or oidc mount of Vault or OpenBao. Logins that are in progress are not stored."""
+"""Imports the configuration and roles of a jwt or oidc mount of Vault or OpenBao; `sdk/importing/` has the interface.
+
+`Unsupported` within `ctx.item` leaves out only that object, and the import goes on. `ctx.note` reports an object that is
+imported, but behaves differently. Logins that are in progress are not stored, so there are none to import.
+"""
 
 from typing import Any, Final, override
 
@@ -24,6 +28,7 @@ from conclave.sdk.importing import (
 from conclave.sdk.jwt import Leeways
 
 _OLDER_FIELDS: Final = {name: name for name in ("policies", "ttl", "max_ttl", "period", "num_uses", "bound_cidrs")}
+"""The former names of `token_policies` and so on, for `token_parameters`. A role stores each under its name in the API."""
 
 
 class JwtImporter(Importer):
@@ -32,7 +37,7 @@ class JwtImporter(Importer):
     @override
     def import_records(self, ctx: ImportContext) -> None:
         if record := ctx.source.record("config"):
-            with ctx.item("config", "", record):
+            with ctx.item("config", "", record):  # "": it is not counted in the report
                 ctx.storage.put("config", _config(ctx, record))
         for name, record in ctx.source.records("role/"):
             with ctx.item(f"role/{name}", "jwt_roles", record):
@@ -60,7 +65,7 @@ def _config(ctx: ImportContext, record: Record) -> Config:
             "Conclave has no provider kubernetes, which takes the keys from the server's own cluster",
             "set oidc_discovery_url to the cluster's issuer",
         )
-    is_confined = bool(ctx.request.namespace)
+    is_confined = bool(ctx.request.namespace)  # A mount in a namespace may not use the node's files and credentials.
     # Google's credentials may be in a file that only the old server has. That must not fail the import, so `provider_config`
     # is left out of the validation, and its credentials are only reported. A mount in a namespace gets no such exception.
     may_lack_file = custom.get("provider") == GSUITE and not is_confined
@@ -104,7 +109,11 @@ def _role(ctx: ImportContext, path: str, record: Record) -> Role:
         bound_claims_type=record.text("bound_claims_type") or "string",
         claim_mappings=record.text_map("claim_mappings"),
         groups_claim=record.text("groups_claim"),
-        leeways=Leeways(*map(record.seconds, ("clock_skew_leeway", "expiration_leeway", "not_before_leeway"))),
+        leeways=Leeways(
+            clock=record.seconds("clock_skew_leeway"),
+            expiration=record.seconds("expiration_leeway"),
+            not_before=record.seconds("not_before_leeway"),
+        ),
         allowed_redirect_uris=record.texts("allowed_redirect_uris"),
         scopes=record.texts("oidc_scopes"),
         max_age_seconds=record.seconds("max_age"),
@@ -116,7 +125,8 @@ def _role(ctx: ImportContext, path: str, record: Record) -> Role:
     if record.texts("oauth2_metadata"):
         reason = "oauth2_metadata is dropped: new tokens do not have the provider's tokens in their metadata"
         ctx.note(path, reason, "let the application get them from the provider")
-    record.ignore("poll_interval", "oidc_disable_confirmation")  # of the other callback modes
+    # Conclave has only the callback mode "client". These fields belong to the other modes, so the report need not name them.
+    record.ignore("poll_interval", "oidc_disable_confirmation")
     if (mode := record.text("callback_mode")) not in ("", "client") and role.type == BROWSER:
         reason = f"Conclave has no callback_mode {mode}, so the role admits no logins; its tokens can be renewed"
         ctx.note(path, reason, "set allowed_redirect_uris to the clients' own callback addresses")

@@ -34,12 +34,14 @@ from conclave.sdk.connectors.retries import Backoff
 CONNECTIONS_MAX: Final = 256
 """Limit of the simultaneous logins of a mount; further ones wait."""
 REQUESTS_PER_ITERATION: Final = 8
+"""Limit of the requests of a mount that are encoded in one iteration of the event loop; see `Connector.pacing`."""
 RECEIVED_BYTES_MAX: Final = 1 << 20
 """Limit of all responses of one login."""
 INLINE_BYTES_MAX: Final = 8192
 """Larger messages are decoded in a thread."""
 _TOO_MUCH: Final = f"it sends more than {RECEIVED_BYTES_MAX} bytes"
 _SEQUENCE: Final = 0x30
+"""The first byte of every LDAP message: the tag of a SEQUENCE in BER, the encoding of LDAP."""
 _BUSY: Final = frozenset({51, 52})
 """The result codes `busy` and `unavailable`."""
 
@@ -70,11 +72,13 @@ class Connector:
             if self._loaded is None:
                 self._loaded = await asyncio.to_thread(self._load)
         backoff = Backoff()
-        async with self._slots:  # Their holders end by their own deadlines.
+        # This wait needs no timeout: each login that has a slot ends by its own deadline.
+        async with self._slots:
             while True:
                 failures: dict[str, Exception] = {}
                 for url, seconds in in_turn(self.settings.urls):
-                    connection = Connection(self, url, seconds, *self._loaded)
+                    codec, tls = self._loaded
+                    connection = Connection(self, url, seconds, codec, tls)
                     try:
                         await connection.open()
                         return await work(connection)
@@ -82,7 +86,9 @@ class Connector:
                         failures[url] = error
                     finally:
                         connection.close()
-                if not (any(map(_is_temporary, failures.values())) and await backoff.pause()):
+                # All addresses have failed. `pause` waits before the next round, or returns False if none is left.
+                is_worth_retrying = any(map(_is_temporary, failures.values()))
+                if not (is_worth_retrying and await backoff.pause()):
                     raise Unavailable(*(f"{url}: {_cause(error)}" for url, error in failures.items()))
 
     async def aclose(self) -> None:
@@ -107,7 +113,7 @@ class Connection:
         self._first_response_by = time.monotonic() + seconds
         self._reader = asyncio.StreamReader()
         self._transport: asyncio.Transport | None = None
-        self._last_id = 0
+        self._last_id = 0  # of the last request; they are numbered from 1
 
     async def open(self) -> None:
         """Connect, with TLS if the address or the settings require it."""
@@ -126,7 +132,8 @@ class Connection:
             if self._settings.starts_tls or is_secure:
                 assert self._tls is not None, "the connector loads it for these settings"
                 self._reader = asyncio.StreamReader()  # Bytes that arrived without TLS must not count as responses.
-                plain, self._transport = self._transport, None  # A failed handshake closes it.
+                # A failed handshake closes the plain transport, so `close` must not use it.
+                plain, self._transport = self._transport, None
                 self._transport = await loop.start_tls(plain, _Receiver(self._reader), self._tls, server_hostname=host)
 
     async def bind(self, user: str, password: str) -> None:
@@ -140,7 +147,7 @@ class Connection:
     async def search(self, search: Search) -> list[Entry]:
         """Return the entries of all pages."""
         entries: list[Entry] = []
-        cookie = b""
+        cookie = b""  # the directory's position in the result; empty before the first page, and after the last
         while True:
             page, cookie = await self._request(partial(self._codec.search, search=search, cookie=cookie), Kind.SEARCH)
             entries += page
@@ -160,7 +167,7 @@ class Connection:
             if self._transport is None or self._transport.is_closing():
                 raise EOFError
             self._transport.write(encode(self._last_id))
-            await asyncio.sleep(0)
+            await asyncio.sleep(0)  # holds `pacing` until the next iteration
         entries = []
         async with asyncio.timeout(min(self._settings.request_seconds, self._seconds_left())):
             while (message := await self._receive()).kind in (Kind.ENTRY, Kind.REFERENCE):
@@ -176,7 +183,8 @@ class Connection:
         return entries, message.cookie
 
     def _seconds_left(self) -> float:
-        """Until its first response, the address may be dead, and must leave time for the others."""
+        # Until its first response, this address may be dead. So connecting and the first request get only its share of the
+        # time, which leaves some for the other addresses. Later requests may use all that is left.
         return self._first_response_by - time.monotonic() if self._last_id <= 1 else seconds_left()
 
     async def _receive(self) -> Message:

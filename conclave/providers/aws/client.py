@@ -6,7 +6,8 @@
 Rules it enforces, beside those of `sdk/connectors/http_client.py`:
 
 * Requests go only to the endpoints of the settings. All fields are sent as a form, so no value can change a URL or header.
-* Throttled, failed and cut calls are repeated. One that may have created something is repeated only if its caller allows it.
+* A call is repeated if AWS throttles it, if it fails, or if its connection breaks. A `Create…` that may have had an effect
+  is repeated only if its caller allows that.
 * After `AwsError` or `NotSent`, no attempt has created anything.
 * A mount in a namespace never uses the node's credentials.
 
@@ -107,12 +108,16 @@ class AwsClient:
         return await self._call("iam", iam_endpoint(self._settings), _Call(action, fields or {}, retry_on, may_repeat))
 
     async def iam_list(self, action: str, fields: Fields, path: str, *, retry_on: Collection[str] = ()) -> list[Result]:
-        """Return the items at `path` from all pages of a list; `retry_on` and errors as for `iam`."""
+        """Return the items from all pages of a list; `retry_on` and errors as for `iam`.
+
+        `path` leads to the items in the XML of a page, such as "Groups/member". Each page must have the outer element.
+        """
         items: list[Result] = []
         marker = ""
         for _ in range(PAGES_MAX):
             page = await self.iam(action, {**fields, "Marker": marker}, retry_on=retry_on)
-            if not page.all(path.partition("/")[0]):
+            list_element, _, _ = path.partition("/")
+            if not page.all(list_element):
                 raise Unavailable(f"AWS responded to {action} without a list")
             items += page.all(path)
             if page.find("IsTruncated") != "true":
@@ -123,6 +128,7 @@ class AwsClient:
     async def sts(self, action: str, fields: Fields | None = None) -> Result:
         """Call an action of STS, at the first of its endpoints that is available; errors as for `iam`."""
         *earlier, last = sts_endpoints(self._settings)
+        # The next endpoint is tried if one is unavailable, or its region is disabled. Each gets at most half of the time.
         for endpoint in earlier:
             try:
                 with suppress(Unavailable), within(min(CALL_SECONDS_MAX, seconds_left() / 2)):
@@ -175,7 +181,8 @@ class AwsClient:
         pairs = _flattened({"Action": call.action, "Version": _VERSIONS[service], **call.fields})
         body = urlencode(list(pairs), quote_via=quote, errors="replace").encode()
         creates = call.action.startswith("Create")
-        # An attempt may have had an effect unless AWS refuses it. It counts before it is sent: its response may be lost.
+        # The number of attempts that may have had an effect. An attempt is counted before it is sent, because its response
+        # may be lost. It is taken off again if AWS refuses it: by throttling, or with an error code and a status below 500.
         unrefused = 0
 
         async def send() -> Reply:
@@ -196,8 +203,11 @@ class AwsClient:
             attempts_max=PROPAGATION_ATTEMPTS,
         )
         try:
-            return parse_reply(reply, call.action, (key.secret_key, key.token, call.fields.get("TokenCode", "")))
+            secrets = (key.secret_key, key.token, call.fields.get("TokenCode", ""))  # must not appear in an error
+            return parse_reply(reply, call.action, secrets)
         except AwsError as error:
+            # These rejections do not show that nothing has happened. If an earlier attempt has succeeded, a creation is
+            # rejected because the entity exists, and a denied deletion does not mean that the entity is still there.
             is_denied_deletion = call.action.startswith("Delete") and reply.status == 403
             if unrefused and (creates or is_denied_deletion):
                 raise Unavailable(f"{error}; the response to an earlier attempt was lost") from None
@@ -212,7 +222,7 @@ class AwsClient:
             if not self._settings.secret_key:
                 raise InvalidRequest("access_key is configured without its secret_key")
             return Key(self._settings.access_key, self._settings.secret_key)
-        if self._settings.is_confined:
+        if self._settings.is_confined:  # The mount is in a namespace.
             raise InvalidRequest(
                 "in a namespace, the node's AWS credentials cannot be used: configure access_key and secret_key"
             )
@@ -228,7 +238,7 @@ class AwsClient:
         key = session_key(await self.sts("AssumeRole", {**fields, "DurationSeconds": SESSION_SECONDS}))
         self._sessions[name] = _Session(key, now + SESSION_SECONDS * 2 / 3)
         if len(self._sessions) > SESSIONS_MAX:
-            del self._sessions[next(iter(self._sessions))]
+            del self._sessions[next(iter(self._sessions))]  # the one that was added first
         return key
 
 
@@ -239,6 +249,8 @@ async def send_with_retries(
     failures = itertools.count(1)
 
     def pause(reply: Reply) -> float:
+        # This is the shortest pause, and `with_retries` adds its own backoff. A *deferred* call is one that AWS has refused
+        # for the moment, as by throttling. Only such a call gets the longer pauses, and it has had no effect.
         first = retries.FIRST_PAUSE_SECONDS * THROTTLED_FACTOR if is_deferred(reply) else 0
         return max(retry_after(reply), backoff_seconds(next(failures), first, retries.PAUSE_SECONDS_MAX / 2))
 

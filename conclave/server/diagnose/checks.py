@@ -1,4 +1,8 @@
-"""The checks of `operator diagnose`, in order, and its exit code. Source of names and codes: Vault's command, measured."""
+"""The checks of `operator diagnose`, in order, and its exit code.
+
+The command examines a server's configuration and machine. Its report is a tree of `Result`s, with a group for each title in
+`_CHECKS`. To add a check, add its function there. Source of names and codes: Vault's command, measured.
+"""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -52,6 +56,7 @@ _SHORT_NAMES: Final = {
     "health": "Check Running Node",
     "autounseal": "Check Seal",
 }
+"""Further names by which an operator can skip a group."""
 _NAMES: Final = {name.lower(): name for title, checks in _CHECKS.items() for name in (title, *checks)} | _SHORT_NAMES
 
 
@@ -64,12 +69,13 @@ def diagnose(paths: Sequence[Path], environment: Mapping[str, str], skipped: Seq
     """Run all checks but the `skipped` ones, whose names come from `check_named`."""
     try:
         loaded = load(paths, environment)
-        add(find(loaded.config.plugins))
+        add(find(loaded.config.plugins))  # registers the configured plugins in this process
     except (ConfigError, PluginError) as error:
         return group(TITLE, [Result(CONFIGURATION, Status.FAIL, str(error))])
     warnings = [Result("Check Keys", Status.WARN, text) for text in loaded.warnings]
     results = [group(CONFIGURATION, warnings) if warnings else Result(CONFIGURATION, Status.OK)]
     for title, checks in _CHECKS.items():
+        # This generator is lazy, so the checks of a skipped group do not run.
         found = (result for name, check in checks.items() for result in _results(loaded.config, skipped, name, check))
         results.append(_skipped(title) if title in skipped else group(title, found))
     return group(TITLE, results)

@@ -1,4 +1,8 @@
-"""What a server provides to `sys/`, and the defaults for a core without a server."""
+"""The parts of the server's process that routes of `sys/` need, such as its log and its configuration.
+
+`system` cannot import `server`, which is a higher layer. So the node has one `Provided`, whose fields the server fills in.
+The defaults are for a core without a server, as in tests and the simulator.
+"""
 
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
@@ -8,7 +12,10 @@ from msgspec import Struct
 from conclave.sdk.errors import InvalidRequest
 
 Watch = Callable[[str, str, Callable[[str], object]], Callable[[], None]]
-"""Takes a level, a format and a callback for lines, which runs in the logging thread; returns a function that ends it."""
+"""Starts to follow the server's log, and returns a function that stops it.
+
+The arguments are a log level, a log format, and a callback that gets each line. The callback runs in the logging thread.
+"""
 
 
 class Diagnostics(Struct, frozen=True):
@@ -33,11 +40,14 @@ class Provided(Struct):
 
     Attributes:
         sanitized_config: this node's configuration without its secrets, for config/state/sanitized.
-        listener_cas: returns the cluster's CAs from the files of a managed listener, in PEM.
+        watch_log: for sys/monitor.
+        reload_configuration: reloads the named subsystem from the configuration files.
+        listener_cas: returns the cluster's CAs in PEM, from the files of a *managed* listener, whose certificate the
+            cluster issues itself. It returns "" without such a listener.
     """
 
     sanitized_config: Mapping[str, Any] = {}
     diagnostics: Diagnostics = Diagnostics()
     watch_log: Watch = no_log
     reload_configuration: Callable[[str], Awaitable[None]] = no_configuration
-    listener_cas: Callable[[], str] = str
+    listener_cas: Callable[[], str] = str  # `str()` returns "".

@@ -1,10 +1,15 @@
 """Promotes a secondary: replay to the end ▸ create the next segment, the claim ▸ change the role.
 
-* The claim decides. Of several clusters, one creates it, and the others read it. If the old primary's segment comes first,
-  that is replayed, and the claim is made again.
+A secondary follows its primary through the *archive*, an object store in which the primary appends its log as numbered
+*segments* (`storage/archive/segment.py`). Only one writer can create the segment with a given number. The *claim* is a
+segment that names the promoted cluster as the archive's new owner.
+
+* The claim decides. If several clusters try, one creates it, and the others read it. If the old primary takes that number
+  first, its segment is replayed, and the claim is made again with the next number.
 * Once the claim is stored, any leader of this cluster completes the promotion (`follower.py`).
-* `force` takes the same steps, and proceeds if they fail. It never overrides another cluster's claim.
-* `ignore_claim` is for a successor that is lost itself. It leaves the archive alone, which may have that cluster's writes.
+* `force` takes the same steps, but promotes the cluster even if they fail. It never overrides another cluster's claim.
+* `ignore_claim` is for the case that another cluster has claimed the archive, and was then lost. The promoted cluster does
+  not write to the archive, which may have the lost cluster's writes.
 """
 
 import asyncio
@@ -20,10 +25,10 @@ from conclave.system.replication.primary_time import expiry_warnings
 from conclave.system.replication.records import DEMOTING, REVOKED, SUPERSEDED
 
 RETRY_SECONDS_MAX: Final = 3.0
-"""How long a failing store is tried. S3 fails one of two simultaneous claims before the other can be read."""
+"""How long errors of the object store are retried. S3 fails one of two simultaneous claims before the other can be read."""
 RETRY_PAUSE_SECONDS: Final = 0.2
 CLAIMS_MAX: Final = 200
-"""Attempts to get in between the segments of a running primary."""
+"""Limit of the attempts. A primary that is still running may take the next segment's number first each time."""
 CONTENDED: Final = "the primary has taken each segment first; demote or stop it, and try again"
 CLAIM_IGNORED: Final = (
     "promoted despite another cluster's claim, and without its writes; the archive is paused: "
@@ -80,8 +85,9 @@ async def _keep_claiming(follower: Follower, *, is_forced: bool) -> None:
 
 
 async def _claim(follower: Follower, *, is_forced: bool) -> None:
+    """Make one attempt. On success, `follower.promoted_at` is set; if another writer was first, it stays None."""
     await follower.catch_up()
-    if follower.promoted_at is not None:  # by an earlier claim
+    if follower.promoted_at is not None:  # The replay has found an earlier claim of this cluster, and completed it.
         return
     await follower.follow_settings(is_urgent=True)
     await follower.follow_time()
@@ -92,10 +98,12 @@ async def _claim(follower: Follower, *, is_forced: bool) -> None:
         raise Unpaired(REVOKED)
     if follower.vault.jobs.is_paused:
         raise Unpaired(MAY_BE_A_COPY)
-    if not progress.number:
+    if not progress.number:  # There is no segment to continue from yet. `_keep_claiming` retries this kind of error.
         raise ObjectStoreError(DEMOTING)
+    # If this cluster's time is ahead of the primary's, a promotion makes tokens and leases expire early, so it needs `force`.
+    # That check is skipped if the last segment's date lies in the future: a wall clock is wrong then.
     view = follower.replayer.view()
-    is_date_plausible = progress.until_ns <= view.wall_ns + SLEWED_NS_MAX  # Otherwise a clock is wrong.
+    is_date_plausible = progress.until_ns <= view.wall_ns + SLEWED_NS_MAX
     if is_date_plausible and not is_forced:
         warnings = expiry_warnings(view)
         if warnings:

@@ -1,7 +1,10 @@
 """The lists of mounts: sys/mounts, sys/auth and sys/internal/ui/mounts.
 
-A generator fills a list, and yields after each mount, so that other requests can run during a long list. A page costs what
-it returns. Vault and OpenBao have no pages here.
+The mounts form two *tables*: the auth methods, whose paths lie in the *folder* "auth/", and the secrets engines, whose folder
+is "". A *public* mount is listed even for a client without a token.
+
+A long list must not block other requests. So a generator fills the response, and yields after each mount; each yield is a
+*step*. A page (`after`, `limit`) takes time only for the mounts that it returns. Vault and OpenBao have no pages here.
 
 Source: Vault's API pages "sys/mounts", "sys/auth", "sys/internal/ui/mounts"; recorded from a real server.
 """
@@ -72,9 +75,10 @@ class MountListOperations:
     @operation("internal/ui/mounts", read=VisibleMounts, authenticated=False, works=Works.IN_NAMESPACES)
     def visible_mounts(self, ctx: RequestContext, body: VisibleMounts) -> Response | Later:
         """List the mounts that the client's token has access to, and those that are visible without a token."""
-        acl = ctx.acl or acl_of_caller(ctx)  # The read of a snapshot is authenticated.
+        # This route needs no token, so `ctx.acl` is set only for a read in a loaded snapshot, which is always authenticated.
+        acl = ctx.acl or acl_of_caller(ctx)
         router = ctx.view.router
-        if body.path:
+        if body.path:  # List from a router that has only the path's mount, if there is one.
             router = Router(filter(None, [router.locate(body.path).mount]))
         tables: dict[str, dict[str, Any]] = {table: {} for table in _FOLDERS}
 
@@ -93,13 +97,17 @@ class MountListOperations:
         listing = (step for each in wanted for step in steps(tables[each], _FOLDERS[each]))
         token = usable_token(ctx.view, ctx.request) if body.approvals else None
         if token is not None and (groups := approving_groups(ctx.view, token)):
+            # The steps of `listing` yield None. Those of `awaited` yield whether a request waits for this client's approval.
             as_approver = RequestContext(ctx.plan, ctx.request, ctx.view, token, ctx.runtime)
             return _with_approvals(chain(listing, awaited(as_approver, groups)), tables)
-        return _after(listing, Response(tables))
+        return _respond_after(listing, Response(tables))
 
 
 async def _with_approvals(steps: Iterator[bool | None], tables: dict[str, dict[str, Any]]) -> Response:
-    """Add the count for the menu. Every page sends this request, so the count adds no audit record."""
+    """Take the steps, and respond with the tables and the number of waiting requests, for the menu of the web interface.
+
+    Every page asks for the mounts anyway. A separate request for the count would add audit records to each page.
+    """
     waiting = 0
     async for is_waiting in cooperatively(steps, DESCRIBED_AT_ONCE):
         if is_waiting:
@@ -111,7 +119,7 @@ async def _with_approvals(steps: Iterator[bool | None], tables: dict[str, dict[s
 
 def _describe_table(ctx: RequestContext, folder: str, page: Page) -> Response | Later:
     described: dict[str, Any] = {}
-    mounts = _in_table(ctx.view.router, folder, folder, folder + page.after)
+    mounts = _in_table(ctx.view.router, folder, start=folder, after=folder + page.after)
 
     def steps() -> Iterator[None]:
         for mount in mounts:
@@ -120,14 +128,17 @@ def _describe_table(ctx: RequestContext, folder: str, page: Page) -> Response | 
                 return
             yield
 
-    return _after(steps(), Response(described, is_doubled=True))
+    # As in Vault, each mount also appears at the top level of the response, beside `data`.
+    return _respond_after(steps(), Response(described, is_doubled=True))
 
 
 def _in_table(router: Router, folder: str, start: str, after: str) -> Iterator[Mount]:
-    """Yield a table's part of `Router.starting_with`. The auth methods sort between the secrets engines."""
+    """Yield the mounts of a table whose paths begin with `start` and sort after `after`, in order."""
+    # The router sorts both tables together: "apps/", "auth/ldap/", "auth/token/", "kv/". So a list of secrets engines jumps
+    # over the auth methods. It continues after "auth0", because "0" is the character after the slash.
     for mount in router.starting_with(start, after):
         if mount.is_auth and not folder:
-            yield from router.starting_with(start, after=AUTH_PREFIX.replace("/", "0"))  # the character after the slash
+            yield from router.starting_with(start, after=AUTH_PREFIX.replace("/", "0"))
             return
         yield mount
 
@@ -135,12 +146,14 @@ def _in_table(router: Router, folder: str, start: str, after: str) -> Iterator[M
 def _candidates(router: Router, acl: Acl | None, folder: str, after: str) -> Iterator[Mount]:
     """Yield the mounts of a table in order, without those that neither a rule nor their visibility can show."""
     if acl is not None and acl.reaches(folder + _UNNAMED):
-        return _in_table(router, folder, folder, after)
+        return _in_table(router, folder, start=folder, after=after)
+    # The next literal segments of the rules that grant something: "team" for `team/kv/*`, and "app-" for `app-*`. Only
+    # mounts that start with one of them can be reached.
     names: list[str] = []
     if acl is not None:
         names = sorted({name for branch in acl.branches(folder) for name in branch.granted})
     named = (mount for name in _shortest(names) for mount in _in_table(router, folder, folder + name, after))
-    public = _in_table(router.public, folder, folder, after)
+    public = _in_table(router.public, folder, start=folder, after=after)
     in_order = merge(named, public, key=_path_of)
     # A mount that is both named and public comes twice.
     return (next(duplicates) for _, duplicates in groupby(in_order, _path_of))
@@ -155,8 +168,8 @@ def _shortest(names: Iterable[str]) -> Iterator[str]:
             yield name
 
 
-def _after(steps: Iterator[None], response: Response) -> Response | Later:
-    """Take all steps, yielding to the event loop if there are many; then respond."""
+def _respond_after(steps: Iterator[None], response: Response) -> Response | Later:
+    """Take all steps, which fill `response`, and return it. If there are many, return a coroutine for the rest."""
 
     async def later() -> Response:
         async for _ in cooperatively(steps, DESCRIBED_AT_ONCE):

@@ -1,4 +1,8 @@
-"""The engine of `sys/`, and the registry of its topics."""
+"""The engine of `sys/`, and the registry of its topics.
+
+A *topic* is a class with the handlers for one part of `sys/`, such as leases or policies. `topics.py` combines all topics
+into one engine. To add a topic, import its class and list it in `TOPICS`, whose order does not matter.
+"""
 
 from typing import Final
 
@@ -132,12 +136,16 @@ class System(Topics):
     """The system backend, which configures and operates the server itself. It cannot be moved or disabled."""
 
     topics = TOPICS
+    # `Engine` in `sdk/engine/base.py` explains the following declarations.
     spellings = SPELLINGS
     same_routes = SAME_ROUTES
     subjects = SUBJECTS
-    reviewed = (ARCHIVES,)
+    reviewed = (ARCHIVES,)  # Reports check the configurations of archives for unsafe settings.
     transient_writes = ("control-group/*", "wrapping/*", "leases/*", "renew*", "revoke*", "namespaces/api-lock/*")
 
 
 PLACES: Final = places_of(System)
-"""For the HTTP layer, which decides about a request before the core has planned it."""
+"""Tells where each route works, such as in namespaces or on a DR secondary (`core/routing/places.py`).
+
+It is for the HTTP layer, which decides about a request before the core has planned it.
+"""

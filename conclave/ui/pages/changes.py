@@ -1,4 +1,7 @@
-"""The stream of events for an open page (`static/changes.js`). It is the API's, with the session's token."""
+"""The stream of events by which an open page learns that its data has changed (`static/changes.js`).
+
+The handler subscribes to the API's events with the session's token, and passes that stream on to the browser.
+"""
 
 from typing import override
 
@@ -18,8 +21,9 @@ class EventResponse(Response):
     """Server-sent events, until the browser leaves or the API ends them."""
 
     def __init__(self, events: Download) -> None:
+        # The header keeps nginx from holding events back.
         super().__init__(media_type="text/event-stream", headers={"x-accel-buffering": "no"})
-        del self.headers["content-length"]
+        del self.headers["content-length"]  # Starlette has set it to 0, for the empty body.
         self._events = events
 
     @override
@@ -27,12 +31,15 @@ class EventResponse(Response):
         await send_download(self._events, self.raw_headers, HttpRequest(scope, receive), send)
 
 
-@page(navigation.CHANGES_PATH, authenticated=False)  # resuming the session would extend it
+# Each request for an authenticated page extends the session. This one comes from a script, so it must not count.
+@page(navigation.CHANGES_PATH, authenticated=False)
 async def stream(ctx: PageContext) -> Response:
     """Send the events of the paths in the query. Without a session or the right, there is no content."""
     if ctx.request.method != "GET" or "text/event-stream" not in ctx.request.headers.get("accept", ""):
         raise InvalidRequest("this address is a stream for the scripts of other pages")
-    route = navigation.events_route(await ctx.api.permissions(navigation.EVENT_ROUTES)) if ctx.session else ""
+    route = ""  # the API's path at which the token may subscribe
+    if ctx.session:
+        route = navigation.events_route(await ctx.api.permissions(navigation.EVENT_ROUTES))
     if not route:
         return Response(status_code=204)
     return EventResponse(await ctx.api.subscribe(route, ctx.query.getlist("path")))

@@ -1,4 +1,7 @@
-"""The namespaces below the current one, and the switcher. Metadata, locks and seals have declared pages."""
+"""The list of the namespaces below the current one, and the *switcher*, a page of links to move between namespaces.
+
+The pages for a namespace's metadata, lock and seal are generated from the API's declarations (`pages/declared/`).
+"""
 
 from typing import Final
 
@@ -15,6 +18,7 @@ from conclave.ui.routing import action, page
 PATH: Final = "sys/namespaces"
 
 _ANY_NEW: Final = f"{PATH}/new"
+"""Stands for the path of any new namespace. The form that creates one is offered if the token may write this path."""
 
 
 @page(PATH)
@@ -32,7 +36,7 @@ async def switcher(ctx: PageContext) -> Response:
     remaining = [name for name in visible if name > ctx.query.get("after", "")]
     return ctx.render(
         "namespaces/switch.html",
-        lineage=list(filter(ctx.session.reaches, lineage)),
+        lineage=list(filter(ctx.session.reaches, lineage)),  # without those above the token's own namespace
         children=[_path_of(ctx, name) for name in remaining[:PAGE_NAMES]],
         next_after=remaining[PAGE_NAMES - 1] if len(remaining) > PAGE_NAMES else "",
     )
@@ -42,8 +46,9 @@ async def switcher(ctx: PageContext) -> Response:
 async def create_namespace(ctx: PageContext) -> Response:
     try:
         name = _name_of(clean_value(ctx.form.get("name", "")))
+        # For an existing namespace, the request that creates one would replace the metadata. A token may be allowed to see
+        # that namespace in only one of these two ways.
         if f"{name}/" in await _reachable(ctx) or await ctx.api.try_read(f"{PATH}/{name}"):
-            # For an existing namespace, the request that creates one would replace the metadata.
             return await _render_list(ctx, "a namespace with this name exists")
         reply = await ctx.api.write(f"{PATH}/{name}")
     except InvalidRequest as error:
@@ -69,7 +74,7 @@ async def _render_list(ctx: PageContext, error: str = "") -> Response:
         rows=[(name, _path_of(ctx, name), listing.info[f"{name}/"]) for name in names],
         next_after=listing.next_after,
         permissions=permissions,
-        can_create=bool(error) or permissions.allows(_ANY_NEW, "update"),
+        can_create=bool(error) or permissions.allows(_ANY_NEW, "update"),  # An error comes from that form.
         error=error,
     )
 
@@ -83,7 +88,7 @@ async def _reachable(ctx: PageContext) -> list[str]:
 
 
 def _name_of(text: str) -> str:
-    """Return a typed name. One with a slash would address an operation on a namespace, such as NAME/seal."""
+    """Check the name from a form, and return it. One with a slash would address an operation, such as NAME/seal."""
     name = text.strip("/")
     if not name or "/" in name:
         raise InvalidRequest("enter a name without a slash; to nest namespaces, open the parent first")

@@ -1,6 +1,11 @@
 """The process of a worker: it accepts connections from the main process's sockets, and serves them.
 
-It ignores SIGTERM. Service managers send that to all processes, and a node must serve until it has handed leadership over.
+`Worker` connects the parts: `Serving` handles the requests, and `LocalState` has this process's view of the state.
+`Descriptors` lists the connections to the main process. A worker starts with a first configuration, and accepts connections
+once the main process has sent it the listening sockets.
+
+A worker ignores SIGTERM. Service managers send that to all processes, and a node must serve until it has handed
+leadership over.
 """
 
 import asyncio
@@ -66,6 +71,7 @@ class Descriptors(NamedTuple):
 
 def preload() -> None:
     """Import the usual engines. Before a fork, they take 5 MB once, instead of that much in each process."""
+    # `ON_DEMAND` is the identity engine. Finding an engine imports it.
     for name in (ON_DEMAND, "kv", "kv-v2", "pki", "transit", "approle"):
         Engines(ENGINES if name in ENGINES else METHODS).find(name)
 
@@ -94,7 +100,8 @@ class Worker:
         )
         self._channel = Channel()
         runtime = self._runtime = WorkerRuntime()
-        plugins.add(first.plugins)  # a fork server that was started again has none
+        # Workers are forked from a *fork server* (`pool/fork_server.py`). One that was started again has no plugins.
+        plugins.add(first.plugins)
         pipeline = Pipeline(ENGINES, METHODS, runtime)
         pipeline.install_system(WorkerSystem())
         self._local = LocalState(
@@ -103,6 +110,7 @@ class Worker:
         BUDGET.on_evicted = pipeline.metrics.cache_evictions.add
         self._traces = first.traces
         serving = self._serving = Serving(self._local, self._channel, prepares_writes=first.prepares_writes)
+        # The main process asks for a report with `Poll`, and for more of a relayed upload with `Pull`.
         self._channel.handlers = {
             messages.Poll: self._report,
             messages.Pull: lambda message, reply: serving.uploads.pull(message.stream, reply),
@@ -122,6 +130,7 @@ class Worker:
         stop_traces = self._start_traces()
         loop.add_reader(self._config_sync.fileno(), self._config_arrived)
         loop.add_reader(self._control.fileno(), self._control_arrived, stopping)
+        # The worker stops when the first of these tasks ends.
         tasks = [
             loop.create_task(each) for each in (self._local.keep_up(), stopping.wait(), self._channel.closed.wait())
         ]
@@ -132,7 +141,7 @@ class Worker:
         await self._listeners.stop()
         if stop_traces is not None:
             await stop_traces()
-        if used := self._runtime.take_uses():
+        if used := self._runtime.take_uses():  # the last notes of used secrets and roles; see `runtime.py`
             await self._channel.call(used)
         loop.remove_reader(self._config_sync.fileno())
         self._config_sync.close()
@@ -154,9 +163,9 @@ class Worker:
         return tracing.stop
 
     def _control_arrived(self, stopping: asyncio.Event) -> None:
-        """Start to accept after `Child.share`, or stop at the end of the socket."""
+        """Accept on the sockets that the main process has sent (`Child.share`), or stop if it has shut `control` down."""
         numbers, received, flags, _ = socket.recv_fds(self._control, 1 + DESCRIPTORS_MAX, DESCRIPTORS_MAX)
-        if not received or flags & socket.MSG_CTRUNC:
+        if not received or flags & socket.MSG_CTRUNC:  # MSG_CTRUNC: some descriptors were lost.
             stopping.set()
             return
         # The bytes are this worker's number, the count of processes, and the number of each socket's listener. The
@@ -172,10 +181,11 @@ class Worker:
         """Adopt a configuration without a request, so that an idle worker drops its keys at a seal."""
         readable = select.poll()
         readable.register(self._config_sync, select.POLLIN)
-        if readable.poll(0):  # a request of this iteration may have taken it
+        if readable.poll(0):  # A request in this iteration may have read it already, and another read would block.
             self._await_config(self._local.generation + 1)
 
     def _await_config(self, generation: int) -> None:
+        """Block until the configuration of this generation is in use. `LocalState` calls this, too, when it needs one."""
         try:
             while self._local.generation < generation:
                 self._use(*config_sync.receive(self._config_sync))
@@ -209,8 +219,11 @@ class Worker:
         pipeline.caches.forget_unused()
         self._serving.known_writes = ()
         routes = pipeline.metrics.routes
-        if routes.is_full:  # Mounts may have been deleted. Routes with unreported samples stay.
-            routes.drop(routes.mount_labels() - routes.mount_labels(count_min=1))
+        # The metrics have room for a limited number of routes, some of which may belong to deleted mounts. Drop the mounts
+        # without unreported samples. Cached plans refer to the metrics of their routes, so they must go, too.
+        if routes.is_full:
+            with_samples = routes.mount_labels(count_min=1)
+            routes.drop(routes.mount_labels() - with_samples)
             pipeline.caches.plans.clear()
 
     async def _metrics_page(self, *, is_prometheus: bool) -> bytes:

@@ -1,8 +1,11 @@
 """Turns the errors of asyncpg into those of a store. Pure.
 
+There are two kinds. A *rejection* (`StoreMisconfigured`) lasts until an operator changes something, such as a wrong password.
+An *outage* (a plain `StoreError`) may end by itself. A *code* is PostgreSQL's SQLSTATE, which has five characters.
+
 The server's own text is never passed on: it names users, hosts and databases, and may quote a part of a malformed URL.
 
-Source: the appendix "PostgreSQL Error Codes" of PostgreSQL's manual. PgBouncer has one code for all its errors.
+Source: the appendix "PostgreSQL Error Codes" of PostgreSQL's manual.
 """
 
 import os
@@ -20,15 +23,18 @@ _NO_DATABASE: Final = "the database does not exist"
 _NO_CONNECTIONS: Final = "the server has no free connections"
 _WRONG_PARAMETER: Final = "the server rejects a parameter of connection_url"
 _POOLER: Final = "08P01"
+"""The connection pooler PgBouncer has this one code for all its errors, so only their texts tell them apart."""
+_LOGIN_REJECTED: Final = "28000"
 
 _REJECTIONS: Final = {
     "28P01": _WRONG_PASSWORD,
-    "28000": "the server rejects the login; check the user, the client certificate, sslmode and pg_hba.conf",
+    _LOGIN_REJECTED: "the server rejects the login; check the user, the client certificate, sslmode and pg_hba.conf",
     "3D000": _NO_DATABASE,
     "42501": "the user lacks a privilege on the database or the table",
     "42P01": TABLE_GONE,
 }
 _WRONG_PARAMETER_CODES: Final = frozenset({"22023", "42601", "42602", "42704", "55P02"})
+"""Invalid value, syntax error, invalid name, undefined object, unchangeable parameter. See `explain_login`."""
 _POOLER_REJECTIONS: Final = {
     "authentication failed": _WRONG_PASSWORD,
     "no such user": _WRONG_PASSWORD,
@@ -36,6 +42,7 @@ _POOLER_REJECTIONS: Final = {
     "unsupported startup parameter": _WRONG_PARAMETER,
     "SSL required": "the server requires TLS; change sslmode",
 }
+"""By a part of PgBouncer's message."""
 _OUTAGES: Final = {
     _POOLER: "the pooler has no connection to the database",
     "08": "the connection was closed",
@@ -68,7 +75,10 @@ def explain(error: Exception) -> StoreError:
 
 
 def explain_login(error: Exception) -> StoreError:
-    """Do the same as `explain`, for an error before the first statement."""
+    """Do the same as `explain`, for an error before the first statement.
+
+    At that point, the server has only seen the parameters of the URL. So an error of syntax or of a value is about those.
+    """
     return StoreMisconfigured(_WRONG_PARAMETER) if _code(error) in _WRONG_PARAMETER_CODES else explain(error)
 
 
@@ -89,8 +99,10 @@ def lacks_tls(error: Exception) -> bool:
 
 def may_depend_on_tls(error: Exception) -> bool:
     """Tell whether a login that has failed with TLS may work without it, or the reverse."""
-    is_by_rule = _code(error) == "28000" or (_code(error) == _POOLER and "SSL required" in str(error))
-    return is_by_rule or lacks_tls(error) or _tls_error(error) is not None
+    code = _code(error)
+    # A rule of pg_hba.conf can admit only connections with TLS, or only those without. PgBouncer can require TLS, too.
+    is_rejected_by_rule = code == _LOGIN_REJECTED or (code == _POOLER and "SSL required" in str(error))
+    return is_rejected_by_rule or lacks_tls(error) or _tls_error(error) is not None
 
 
 def _code(error: Exception) -> str:
@@ -98,7 +110,8 @@ def _code(error: Exception) -> str:
 
 
 def _tls_error(error: Exception) -> ssl.SSLError | None:
-    """With TLS 1.3, the server rejects a client certificate after the handshake, as the cause of a lost connection."""
+    # With TLS 1.3, the server rejects a client certificate only after the handshake. The error is then a lost connection,
+    # and the error of TLS is its `__cause__`.
     return next((each for each in (error, error.__cause__) if isinstance(each, ssl.SSLError)), None)
 
 
@@ -107,8 +120,10 @@ def _explain_tls(error: ssl.SSLError) -> StoreError:
         reason = error.verify_message.partition(",")[0]  # The rest names the host.
         return StoreMisconfigured(f"the server's certificate is not accepted: {reason}")
     reason = (getattr(error, "reason", None) or "closed").lower().replace("_", " ")
+    # With an alert, such as "tlsv1 alert unknown ca", the server says why it refuses. An internal error is its own failure.
     is_rejected = "alert" in reason and "internal error" not in reason
-    return (StoreMisconfigured if is_rejected else StoreError)(f"TLS has failed: {reason}")
+    kind = StoreMisconfigured if is_rejected else StoreError
+    return kind(f"TLS has failed: {reason}")
 
 
 def _outage_reason(error: Exception, code: str) -> str:

@@ -1,10 +1,14 @@
-"""Removal of ACME records. Unfinished orders expire by a task; `tidy_acme` removes the rest, in bounded steps.
+"""Removes the ACME records that are no longer needed: orders, accounts and bindings.
+
+An order is *unfinished* until it has a certificate, and so a `serial`. A scheduled task removes an unfinished order when it
+expires. A *binding* is an unused key for external account binding. The engine's tidy operation with `tidy_acme` removes all
+other records, a few in each atomic step. `safety_buffer` and `acme_account_safety_buffer` are fields of that operation.
 
 * An account that is revoked or deactivated loses its unfinished orders (RFC 8555, section 7.3.6).
-* An order goes `safety_buffer` after its certificate has expired.
+* An order is removed `safety_buffer` after its certificate has expired.
 * An account without orders is revoked at the age `acme_account_safety_buffer`. It is removed that long after its
   revocation or deactivation.
-* An unused binding goes at the same age.
+* A binding is removed at the age `acme_account_safety_buffer`.
 
 Source: Vault's API page "PKI secrets engine", section "Tidy".
 """
@@ -43,8 +47,8 @@ _DIRECTORIES: Final = (ORDERS, ACCOUNTS, BINDINGS)
 class Progress(Struct, array_like=True):
     """The position and the results of a run of tidy. New fields go last, with defaults."""
 
-    directory: int = 0
-    cursor: bytes = b""
+    directory: int = 0  # an index into `_DIRECTORIES`
+    cursor: bytes = b""  # where the listing of that directory continues; empty at its start, and after its end
     accounts: int = 0
     revoked_accounts: int = 0
     deleted_accounts: int = 0
@@ -71,11 +75,12 @@ def close_account(ctx: MountContext, account: Account, status: Status) -> None:
     """Store an account as revoked or deactivated, and remove its unfinished orders; a task continues if there are many."""
     account.status = status
     account.since_ns = ctx.wall_ns
+    # Older data has no records below `UNFINISHED`, so the recent orders are passed, too. This call also stores the account.
     _cancel_orders(ctx, account, account.recent_orders)
 
 
 def cancel_remaining(ctx: MountContext, account_id: str) -> None:
-    """Remove more unfinished orders of an account, unless it was restored."""
+    """Run the `ACCOUNT_TASK`: remove more unfinished orders of an account, unless the account is valid again."""
     account = ctx.storage.get(ACCOUNTS + account_id, Account)
     if account is not None and account.status is not Status.VALID:
         _cancel_orders(ctx, account, [])
@@ -136,6 +141,7 @@ def _tidy_order(storage: Storage, path: str, before_ns: int, progress: Progress)
         return
     account = order.owner(storage)
     has_valid_account = account is not None and account.status is Status.VALID
+    # Any certificate has been expired for the buffer by now. An unfinished order of a valid account is left to its task.
     if has_certificate or not has_valid_account:
         _remove_orders(storage, account, [order])
         progress.deleted_orders += 1
@@ -143,12 +149,14 @@ def _tidy_order(storage: Storage, path: str, before_ns: int, progress: Progress)
 
 def _remove_orders(storage: Storage, account: Account | None, orders: list[Order]) -> None:
     """Remove orders of an account, and store the account."""
+    # Each order also counts towards a limit (`limits.py`), may be in the list of orders that new ones displace
+    # (`arrivals.py`), and has one record that refers to it: by its serial number, or as unfinished.
     for order in orders:
         limits.count(storage, order.group(account), -limits.Usage.of(order))
         UNPROVEN_ORDERS.discard(storage, order.id)
         storage.delete(SERIALS + order.serial if order.serial else order.unfinished_path)
         storage.delete(ORDERS + order.id)
-    if account is not None:
+    if account is not None:  # A new account may have displaced it.
         removed = {order.id for order in orders}
         account.open_names -= sum(limits.Usage.of(order).open_names for order in orders)
         account.order_count -= len(removed)

@@ -1,5 +1,9 @@
 """The settings of ACME for a mount: `config/acme`. A write changes only the given fields.
 
+A *directory* is an ACME endpoint of the mount, such as `acme/` or `roles/web/acme/`; its path may choose a role and an
+issuer. With an *external account binding* (EAB), a new account must present a key from `acme/new-eab`, which only a client
+with a token can get. A variable in the server's environment can require that for all mounts, whatever is stored here.
+
 Source: Vault's API page "PKI secrets engine", section "Set ACME configuration".
 """
 
@@ -20,6 +24,7 @@ ALLOWED_MAX: Final = 100
 _PATH: Final = "acme/config"
 _EAB_POLICIES: Final = ("not-required", "new-account-required", "always-required")
 _HEADERS: Final = ("Link", "Location", "Replay-Nonce")
+"""The response headers that ACME clients need. A mount sends only those in its `allowed_response_headers`."""
 
 
 class Settings(Struct, frozen=True, array_like=True):
@@ -56,7 +61,7 @@ class Settings(Struct, frozen=True, array_like=True):
         excluded = self.challenge_excluded_ip_ranges
         if excluded and cidrs.contains(excluded, address):
             return False
-        return cidrs.contains(self.challenge_permitted_ip_ranges or (), address)
+        return cidrs.contains(self.challenge_permitted_ip_ranges or (), address)  # True if there are no ranges
 
 
 @common("enabled", "default_directory_policy", "allowed_roles", "eab_policy")
@@ -108,7 +113,7 @@ class WriteSettings(Struct):
 
 
 def load(ctx: Context) -> Settings:
-    """Return the settings in effect."""
+    """Return the settings in effect: the stored ones, with the `eab_policy` that the environment may enforce."""
     stored = _stored(ctx)
     return structs.replace(stored, eab_policy="always-required") if _restricting_variable() else stored
 
@@ -125,7 +130,10 @@ def shown(ctx: Context) -> Response:
 
 
 def change(ctx: Context, body: WriteSettings, *, checks_references: bool = True) -> None:
-    """Store the given fields. A missing role or issuer closes its directories, so an import need not check them.
+    """Store the given fields.
+
+    `checks_references` requires that the named roles and issuers exist, and that the mount knows its URL. An import skips
+    that. This is safe, because the directories of a missing role or issuer reject all requests.
 
     Raises:
         InvalidRequest: the resulting settings are invalid.
@@ -171,6 +179,7 @@ def _check_values(new: Settings) -> None:
 
 
 def _check_references(ctx: Context, new: Settings) -> None:
+    # `role_named` and `mount_url` are called only for their errors.
     if new.default_role:
         authority.role_named(ctx, new.default_role)
     if new.allowed_roles != ALL:
@@ -209,4 +218,4 @@ def _stored(ctx: Context) -> Settings:
 def _restricting_variable() -> str:
     """Return the name of the server's environment variable that forbids accounts without a binding, if it is set."""
     name, value = variable(os.environ, "BAO_DISABLE_PUBLIC_ACME", "VAULT_DISABLE_PUBLIC_ACME")
-    return "" if value.lower() in ("0", "f", "false") else name
+    return "" if value.lower() in ("0", "f", "false") else name  # If neither is set, `name` is empty.

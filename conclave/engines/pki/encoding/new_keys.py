@@ -1,9 +1,11 @@
 """New private keys for `issue`. During a burst of requests, they are generated in batches.
 
-Within a request, the library's code runs with cold processor caches; in a batch, a key takes a third of that time.
+When each request generates its own key, the code of `cryptography` runs with cold processor caches. In a batch, a key takes
+a third of that time. The keys that are left for later requests are the *spare* keys.
 
 * A key is handed out once, or never.
-* A single request generates a single key. A batch grows only if the previous one was used up at once.
+* A single request generates a single key. If a request finds that the last batch is used up, but younger than
+  `SPARE_NS_MAX`, the next batch is twice as large. So a burst generates 1, 2, 4, 8, 16, 16, … keys.
 * No key is handed out later than `SPARE_NS_MAX` after its generation. So the spare keys in the memory of an idle node will
   never have a certificate.
 """
@@ -17,7 +19,7 @@ from conclave.engines.pki.encoding.extensions import Extension, key_identifier
 from conclave.engines.pki.encoding.formats import written_key
 
 BATCH_KEYS_MAX: Final = 16
-"""A batch takes as long as one more request."""
+"""Generating this many keys takes about as long as serving one more request."""
 SPARE_NS_MAX: Final = 100_000_000
 
 
@@ -25,7 +27,7 @@ class KeySpec(NamedTuple):
     """The kind of a key, and its format in the response."""
 
     kind: KeyKind
-    form: str
+    form: str  # the request's `format`, such as "pem" or "der"
     private_key_format: str
 
 
@@ -35,7 +37,7 @@ class NewKey(Struct, frozen=True):
     type: str
     private_text: str
     public: PublicKey
-    identifier: Extension
+    identifier: Extension  # the subject key identifier
 
 
 def new_keys(spec: KeySpec, count: int) -> list[NewKey]:
@@ -47,8 +49,8 @@ def new_keys(spec: KeySpec, count: int) -> list[NewKey]:
 
 class _Batch(Struct):
     generated_ns: int
-    size: int
-    keys: list[NewKey]
+    size: int  # how many keys were generated
+    keys: list[NewKey]  # those that are not handed out yet
 
 
 class SpareKeys:
@@ -58,7 +60,7 @@ class SpareKeys:
         self._batches: dict[KeySpec, _Batch] = {}
 
     def take(self, spec: KeySpec, now_ns: int) -> NewKey:
-        """Return an unused key of a quick kind."""
+        """Return an unused key. This may generate a batch on the event loop, so the kind must be `is_quick`."""
         batch = self._batches.get(spec)
         if batch is None or now_ns - batch.generated_ns > SPARE_NS_MAX:
             size = 1

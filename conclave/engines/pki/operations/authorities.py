@@ -1,4 +1,11 @@
-"""The operations that create authorities: roots, signing requests of intermediates, and their certificates."""
+"""The operations that create authorities: roots, signing requests of intermediates, and their certificates.
+
+Generating a key and signing can take long, in a thread or in an external system. So each handler is a coroutine that first
+signs a certificate or CSR, and then returns a `Step`: a function that stores the result atomically. Other requests run in
+between, so the step reads the *catalog* again, which has the mount's issuers and keys (`store/catalog.py`).
+
+An *issuer* is one CA certificate in the catalog. Issuers with the same subject and key form one *authority*, with one CRL.
+"""
 
 from typing import Annotated, Any
 
@@ -91,6 +98,7 @@ class AuthorityOperations(Engine):
             catalog = editable_catalog(step.storage)
             key, _ = add_key(step, catalog, private, body.key_name)
             issuer, _ = catalog.add_issuer(issuer_id, Certificate(certificate.der), body.issuer_name)
+            # CRLs are signed with the same algorithm as the root itself.
             issuer.settings.revocation_signature_algorithm = next(
                 name for name in SCHEMES if SCHEMES[name] == draft.scheme
             )
@@ -99,6 +107,7 @@ class AuthorityOperations(Engine):
             catalog.save(step)
             issuer.emit(step, "pki/issuer-create")
             certificate.store(step, issuer.authority)
+            # The new root needs a CRL. So does any earlier issuer that was imported without this key, and can sign now.
             crl.refresh(step, [each.authority for each in catalog.issuers.values() if each.key_id == key.id])
             data = certificate_data(certificate, issuer, [], body.format)
             data |= {"issuer_id": issuer.id, "issuer_name": issuer.name, "key_id": key.id, "key_name": key.name}
@@ -125,27 +134,29 @@ class AuthorityOperations(Engine):
         """Create an intermediate's CSR. `{exported}` is as for `root/generate`; `cross-sign` uses an existing key."""
         if body.format in KEYSTORE_FORMATS:
             raise InvalidRequest(f"a signing request has no certificate for the format {body.format}")
-        subject, listed = body.identity(ctx)
-        listed += extensions.key_usage(body.key_usage)
+        subject, own_extensions = body.identity(ctx)
+        own_extensions += extensions.key_usage(body.key_usage)
         if body.add_basic_constraints:
-            listed.append(extension(x509.BasicConstraints(ca=True, path_length=None), is_critical=True))
+            own_extensions.append(extension(x509.BasicConstraints(ca=True, path_length=None), is_critical=True))
         private = await requested_key(ctx, exported, body)
         scheme = scheme_for(kind_of(private.public_key()), body.signature_bits, body.use_pss)
-        content = der.request_content(subject, private.public_key(), extensions.for_key(listed, private.public_key()))
+        content = der.request_content(
+            subject, private.public_key(), extensions.for_key(own_extensions, private.public_key())
+        )
         csr = der.signed(content, scheme, await signature(ctx, private, scheme, content))
 
         def store(step: MountContext) -> Response:
             catalog = editable_catalog(step.storage)
             key, is_new = add_key(step, catalog, private, body.key_name)
             catalog.save(step)
-            if is_new:  # An external key may be that of an imported issuer.
+            if is_new:  # An external key may be the missing key of an imported issuer, which can now sign its CRL.
                 crl.refresh(step, [each.authority for each in catalog.issuers.values() if each.key_id == key.id])
             data: dict[str, Any] = {
                 "csr": written_der(csr, body.format, "CERTIFICATE REQUEST"),
                 "key_id": key.id,
             }
             if exported == "exported":
-                add_private_key(data, private, body, "csr")
+                add_private_key(data, private, body, bundle="csr")
             return Response(data, warnings=extensions.usage_warnings(body.key_usage, []))
 
         return store
@@ -160,12 +171,14 @@ class AuthorityOperations(Engine):
         csr = parse_csr(body.csr)
         role = body.as_role()
         check_key(role, csr.kind)
-        subject, listed = _intermediate_content(ctx, issuer, body, csr)
-        period = validity(ctx, role, body, issuer, "" if body.enforce_leaf_not_after_behavior else "permit")
+        subject, own_extensions = _intermediate_content(ctx, issuer, body, csr)
+        # An intermediate may outlive its issuer, unless the request asks for the issuer's own rule, which "" selects.
+        behavior = "" if body.enforce_leaf_not_after_behavior else "permit"
+        period = validity(ctx, role, body, issuer, behavior)
         _, not_after = period
         if not_after > issuer.not_after:
             ctx.warn("this certificate expires after its issuer; clients will reject it once the issuer has expired")
-        draft = new_draft(ctx, issuer, role, subject, period, listed)
+        draft = new_draft(ctx, issuer, role, subject, period, own_extensions)
         certificate = await draft.sign(ctx, csr.key)
 
         def store(step: Context) -> Response:
@@ -193,12 +206,12 @@ class AuthorityOperations(Engine):
         period = int(given.not_valid_before_utc.timestamp()), expiry_of(given)
         draft = new_draft(ctx, issuer, Role(), given.subject, period, list(given.extensions))
         draft.serial = given.serial_number
-        if not given.is_strict:
+        if not given.is_strict:  # The library may be unable to write this subject, so its original bytes are kept.
             draft.exact_names[SUBJECT_FIELD] = given.subject_der
         certificate = await draft.sign(ctx, key)
 
         def respond(step: Context) -> Response:
-            catalog_of(step.storage).signer(issuer.id)  # The issuer may be deleted or revoked by now.
+            catalog_of(step.storage).signer(issuer.id)  # This raises if the issuer was deleted or revoked meanwhile.
             emit_certificate(step, "pki/sign", certificate.serial, certificate.not_after)
             return Response({"certificate": written_der(certificate.der), "issuing_ca": issuer.pem})
 
@@ -206,18 +219,27 @@ class AuthorityOperations(Engine):
 
 
 async def _draft_root(ctx: MountContext, issuer_id: str, exported: str, body: GenerateRoot) -> Draft:
-    subject, listed = body.identity(ctx)
+    subject, own_extensions = body.identity(ctx)
     _check_subject(subject)
-    listed += body.ca_extensions(ctx, body.max_path_length)
+    own_extensions += body.ca_extensions(ctx, body.max_path_length)
     try:
-        listed += extensions.locations(locations_of(ctx.storage, issuer_id, IssuerSettings()))
+        own_extensions += extensions.locations(locations_of(ctx.storage, issuer_id, IssuerSettings()))
     except InvalidRequest as error:
         ctx.warn(f"the root contains no URLs: {error}")
-    period = validity(ctx, body.as_role(), body, None)
+    period = validity(ctx, body.as_role(), body, issuer=None)
+    _, not_after = period
     key = await requested_key(ctx, exported, body)
-    listed.append(extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key())))
+    own_extensions.append(extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key())))
     scheme = scheme_for(kind_of(key.public_key()), body.signature_bits, body.use_pss)
-    return Draft(serial_for(ctx, period[1]), subject, period, listed, subject, key, scheme)
+    return Draft(
+        serial=serial_for(ctx, not_after),
+        subject=subject,
+        validity=period,
+        extensions=own_extensions,
+        issuer_name=subject,
+        signing_key=key,
+        scheme=scheme,
+    )
 
 
 def _intermediate_content(
@@ -226,22 +248,23 @@ def _intermediate_content(
     usages: list[str] = []
     if body.use_csr_values:
         subject = csr.subject
-        listed = copied_extensions(csr)
+        own_extensions = copied_extensions(csr)
         usages = extensions.key_usages_of(csr)
     else:
         name_from_csr = "" if body.common_name else attribute_of(csr.subject, NameOID.COMMON_NAME)
-        subject, listed = body.identity(ctx, name_from_csr)
+        subject, own_extensions = body.identity(ctx, name_from_csr)
     _check_subject(subject)
-    listed += body.ca_extensions(ctx, _path_length(ctx, issuer, body.max_path_length), usages)
+    own_extensions += body.ca_extensions(ctx, _path_length(ctx, issuer, body.max_path_length), usages)
     if body.skid:
         try:
-            listed.append(extension(x509.SubjectKeyIdentifier(bytes.fromhex(body.skid.replace(":", "")))))
+            own_extensions.append(extension(x509.SubjectKeyIdentifier(bytes.fromhex(body.skid.replace(":", "")))))
         except ValueError:
             raise InvalidRequest("cannot parse requested SKID value as hex") from None
-    return subject, listed
+    return subject, own_extensions
 
 
 def _path_length(ctx: Context, issuer: Issuer, wanted: int) -> int:
+    """Return how many levels of authorities may follow a new intermediate; -1, also as `wanted`, means no limit."""
     constraints = extensions.find(issuer.certificate, x509.BasicConstraints)
     if constraints is None or constraints.path_length is None:
         return wanted

@@ -1,7 +1,9 @@
 """The OCSP responder (RFC 6960), for one certificate per request (RFC 5019). Any node responds, without a token.
 
 The issuer itself signs the response. A serial number without a revocation is `good`, because certificates need not be stored.
-For an external key, the leader responds, from its cache if it can.
+
+An *authority* is the set of issuers with one subject and key (`store/catalog.py`). Its key may be *external* (`LinkedKey`):
+another system, the key's *holder*, keeps it and signs on request. Then only the leader responds, from its cache if it can.
 """
 
 from base64 import b64decode
@@ -61,11 +63,15 @@ class OcspOperations(Engine):
             return _rejection(ocsp.OCSPResponseStatus.MALFORMED_REQUEST, 400)
         key = signing_key_of(ctx.storage, signer.key_id)
         if isinstance(key, LinkedKey):
-            with suppress(InvalidRequest):  # Without a grant, cached responses are still valid.
-                ctx.external_key(key.reference)  # A worker or standby stops here.
+            # On a worker or standby, this call raises an error that passes the request on to the leader. `InvalidRequest`
+            # means that the key is gone, or no longer granted to this mount. Cached responses are still valid then.
+            with suppress(InvalidRequest):
+                ctx.external_key(key.reference)
             serial = requested.serial_number
             record = REVOCATIONS.get(ctx.storage, serial) or CERTIFICATES.get(ctx.storage, serial)
-            return _sparingly(ctx, key, draft, is_known=record is not None and record.authority == authority)
+            return _respond_within_budget(
+                ctx, key, draft, is_known=record is not None and record.authority == authority
+            )
 
         def sign() -> Response:
             content = draft.content(has_nonce=True)
@@ -76,9 +82,11 @@ class OcspOperations(Engine):
 
 
 class _Draft(Struct, frozen=True):
+    """A response before it is signed."""
+
     signer: Issuer
     answer: Answer
-    now: int
+    now: int  # seconds of the wall clock
     nonces: list[Extension]  # at most one
 
     @property
@@ -91,7 +99,7 @@ class _Draft(Struct, frozen=True):
         return der.ocsp_content(self.signer.certificate, answer.status, self.now, answer.lifetime_seconds, listed)
 
 
-async def _sparingly(ctx: MountContext, key: LinkedKey, draft: _Draft, *, is_known: bool) -> Response:
+async def _respond_within_budget(ctx: MountContext, key: LinkedKey, draft: _Draft, *, is_known: bool) -> Response:
     """Respond within the budget of an external key. Beyond it, a nonce is ignored (RFC 5019, section 2.2.1).
 
     Anybody can send requests, and each signature is a call to the key's holder. So the first of these that is possible
@@ -104,7 +112,8 @@ async def _sparingly(ctx: MountContext, key: LinkedKey, draft: _Draft, *, is_kno
     cache = OcspCache.of(ctx, key.reference)
     answer = draft.answer._replace(is_known=is_known)
     now = draft.now
-    # `cache.spend` takes one signature from a budget, and tells whether there was one.
+    # `cache.spend` takes one signature from a budget, and tells whether there was one. `cache.waiting` counts a signature
+    # as unfinished, which that budget limits, too.
     if draft.nonces and cache.spend(ctx.now_ns, is_known=False):
         with suppress(HolderFailed, InvalidRequest), cache.waiting(is_known=False):
             return _response(await _signed_by_holder(ctx, key, draft, has_nonce=True))
@@ -144,6 +153,7 @@ def _authority(ctx: Context, requested: ocsp.OCSPRequest) -> str:
 
 
 def _signer(ctx: Context, authority: str) -> Issuer | None:
+    # Without an authority, the default issuer signs the response, whose status is "unknown".
     catalog = catalog_of(ctx.storage)
     if authority:
         return catalog.representative(authority, OCSP_SIGNING)

@@ -1,6 +1,8 @@
-"""The credentials that somebody has entered outside kv: the logins of other users, and the accounts of mounts. Pure.
+"""Finds the credentials that a leaving person has entered outside kv: other users' logins, and the accounts of mounts. Pure.
 
-They know such a value without ever reading it. No read returns it, so nothing shows whether it has been replaced.
+For example, somebody who has configured a database mount knows its password without ever reading it. No read returns such a
+value, so nothing shows whether it has been replaced. `mounts.py` calls this for the person's requests in the audit logs, each
+of which is a `Row`. In the advice, "they" is that person.
 """
 
 import re
@@ -11,7 +13,11 @@ from conclave.audit_logs.search.query import Row
 
 
 class Entry(NamedTuple):
-    """Writes that set a credential if they have one of the `fields`. Each `path` must fit `fingerprints.SETTINGS`."""
+    """A kind of write that sets a credential if it has one of the `fields`.
+
+    `path` is a regular expression for the path within a mount of one of the `engines`. Its paths must also match `SETTINGS`
+    in `audit_logs/search/fingerprints.py`, so that the search notes which fields such a write has.
+    """
 
     engines: tuple[str, ...]
     path: str
@@ -93,4 +99,7 @@ def user_of(engine: str, path: str) -> str:
 def _may_have(row: Row, fields: tuple[str, ...]) -> bool:
     if not row.fingerprints:  # The log does not show the request's fields.
         return True
-    return not set(row.fingerprints).isdisjoint(fingerprints(dict.fromkeys(fields)))
+    # A row has a *fingerprint*, a short digest, for each key and value of its request. A dict without values gives those of
+    # its keys alone.
+    of_field_names = fingerprints(dict.fromkeys(fields))
+    return not set(row.fingerprints).isdisjoint(of_field_names)

@@ -1,5 +1,10 @@
 """The deliveries of one webhook, on the leader: one message at a time, repeated until the receiver accepts it.
 
+The *log* here is the log of events (`core/events/log.py`), and a *cursor* is a position in it. A webhook *selects* events by
+their types, their paths and its filter. Its *writers* are the tokens that have written its settings, and it gets only the
+events that they may see (`permissions.py`). A sender keeps its cursor and its failures in `progress`, which
+`deliveries.py` saves on request.
+
 Rules it enforces:
 
 * Only committed events are sent, in the order of the log. The cursor passes an event once it is delivered, or skipped
@@ -54,7 +59,7 @@ BLOCKED_SECONDS: Final = 1.0
 EVENTS_AT_ONCE: Final = 64
 UNSAVED_EVENTS_MAX: Final = 1000
 UNSAVED_SECONDS_MAX: Final = 600
-"""The cursor is saved after passing this many events that are not selected, or those of this time."""
+"""Events that are not selected cause a save only after `UNSAVED_EVENTS_MAX` of them, or once they span this time."""
 
 
 class Found(NamedTuple):
@@ -148,10 +153,11 @@ class Sender:
         self._settings: _Settings | None = None
         self._receiver: Receiver | None = None
         self._wake = asyncio.Event()
-        self._ahead: deque[Found] = deque()  # the namespace's next events
-        self._unsaved = 0  # events that were passed since `_saved_ns`
-        self._saved_ns = progress.cursor.time_ns
-        self._is_behind_gap = False  # until it reaches the end of the log
+        self._ahead: deque[Found] = deque()  # the namespace's events after the cursor that are read already
+        self._unsaved = 0  # the number of events that were passed since the last save
+        self._saved_ns = progress.cursor.time_ns  # the cursor's time at the last save
+        # Set from the notice that the log has overtaken this sender, until the sender reaches the end of the log.
+        self._is_behind_gap = False
 
     def lag_seconds(self, now_ns: int) -> float:
         """Return the age of the oldest undelivered message; 0 while paused."""
@@ -166,7 +172,10 @@ class Sender:
         self._wake.set()
 
     def offer(self, batch: Batch) -> None:
-        """Pass new events if none is selected, and otherwise wake up. Idle senders thus share one reading of the log."""
+        """Take the new events that `deliveries.py` has read once for all idle senders.
+
+        If the webhook selects none of them, the cursor moves past them. Otherwise the sender wakes, and reads the log itself.
+        """
         if not self.is_idle or batch.end <= self.progress.cursor:
             return
         assert self._settings is not None, "an idle sender has read its settings"
@@ -186,7 +195,7 @@ class Sender:
                 self._wake.clear()
                 try:
                     seconds = await self._step()
-                except Sealed:
+                except Sealed:  # The webhook's secrets must not stay in memory while its namespace is sealed.
                     await self._forget_settings()
                     seconds = BLOCKED_SECONDS
                 except RequestError:  # The namespace is locked or being deleted, or the writer is disabled.
@@ -211,8 +220,9 @@ class Sender:
             await asyncio.sleep(0)
             return
         self._ahead.clear()  # Reading the log again shows whether it still has these events.
+        longest_seconds = SLEEP_SECONDS_MAX * random.uniform(0.5, 1)  # random, so that the senders do not wake together
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(min(seconds, SLEEP_SECONDS_MAX * random.uniform(0.5, 1))):  # not all at once
+            async with asyncio.timeout(min(seconds, longest_seconds)):
                 await self._wake.wait()
 
     async def _step(self) -> float:
@@ -222,13 +232,13 @@ class Sender:
         the log has more events, or the sender is idle. `_skip_gap`, `_send_gap` and `_send_event` return the same seconds.
         """
         view = self._node.reading().of(self.registration.namespace_id)
-        if view is None:
+        if view is None:  # The namespace was deleted.
             self._save_soon()  # which removes the registration
             return SLEEP_SECONDS_MAX
         self.label = view.namespace.path + self.registration.name
         check_open(view)
         settings = self._settings_in(view)
-        if settings is None:  # It was deleted, and this sender is about to be cancelled.
+        if settings is None:  # The webhook was deleted, and this sender is about to be cancelled.
             return SLEEP_SECONDS_MAX
         try:
             has_more = self._read_ahead(view)
@@ -240,7 +250,7 @@ class Sender:
             return await self._send_event(view, settings)
         if has_more:
             return 0
-        self._note_settled()  # A failing event may no longer be selected.
+        self._note_settled()  # Clear the failures: new settings may no longer select the event that was failing.
         self.is_idle = True
         self._is_behind_gap = False
         return SLEEP_SECONDS_MAX
@@ -281,7 +291,7 @@ class Sender:
         if cursor is None:  # just after a restore
             return BLOCKED_SECONDS
         gap = self.progress.gap
-        if gap is None or not gap.needs_notice:
+        if gap is None or not gap.needs_notice:  # Otherwise, the gap whose notice is still unsent grows instead.
             gap = self._new_gap(view, cursor)
         self._note(cursor=cursor, gap=structs.replace(gap, resumes_at=cursor, event_id=""))
         return 0
@@ -295,7 +305,7 @@ class Sender:
 
     async def _send_gap(self, view: StateView, settings: _Settings, gap: Gap) -> float:
         message = gap_message(view, self.registration.name, gap)
-        if message.id == settings.webhook.skipped_id:
+        if message.id == settings.webhook.skipped_id:  # An operator has skipped this notice.
             self._note_settled(gap=structs.replace(gap, is_notice_skipped=True))
             return 0
         self._note(pending_ns=self.progress.pending_ns or gap.found_ns)
@@ -319,7 +329,7 @@ class Sender:
         if not all(acl.may_subscribe(target, event.type) for acl in acls):
             self._pass(self._ahead.popleft().cursor, 1)
             return 0
-        if str(cursor) == settings.webhook.skipped_id:
+        if str(cursor) == settings.webhook.skipped_id:  # An operator has skipped this event, which makes a gap of one.
             self._note_settled(cursor=self._ahead.popleft().cursor, gap=self._new_gap(view, cursor, str(cursor)))
             return 0
         self._note(pending_ns=cursor.time_ns)
@@ -330,9 +340,10 @@ class Sender:
         return 0
 
     def _seconds_to_wait(self, view: StateView, settings: _Settings) -> float:
+        # A receiver is *gone* if it has responded with 410, which asks for no more deliveries.
         if settings.webhook.is_paused or self.progress.is_gone(settings.revision):
             return SLEEP_SECONDS_MAX
-        if self.progress.revision != settings.revision:
+        if self.progress.revision != settings.revision:  # New settings end the back-off.
             return 0
         return max(self.progress.retry_ns - view.now_ns, 0) / NANOSECONDS
 

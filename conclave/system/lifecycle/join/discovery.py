@@ -1,5 +1,8 @@
 """Finds peers that have moved when this node has moved, too, through the APIs of other nodes.
 
+If one node gets a new address, it can still connect to its peers. But if a peer gets a new address at the same time,
+neither can reach the other. The API addresses in `retry_join` can still lead to a member.
+
 While there is a voter that this node cannot reach, it contacts the nodes of `retry_join` about once a second, a few at a
 time. Two nodes that have exchanged their addresses connect to each other, and pass on the addresses of others. A node that
 can reach all voters contacts nobody, even on request.
@@ -26,7 +29,7 @@ LOOK_SECONDS: Final = 0.3
 RETRY_SECONDS: Final = 1.0
 """Pause before the same nodes are contacted again, with jitter downwards."""
 RETRY_LATER_SECONDS: Final = 5.0
-"""The same after one of them has responded: a voter that is still missing is down, and will contact others itself."""
+"""The longer pause after a successful exchange: a voter that is still missing is down, and will contact others itself."""
 CONTACTED_AT_ONCE: Final = 3
 NOT_CONTACTED: Final = (
     "failed to join raft cluster: this node is already a member of a cluster, and found no node of that cluster there; "
@@ -49,11 +52,13 @@ class PeerDiscovery:
     ) -> None:
         self._membership = membership
         self._spawn = spawn
-        self._targets: tuple[JoinTarget, ...] = ()
-        self._named: JoinTarget | None = None  # the last one named by a client, while a voter is missing
-        self._lock = asyncio.Lock()  # so that an unresponsive node occupies only one thread
+        self._targets: tuple[JoinTarget, ...] = ()  # the nodes of `retry_join`
+        self._named: JoinTarget | None = None  # the last failed target of `begin`; retried while a voter is missing
+        self._lock = (
+            asyncio.Lock()
+        )  # for `begin`, so that many requests for an unresponsive node occupy only one thread
         self._looking: asyncio.Task[None] | None = None
-        self._logged: dict[JoinTarget, str] = {}  # the last outcome for each node; empty: success
+        self._logged: dict[JoinTarget, str] = {}  # the last logged failure for each node; empty: success
 
     @property
     def is_needed(self) -> bool:
@@ -62,7 +67,9 @@ class PeerDiscovery:
         return discovery is not None and discovery.is_needed
 
     async def begin(self, target: JoinTarget, *, keep_trying: bool) -> None:
-        """Exchange addresses with one node, if this one misses any.
+        """Exchange addresses with the node that a client's request to join names, if this member cannot reach a voter.
+
+        With `keep_trying`, a failed exchange is repeated in the background.
 
         Raises:
             InternalError: that failed, and no further attempts were requested.
@@ -70,21 +77,21 @@ class PeerDiscovery:
         if not self.is_needed:
             return
         async with self._lock:
-            outcome = await self._contact(target)
-        _log_outcome(target, outcome)
-        if not outcome:
+            failure = await self._contact(target)
+        _log_outcome(target, failure)
+        if not failure:
             return
         if not keep_trying:
             raise InternalError(NOT_CONTACTED)
         self._named = target
-        self._look()
+        self._ensure_looking()
 
     def look(self, targets: Sequence[JoinTarget]) -> None:
-        """Contact these nodes whenever this one misses others."""
+        """From now on, contact these nodes in the background whenever this one cannot reach a voter."""
         self._targets = tuple(targets)
-        self._look()
+        self._ensure_looking()
 
-    def _look(self) -> None:
+    def _ensure_looking(self) -> None:
         self._logged.clear()
         if self._looking is None or self._looking.done():
             self._looking = self._spawn(self._keep_looking())
@@ -95,24 +102,27 @@ class PeerDiscovery:
             if not self.is_needed:
                 self._logged.clear()
                 self._named = None
-            elif await self._contacts_any():
+                continue
+            has_exchanged = await self._contact_all()
+            if has_exchanged:
                 await asyncio.sleep(RETRY_LATER_SECONDS * random.uniform(0.5, 1.0))
             else:
                 await asyncio.sleep(RETRY_SECONDS * random.uniform(0.3, 0.7))
 
-    async def _contacts_any(self) -> bool:
+    async def _contact_all(self) -> bool:
+        """Contact every target once; return whether any exchange has succeeded."""
         slots = asyncio.Semaphore(CONTACTED_AT_ONCE)
 
-        async def contacts(target: JoinTarget) -> bool:
+        async def contact_one(target: JoinTarget) -> bool:
             async with slots:
-                outcome = await self._contact(target)
-            if self._logged.get(target) != outcome:
-                self._logged[target] = outcome
-                _log_outcome(target, outcome)
-            return not outcome
+                failure = await self._contact(target)
+            if self._logged.get(target) != failure:
+                self._logged[target] = failure
+                _log_outcome(target, failure)
+            return not failure
 
         named = () if self._named is None else (self._named,)
-        return any(await together(contacts(target) for target in (*self._targets, *named)))
+        return any(await together(contact_one(target) for target in (*self._targets, *named)))
 
     async def _contact(self, target: JoinTarget) -> str:
         """Exchange addresses with a node; return the reason of a failure, or an empty string."""
@@ -126,9 +136,9 @@ class PeerDiscovery:
         return ""
 
 
-def _log_outcome(target: JoinTarget, outcome: str) -> None:
+def _log_outcome(target: JoinTarget, failure: str) -> None:
     fields = {"leader_api_address": target.leader_api_address}
-    if outcome:
-        log.info("cannot exchange addresses with a node", extra=fields | {"reason": outcome})
+    if failure:
+        log.info("cannot exchange addresses with a node", extra=fields | {"reason": failure})
     else:
         log.info("exchanged addresses with a member", extra=fields)

@@ -1,8 +1,13 @@
 """Onboards a team: a group, its members, and a grant of a folder.
 
-The writes are not atomic. The group has a digest of the form's values, so the same form finishes an interrupted setup,
-and any other leaves the group alone. Members join through the route of `group add-member`, with a review where that command
-asks. The grant comes last, so that its response says what each member gains.
+The *grant* gives the group access to a folder of a key/value engine, through `sys/access/grant`.
+
+The setup takes several writes, and may be interrupted between them. So the group's metadata has a digest of the form's
+values: its *mark*. Submitting the same values again finishes the setup, while other values leave the group alone.
+
+Members join through the route of `group add-member`. Where that command would ask for a confirmation, this page shows a
+*review*: the result of a dry run, with a button that submits the form again with the field `reviewed`. The grant comes last,
+so that its response says what each member gains.
 """
 
 import hashlib
@@ -39,6 +44,7 @@ async def onboard(ctx: PageContext) -> Response:
     form = _form(await ctx.mounts.all("auth", "secret"))
     await form.load(ctx)
     values = form.take(ctx) if ctx.is_post else None
+    # `take` returns None for invalid input, and `resolve` False for a rejected name. The form is then shown again.
     if values is not None and await form.resolve(ctx, values):
         try:
             return await _create(PageApi(ctx, form.warnings), form, values)
@@ -64,7 +70,13 @@ def _form(mounts: list[Mount]) -> Form:
             choices=("read", "write", "manage"),
             is_required=True,
         ),
-        Field("further_policies", "array", "string", "Members get these, too.", refers_to=marks.POLICIES),
+        Field(
+            "further_policies",
+            kind="array",
+            item_kind="string",
+            description="Members get these, too.",
+            refers_to=marks.POLICIES,
+        ),
     ]
     if providers:
         fields += [
@@ -98,10 +110,12 @@ async def _create(api: PageApi, form: Form, values: dict[str, Any]) -> Response:
     if saved and saved["metadata"] != mark:
         raise InvalidRequest("name is in use by a group; choose another")
     folder, enabling = await _place(api, form, values)
+    # Check the token's rights before the first write. `enabling` has the body for each path, or is empty.
     await api.require(path, *enabling, *GRANT_WRITES)
     if values.get("provider_group"):
         await api.require("identity/group-alias")
-    # A dry run can only judge the further policies of a group that exists. Without members, the group has no effect.
+    # The group is created before the review, because a dry run can only judge the further policies of a group that exists.
+    # Without members, the group has no effect.
     group = saved or await api.write(path, {"policies": values.get("further_policies", []), "metadata": mark})
     try:
         previews = [await membership.preview(api.ctx, name, member) for member in members]
@@ -143,7 +157,7 @@ async def _members(ctx: PageContext, values: dict[str, Any]) -> list[membership.
 
 
 async def _discard(ctx: PageContext, path: str, *, is_new: bool) -> None:
-    """Delete a group that this request has created. The next attempt may have other values, and would not recognize it."""
+    """Delete a group that this request has created. Otherwise its mark would reject a next attempt with other values."""
     if is_new:
         with suppress(PermissionDenied):
             await ctx.api.delete(path)
@@ -161,7 +175,7 @@ async def _place(api: PageApi, form: Form, values: dict[str, Any]) -> tuple[str,
         folder = folder_of(values | {"engine": engine}) if values.get("folder") else engine
         if (mount := await api.ctx.mounts.at(engine)) is None:
             return folder, {f"sys/mounts/{name}": {"type": "kv-v2", "description": description}}
-        if mount.description != description:
+        if mount.description != description:  # With this description, it is from an interrupted setup of this team.
             raise InvalidRequest("name is in use by an engine; choose another")
     await check_folder(api, form, folder, engine)
     return folder, {}

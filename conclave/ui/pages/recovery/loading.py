@@ -1,4 +1,8 @@
-"""The archives, each with a form that loads a time, and the loaded snapshots. Both belong to the root namespace.
+"""The first page of a recovery, on which a person chooses the earlier state from which to get secrets back.
+
+An *archive* is a backup in an object store, from which the server can rebuild the state at a chosen time. The server keeps
+that state beside the live one, for reading: a *loaded snapshot*. The page lists the archives, each with a form that loads a
+time, and the loaded snapshots. Both belong to the root namespace, so all requests go there.
 
 The query's `path` is a secret or folder that the person has come from. Each snapshot then opens there.
 """
@@ -25,9 +29,10 @@ _USUAL_TIME: Final = "10 minutes ago"
 @page(RECOVERY_PATH)
 async def choose_time(ctx: PageContext) -> Response:
     api = ctx.api.using(namespace="")
-    loaded = (await api.listing(LOADED_SNAPSHOTS)).info
+    loaded = (await api.listing(LOADED_SNAPSHOTS)).info  # the status of each, by its id
     may_list = (await api.permissions([ARCHIVES])).allows_with_sudo(ARCHIVES, "list")
     names = (await api.listing(ARCHIVES)).names if may_list else []
+    # Ask once for the permissions on all paths that the page may read, or offer as a button.
     paths = [NEW_ARCHIVE]
     for name in names:
         paths += [ARCHIVE_STATUS + name, ARCHIVE_LOAD + name]
@@ -58,7 +63,7 @@ def _wanted_path(ctx: PageContext) -> str:
 
 
 def _proposed_time(status: dict[str, Any] | None) -> str:
-    """Return the usual time, or a time near it if the archive lacks that."""
+    """Return the time that the form proposes: `_USUAL_TIME`, or a time near it if the archive cannot restore that one."""
     if not (status and status["oldest_time"] and status["newest_time"]):
         return _USUAL_TIME
     date_ns = parse_moment(_USUAL_TIME, time_ns())
@@ -82,7 +87,8 @@ async def load(ctx: PageContext) -> Response:
 
 
 def _exact_time(typed: str) -> str:
-    """Return RFC 3339. The pages show dates in UTC, so that is the zone of a date without one."""
+    """Return a typed time, such as "2030-01-02 03:04 UTC" or "10 minutes ago", in the form of RFC 3339."""
+    # The pages show dates in UTC, so that is the zone of a date without one. `parse_moment` reads all other forms.
     with suppress(ValueError):
         if (date := dt.datetime.fromisoformat(typed.removesuffix(" UTC"))).tzinfo is None:
             return date.replace(tzinfo=dt.UTC).isoformat()

@@ -54,9 +54,8 @@ class PeerDiscovery:
         self._spawn = spawn
         self._targets: tuple[JoinTarget, ...] = ()  # the nodes of `retry_join`
         self._named: JoinTarget | None = None  # the last failed target of `begin`; retried while a voter is missing
-        self._lock = (
-            asyncio.Lock()
-        )  # for `begin`, so that many requests for an unresponsive node occupy only one thread
+        # `begin` holds this, so that many requests for an unresponsive node occupy only one thread.
+        self._lock = asyncio.Lock()
         self._looking: asyncio.Task[None] | None = None
         self._logged: dict[JoinTarget, str] = {}  # the last logged failure for each node; empty: success
 

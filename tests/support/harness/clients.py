@@ -34,10 +34,10 @@ def wait_until(
             return value
         waited = time.monotonic() - began
         assert waited < seconds_max, f"{seconds_max} s passed before {what}"
-        growing = min(POLL_SECONDS + waited / 10, POLL_SECONDS_MAX)
-        time.sleep(
-            growing if poll_seconds is None else poll_seconds
-        )  # another process: there is nothing else to wait on
+        pause_seconds = poll_seconds
+        if pause_seconds is None:
+            pause_seconds = min(POLL_SECONDS + waited / 10, POLL_SECONDS_MAX)
+        time.sleep(pause_seconds)  # The condition is in another process, so there is nothing else to wait on.
 
 
 def environment(home: Path, **more: str) -> dict[str, str]:

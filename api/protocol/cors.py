@@ -40,7 +40,9 @@ def check(
         return (*allowed, (b"access-control-expose-headers", EXPOSED_HEADERS))
     if headers.get(b"access-control-request-method") not in METHODS:
         return HttpResponse(405, content_type=b"")
-    names = (*rules.allowed_headers, "Last-Event-ID")  # resumes a subscription; the settings read as Vault's
+    # A page sends `Last-Event-ID` to resume a subscription to events. It is added here and not to the stored rules, so that
+    # a read of the settings returns the same headers as in Vault.
+    names = (*rules.allowed_headers, "Last-Event-ID")
     preflight = (
         (b"access-control-allow-headers", ",".join(names).encode("latin-1", "replace")),
         (b"access-control-allow-methods", b",".join(METHODS)),

@@ -1,12 +1,17 @@
 """What an external store holds, and under which keys. Pure.
 
+The store holds the log, in batches, and a *checkpoint*: a copy of the state at one index, which replaces the log up to there.
+One record, the *head*, says who leads and where the log ends. Each write to the log is a compare-and-swap of the head, so
+a former leader can write nothing more. docs/internals/external-stores.md has the whole design.
+
     head                  the `Head`
     data/log/INDEX        a `Batch`, by the index of its last entry
     data/state/NUMBER     a chunk of a checkpoint (`storage/snapshot/stream.py`)
     node/ADDRESS          a running node's `Registration`
 
-A record is a version byte, its CRC-32C and a msgpack array. New fields go last, with defaults. Those of the head are left
-out until the cluster version allows them, because older nodes must encode it to the same bytes.
+A record is a version byte, its CRC-32C and a msgpack array. New fields go last, with defaults. The store compares heads as
+bytes, so all nodes must encode a head alike. A new field of the head is therefore left out until the cluster version shows
+that every node knows it.
 """
 
 import hmac
@@ -22,7 +27,7 @@ from conclave.storage.errors import Corrupt, UnsupportedFormat
 
 VERSION: Final = 1
 HEAD_KEY: Final = "head"
-# These are ranges without their end. "0" follows "/" in ASCII, so each holds all keys with its prefix.
+# Ranges of keys, as (start, exclusive end). "0" follows "/" in ASCII, so each holds all keys with its prefix.
 DATA_KEYS: Final = ("data/", "data0")
 NODE_KEYS: Final = ("node/", "node0")
 NUMBER_MAX: Final = 2**64 - 1
@@ -30,6 +35,8 @@ TERMS_MAX: Final = 8
 """Terms that the head remembers, so that nodes can compare their histories with it."""
 ROW_OVERHEAD_BYTES: Final = 100
 """What a store needs for a key besides its value."""
+_HEADER_BYTES: Final = 5
+"""The version byte and the four bytes of the checksum."""
 
 
 class Term(Struct, array_like=True, frozen=True):
@@ -73,8 +80,8 @@ class Head(Struct, array_like=True, frozen=True):
         terms: the latest ones, oldest first.
         is_led: False if the last term's leader has resigned.
         index: of the last entry.
-        committed: of the last entry that the store had acknowledged before this write. PostgreSQL can show a transaction
-            that its standby lacks, so nodes apply nothing beyond this.
+        committed: the index of the last entry that the store had acknowledged before this write. Nodes apply nothing beyond
+            it, because PostgreSQL can show a transaction that its own standby lacks, and that a failover would lose.
         log_bytes: the size of the log after the checkpoint.
         trimmed_index, trimmed_chunk: batches up to this index, and chunks below this number, are deleted.
         lost_index: an applied entry that the store has lost; no node works until an operator accepts that.
@@ -107,14 +114,20 @@ class Head(Struct, array_like=True, frozen=True):
         return self.term.leader if self.is_led else 0
 
     def claimed_by(self, leader: int) -> Head:
-        """Return the head of a new term, before its first entry. Programs below `PROTOCOL_MIN` do not follow it."""
-        term = Term(self.term.number + 1, leader, self.index + 1)
+        """Return the head with which a node claims leadership: that of a new term, before its first entry.
+
+        Its cluster version is at least `PROTOCOL_MIN`, so that older programs do not follow the new leader.
+        """
+        term = Term(number=self.term.number + 1, leader=leader, first_index=self.index + 1)
         terms = (*self.terms, term)[-TERMS_MAX:]
         version = max(self.version, PROTOCOL_MIN)
         return structs.replace(self, version=version, terms=terms, is_led=True, is_renewable=False)
 
     def challenged(self) -> Head:
-        """Return the head that a challenge leaves. It is the same for each challenger, so the leader need not read it."""
+        """Return the head after a *challenge*, by which a node that misses the leader stops the renewals of its read lease.
+
+        Every challenger writes the same head, so the leader can compute it, and need not read it from the store.
+        """
         return structs.replace(self, serial=self.serial + 1, is_renewable=False)
 
     def term_at(self, index: int) -> Term | None:
@@ -122,7 +135,10 @@ class Head(Struct, array_like=True, frozen=True):
         return next((term for term in reversed(self.terms) if term.first_index <= index), None)
 
     def includes(self, index: int, term: Term | None) -> bool:
-        """Tell whether this history has an entry of a term at an index, as far as both terms are known."""
+        """Tell whether this history has an entry of `term` at `index`.
+
+        Only the index is checked if `term` is None, or if the entry is older than the remembered terms.
+        """
         return index <= self.index and (term is None or self.term_at(index) in (term, None))
 
 
@@ -133,7 +149,7 @@ class Registration(Struct, array_like=True, frozen=True):
     announce: Announce
     is_listening: bool
     serial: int = 0  # counts the writes; a node whose record stays the same has ended
-    proof: bytes = b""  # see `address_proof`; empty while it is sealed
+    proof: bytes = b""  # see `address_proof`; empty while the node is sealed
 
 
 def address_proof(authority_key: bytes, raft_id: int, announce: Announce) -> bytes:
@@ -157,7 +173,8 @@ def number_in(key: str) -> int:
 
 def node_key(cluster_address: str) -> str:
     """Return the key of a node. A process replaces its predecessor at the same address."""
-    return NODE_KEYS[0] + cluster_address.encode("ascii", "backslashreplace").decode()
+    prefix, _ = NODE_KEYS
+    return prefix + cluster_address.encode("ascii", "backslashreplace").decode()
 
 
 def encode(record: Head | Batch | Registration) -> bytes:
@@ -177,8 +194,8 @@ def decode[R: Struct](stored: bytes, kind: type[R]) -> R:
         Corrupt: it is damaged, or of another program.
         UnsupportedFormat: a newer version wrote it.
     """
-    body = stored[5:]
-    if not body or checksum(body).to_bytes(4) != stored[1:5]:
+    body = stored[_HEADER_BYTES:]
+    if not body or checksum(body).to_bytes(4) != stored[1:_HEADER_BYTES]:
         raise Corrupt(f"a {kind.__name__.lower()} in the store has a wrong checksum")
     if stored[0] != VERSION:
         raise UnsupportedFormat("a newer version has written the store; upgrade this node")

@@ -1,8 +1,12 @@
 """Renews tokens and leases, and decides when they must be replaced.
 
-A lease is renewed after two thirds of its time. Once renewals no longer extend it, it is replaced while a fifth of its usual
-time is left. A failed renewal is retried until that point; during an outage, when nothing can replace the lease, until
-it expires.
+A lease is renewed after about two thirds of its time. Near its maximum lifetime, renewals no longer extend it. The caller
+must then *replace* it: log in again, or fetch a new secret. That is due when only the lease's *reserve* is left, which is a
+fifth of its first duration. For example, a lease of 60 minutes is renewed after 36 to 40 minutes, and is replaced 12 minutes
+before its final end.
+
+A failed renewal is retried until the reserve begins. During an outage, nothing can replace the lease, so the retries go on
+until it expires.
 """
 
 import logging
@@ -30,7 +34,9 @@ class Lease:
         lease_id: "" for a token.
         namespace: of the request that obtained it; None for the configured one.
         seconds: the first duration.
+        ends_at: the time at which it expires, like `due_at` in seconds of the wall clock.
         due_at: the time of the next renewal, or of the replacement if it is not renewable.
+        is_renewable: False also if the server would renew it, but the next renewal would fall into the reserve.
     """
 
     token: str
@@ -49,9 +55,9 @@ def lease_of(response: Document, token: str, now: float, namespace: str | None =
     if not seconds:
         return None
     if auth:
-        lease = Lease(auth.get("client_token") or token, "", namespace, seconds)
+        lease = Lease(token=auth.get("client_token") or token, lease_id="", namespace=namespace, seconds=seconds)
     elif response.get("lease_id"):
-        lease = Lease(token, response["lease_id"], namespace, seconds)
+        lease = Lease(token=token, lease_id=response["lease_id"], namespace=namespace, seconds=seconds)
     else:
         return None
     return extended(lease, response, now)
@@ -76,7 +82,10 @@ def extended(lease: Lease, response: Document, now: float) -> Lease:
 
 
 def renewed(lease: Lease, upstream: Upstream) -> Lease | None:
-    """Renew a lease that is due; None if it must be replaced now."""
+    """Renew a lease that is due, and return it with its next `due_at`; None if it must be replaced now.
+
+    After a failure that may pass, that time is the one of the next attempt.
+    """
     if not lease.is_renewable:
         return None
     if lease.lease_id:
@@ -102,6 +111,7 @@ def renewed(lease: Lease, upstream: Upstream) -> Lease | None:
 
 
 def _scheduled(lease: Lease, renew_at: float) -> Lease:
+    # Plan the renewal if it is possible before the reserve begins. Otherwise, plan the replacement.
     replace_at = lease.ends_at - lease.seconds * RESERVE_SHARE
     if lease.is_renewable and renew_at < replace_at:
         return replace(lease, due_at=renew_at)

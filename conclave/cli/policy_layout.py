@@ -1,7 +1,12 @@
 """Formats a policy in the usual layout: `policy fmt`.
 
-Pure. The text is split into words and put together again; only brackets, "=" and line breaks are interpreted. Comments stay
-in their places, assignments on consecutive lines are aligned at "=", and blocks are separated by empty lines.
+Pure. The text is split into *words*, the tokens of HCL, and put together again; only brackets, "=" and line breaks are
+interpreted. Comments stay in their places, assignments on consecutive lines are aligned at "=", and blocks are separated by
+empty lines.
+
+There is no syntax tree. The reader formats each value as soon as it has read it, so a nested block is already a list of lines
+when the block around it indents them.
+
 Source: HashiCorp's description of HCL 1; the layout is that of its formatter.
 """
 
@@ -42,7 +47,9 @@ class _Entry(NamedTuple):
     """One assignment or block: the comments before it, its keys, the lines of its value, the comment after it.
 
     Attributes:
+        keys: the words before the value, joined by spaces: `capabilities`, or `path "secret/*"`.
         is_assigned: whether "=" follows the keys.
+        remark: the comment after it, on its last line; "" if there is none.
         follows_closely: whether no empty line or comment line separates it from the previous entry.
     """
 
@@ -67,7 +74,7 @@ def format_policy(text: str) -> str:
     Raises:
         ValueError: it is not HCL.
     """
-    body = _Reader(_words(text)).body("")
+    body = _Reader(_words(text)).body(closing="")
     return "\n".join(_layout(body, is_top=True)) + "\n"
 
 
@@ -142,7 +149,7 @@ class _Reader:
         if word.kind == "text":
             return word.text.split("\n")
         if word.is_sign("{"):
-            lines = _layout(self.body("}"), is_top=False)
+            lines = _layout(self.body(closing="}"), is_top=False)
             if not lines:
                 return ["{}"]
             indented = ["  " + line if line else "" for line in lines]
@@ -201,11 +208,15 @@ def _lines_of(texts: list[str]) -> list[str]:
 
 
 def _groups(entries: list[_Entry], *, is_top: bool) -> list[list[_Entry]]:
-    """Group consecutive one-line assignments; all other entries form their own groups."""
+    """Group consecutive one-line assignments, except at the top level. All other entries form their own groups.
+
+    `_layout` aligns the "=" within a group, and puts an empty line between groups.
+    """
     groups: list[list[_Entry]] = []
     for entry in entries:
         is_short = entry.is_assigned and len(entry.value) == 1 and not is_top
-        follows_one_line_entry = bool(groups) and len(groups[-1][-1].value) == 1
+        previous = groups[-1][-1] if groups else None
+        follows_one_line_entry = previous is not None and len(previous.value) == 1
         if is_short and entry.follows_closely and follows_one_line_entry:
             groups[-1].append(entry)
         else:

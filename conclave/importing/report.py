@@ -7,7 +7,7 @@ from typing import Any, Final
 from conclave.formats import typed_json
 
 FINDINGS_MAX: Final = 20_000
-"""Of each list; further ones are only counted."""
+"""Limit of the findings in `Report.skipped`, and of those in `Report.changed`. Further ones are only counted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,9 +21,11 @@ class Report:
     """Collects the result.
 
     Attributes:
+        counts: the number of imported objects of each kind, such as "transit_keys".
         skipped: objects that are left out.
         changed: imported objects that behave differently.
         notices: sentences about what any import means for the operator.
+        unlisted_count: the number of findings that their list had no room for.
     """
 
     def __init__(self, findings_max: int = FINDINGS_MAX) -> None:

@@ -4,9 +4,12 @@ Policies, the audit log and the handler then all interpret an accepted body in t
 the object is rejected, as are bytes that are not UTF-8, and half surrogate pairs. A real server accepts these, and silently
 changes or drops a part of a secret.
 
-The number of values limits the time and memory for decoding. They are counted before that, while a large body arrives.
-Malformed text is detected by one pass of msgspec's parser, at gigabytes per second, without decoding. `decode_object` decodes
-it later, with the same errors.
+A body is handled in three stages:
+
+1. `ValueCount` counts its values, because their number determines the time and memory for decoding. A large body is counted
+   while it arrives.
+2. `check_body` detects malformed text by one pass of msgspec's parser, at gigabytes per second, without decoding.
+3. `decode_object` decodes the body later, with the same errors.
 
 The messages are those of Go's JSON parser where clients may match them. Source: RFC 8259; messages measured on a real server.
 """
@@ -33,8 +36,10 @@ COUNTED_BYTES_MIN: Final = 64 * 1024
 """Smaller bodies cannot contain too many values."""
 
 _QUOTES_MAX: Final = 4 * (VALUES_MAX + 1)
-"""Those of a key and a string for each value. Malformed text can have more, without any value that counts."""
+"""Limit of quotation marks. Valid text has at most four for each value: two for its key, and two for a string. Malformed text
+can have any number, without the commas or brackets by which values are counted."""
 _SYNTAX: Final = msgspec.json.Decoder(msgspec.Raw)
+"""Checks the syntax, and builds no values."""
 _PLAIN: Final = msgspec.json.Decoder()
 _SPACE: Final = b" \t\r\n"
 _BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
@@ -59,7 +64,7 @@ class ValueCount:
         self._quotes = 0
         self._depth = 0
         self._is_in_string = False
-        self._escape = b""  # a backslash before the next piece
+        self._escape = b""  # the backslash at the end of the last piece, if it escapes the next piece's first byte
 
     def take(self, piece: bytes) -> None:
         """Examine the next piece.
@@ -71,7 +76,9 @@ class ValueCount:
         opened = structure.count(b"[") + structure.count(b"{")
         self._values += opened + structure.count(b",")
         closed = structure.count(b"]") + structure.count(b"}")
-        if self._values > VALUES_MAX or closed - opened - self._depth > VALUES_MAX:
+        # Closing brackets without an opening one count as no values. They need a limit, too, because `_deepest` visits each.
+        unmatched = closed - opened - self._depth
+        if self._values > VALUES_MAX or unmatched > VALUES_MAX:
             raise _too_many()
         self._digits += len(structure) - len(structure.translate(None, b"0123456789"))
         if self._digits > DIGITS_MAX:
@@ -100,21 +107,26 @@ class ValueCount:
         if self._quotes > _QUOTES_MAX:
             raise _too_many()
         structure = b"".join(parts[1::2] if self._is_in_string else parts[::2])
-        self._is_in_string ^= len(parts) % 2 == 0
+        if len(parts) % 2 == 0:  # The piece has an odd number of quotes.
+            self._is_in_string = not self._is_in_string
         return structure
 
 
 def is_too_deep(text: bytes, depth_max: int = FOREIGN_DEPTH_MAX) -> bool:
-    """Check JSON text that is no request's body.
+    """Tell whether JSON text that is no request's body has more than `depth_max` levels.
 
     Decoders accept 20,000 levels and more. Even `str` of such a value can take a second.
     """
     if not _may_be_too_deep(text, depth_max):
         return False
-    return _deepest(b"".join(text.replace(rb"\\", b"").replace(rb"\"", b"").split(b'"')[::2])) > depth_max
+    # As in `ValueCount`: without escaped backslashes and quotes, the parts between quotes are outside and inside a string
+    # in turn.
+    outside_strings = text.replace(rb"\\", b"").replace(rb"\"", b"").split(b'"')[::2]
+    return _deepest(b"".join(outside_strings)) > depth_max
 
 
 def _deepest(structure: bytes) -> int:
+    # The running sum of the brackets is the depth: `{:[1,]}` gives the steps +1, +1, -1, -1, and so the maximum 2.
     return max(accumulate(array("b", structure.translate(_STEPS, _NO_BRACKETS)), initial=0))
 
 
@@ -136,7 +148,7 @@ def check_body(body: bytes, *, is_counted: bool = False) -> bytes:
     try:
         value = _SYNTAX.decode(text)
         if not text.isascii():
-            text.decode()
+            text.decode()  # The check of the syntax does not notice bytes that are not UTF-8.
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         if not text.strip(_SPACE):
             return b""

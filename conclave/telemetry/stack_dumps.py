@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from pathlib import PurePath
 from types import CodeType, FrameType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from conclave.telemetry import logs
 
@@ -24,8 +24,20 @@ FRAMES_MAX: Final = 50
 """Limit of calls per stack, the innermost ones."""
 
 _Place = tuple[str, int, str]  # file, line, function
-_SUSPENDED: Final = (("cr_frame", "cr_await"), ("gi_frame", "gi_yieldfrom"), ("ag_frame", "ag_await"))
-"""The attributes of coroutines, generators and asynchronous generators with their frame and the object they wait for."""
+
+
+class _Attributes(NamedTuple):
+    """The names of the attributes in which a suspended object has its frame, and the object that it waits for."""
+
+    frame: str
+    awaited: str
+
+
+_SUSPENDED: Final = (
+    _Attributes("cr_frame", "cr_await"),  # a coroutine
+    _Attributes("gi_frame", "gi_yieldfrom"),  # a generator
+    _Attributes("ag_frame", "ag_await"),  # an asynchronous generator
+)
 _dumping: Final = threading.Lock()
 
 
@@ -49,6 +61,7 @@ def stacks(running: FrameType | None) -> Iterator[tuple[str, Iterable[_Place]]]:
     """Yield threads, then tasks, each with its stack."""
     names = {thread.ident: thread.name for thread in threading.enumerate()}
     for identity, frame in sys._current_frames().items():  # noqa: SLF001  (documented, despite its name)
+        # This thread's current frame is that of the dump itself, so the interrupted frame is shown instead.
         is_here = identity == threading.get_ident()
         yield f"thread {names.get(identity, identity)}", _called(running if is_here else frame)
     counts = Counter(tuple(_awaited(task.get_coro())) for task in asyncio.all_tasks())
@@ -70,13 +83,13 @@ def _called(frame: FrameType | None) -> list[_Place]:
 def _awaited(coroutine: Any) -> Iterator[_Place]:
     """Yield the position of a suspended coroutine, and of the objects it waits for."""
     for _ in range(FRAMES_MAX):
-        attributes = next((names for names in _SUSPENDED if hasattr(coroutine, names[0])), None)
+        attributes = next((names for names in _SUSPENDED if hasattr(coroutine, names.frame)), None)
         if attributes is None:
             return
-        frame = getattr(coroutine, attributes[0])
+        frame = getattr(coroutine, attributes.frame)
         if frame is not None:
             yield _place(frame.f_code, frame.f_lineno)
-        coroutine = getattr(coroutine, attributes[1])
+        coroutine = getattr(coroutine, attributes.awaited)
 
 
 def _place(code: CodeType, line: int) -> _Place:

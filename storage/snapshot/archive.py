@@ -4,13 +4,14 @@ A gzip'd tar with, in this order:
 
 * `meta.json`           what an operator may want to know; the names are those of Vault's file
 * `state.bin`           the stream of `stream.py`, each chunk behind its length (4 bytes, big endian)
-* `SHA256SUMS`          of both, as sha256sum(1) writes and checks them
+* `SHA256SUMS`          the hashes of these two members, as sha256sum(1) writes and checks them
 * `SHA256SUMS.sealed`   the same bytes, encrypted by the barrier: a node that can decrypt it has the snapshot's keys
 
 Rules it enforces:
 
-* Both directions hold one chunk in memory. A tar header contains the length of its member, so the state is read twice, from
-  the same moment. A temporary copy would need as much disk space as the state.
+* Writing and reading hold only one chunk in memory. A tar header precedes its member and contains its length. So the writer
+  reads the same moment of the state twice: to measure it, and to write it. A temporary copy would need as much disk space as
+  the state.
 * `verify_file` reads everything to its last byte. A restore does that before it changes anything, then reads again.
 * A file with a changed or missing byte is rejected (`stored_gzip.py`).
 * Only these members are accepted, in this order, with bounded lengths. So a foreign archive cannot fill the memory, and no
@@ -57,6 +58,7 @@ SEAL_LOCATION: Final = hashlib.blake2b(b"snapshot sums", digest_size=32, person=
 """The associated data of the encrypted checksums, like the storage key of a record."""
 
 EncryptSums = Callable[[bytes], bytes]
+"""Returns the content of `SHA256SUMS.sealed` for that of `SHA256SUMS`."""
 
 DecryptSums = Callable[[bytes], bytes | None]
 """Decrypts the sums, or raises `WrongKey`; None if the node does not have the keys."""
@@ -135,7 +137,7 @@ def write_file(
         servers: the members, for `meta.json`.
         encrypt_sums: encrypts the sums; None leaves `SHA256SUMS.sealed` out.
         version: for `meta.json`; a program rejects a version that it does not know.
-        check: see `Stream`.
+        check: lets the caller reject damaged records; see `Stream`.
     """
     packer = Packer()
     for piece in _tar(Stream(reader, snapshot_id, check), servers, encrypt_sums, version):
@@ -195,10 +197,11 @@ def _header(name: str, size: int) -> bytes:
     info = tarfile.TarInfo(name)
     info.size = size
     info.mode = 0o600
-    return info.tobuf(tarfile.GNU_FORMAT)  # ustar's, but for a size of 8 GiB and more
+    return info.tobuf(tarfile.GNU_FORMAT)  # This is like ustar, but also allows a size of 8 GiB and more.
 
 
 def _padding(size: int) -> bytes:
+    # Tar fills the last block of each member with zeros. `-size % BLOCK_BYTES` is the distance to that block's end.
     return bytes(-size % BLOCK_BYTES)
 
 
@@ -237,6 +240,7 @@ class Checking:
 
     Attributes:
         progress: the position after the last checked chunk.
+        encrypted_sums: the content of `SHA256SUMS.sealed`, after the end of `records`; empty if the file has none.
     """
 
     def __init__(self, source: Readable, decrypt_sums: DecryptSums | None = None) -> None:
@@ -277,7 +281,9 @@ class Checking:
     def _check_stream(self, meta: Meta) -> None:
         if not self.progress.is_complete or self.progress.manifest is None:
             raise Corrupt(f"snapshot: {STATE} is cut short")
-        if meta != _meta(self.progress.manifest, meta.configuration.servers, meta.size, meta.version):
+        # The stream's manifest repeats the snapshot's id, index and term. Only these are compared; the rest is from `meta`.
+        expected = _meta(self.progress.manifest, meta.configuration.servers, meta.size, meta.version)
+        if meta != expected:
             raise SnapshotMismatch(f"{META} describes another snapshot than {STATE}")
 
     def check_keys(self, decrypt_sums: DecryptSums) -> None:
@@ -317,11 +323,11 @@ class _Archive:
         if size > bytes_max:
             raise Corrupt(f"snapshot: {name} has {size} bytes")
         content = self._exactly(size)
-        self._exactly(-size % BLOCK_BYTES)
+        self._skip_padding(size)
         return content
 
     def last_content(self, name: str, bytes_max: int) -> bytes:
-        """Return a small member that may be missing at the end: empty, then."""
+        """Return a small, optional last member; empty if the archive ends without it."""
         self._next = self._header()
         return b"" if self._next is None else self.content(name, bytes_max)
 
@@ -338,7 +344,7 @@ class _Archive:
             seen(length)
             seen(chunk)
             yield chunk
-        self._exactly(-size % BLOCK_BYTES)
+        self._skip_padding(size)
 
     def check_trailer(self) -> None:
         """Read to the end, which also checks the file's checksum; only zeros may follow the last member."""
@@ -348,7 +354,8 @@ class _Archive:
 
     def _enter(self, name: str) -> int:
         """Return the size of the next member, which must be this one."""
-        found, self._next = self._next or self._header(), None
+        found = self._next or self._header()
+        self._next = None
         if found is None or found.name != name or found.type != REGULAR_FILE or found.size < 0:
             raise Corrupt(f"snapshot: {name} is missing, or not where it should be")
         return found.size
@@ -362,6 +369,9 @@ class _Archive:
             return tarfile.TarInfo.frombuf(block, "utf-8", "strict")
         except (tarfile.TarError, ValueError) as error:
             raise Corrupt("snapshot: the file is no tar archive") from error
+
+    def _skip_padding(self, size: int) -> None:
+        self._exactly(-size % BLOCK_BYTES)
 
     def _exactly(self, count: int) -> bytes:
         content = self._unpacked.read(count)

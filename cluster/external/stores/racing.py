@@ -25,7 +25,9 @@ class Race[Server, Connection]:
         connect: cleans up after itself if it fails or is cancelled.
         passed_over: the errors after which another server may still work. Any other one ends the race.
         combine: returns one error for those of the servers, if none is usable.
-        after_rejection_seconds: how long silent servers may delay the report of a `StoreMisconfigured`; None: no limit.
+        after_rejection_seconds: how long to wait for the remaining attempts once all have begun, and one server has
+            rejected the credentials or settings (`StoreMisconfigured`). Otherwise a silent server would delay that error.
+            None: no limit.
     """
 
     def __init__(
@@ -45,7 +47,7 @@ class Race[Server, Connection]:
         self._attempts: list[asyncio.Task[None]] = []
         self._outcomes = asyncio.Queue[tuple[Server, Connection | Exception]]()
         self._errors: dict[Server, StoreError] = {}
-        self._unused: list[Connection] = []
+        self._unused: list[Connection] = []  # open connections, which `run` closes at its end
 
     async def run(self, servers: Sequence[Server]) -> Connection:
         """Try distinct servers in this order, and return the first connection.
@@ -76,10 +78,10 @@ class Race[Server, Connection]:
                 async with asyncio.timeout(HEAD_START_SECONDS if untried else self._last_wait_seconds()):
                     server, outcome = await self._outcomes.get()
             except TimeoutError:
-                if untried:
+                if untried:  # The head start is over, so the next server is tried.
                     continue
                 break
-            if not isinstance(outcome, self._passed_over):
+            if not isinstance(outcome, self._passed_over):  # a connection, or an error that ends the race
                 return outcome
             self._errors[server] = outcome
         return self._combine(self._errors)

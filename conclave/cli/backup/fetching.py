@@ -1,4 +1,9 @@
-"""Reads an archive from this machine, with the user's credentials."""
+"""Fetches the state at one point in time from an archive, as a snapshot file.
+
+An *archive* is a continuous backup in a bucket or directory. It has *bases*, which are full snapshots, and *segments* with
+the writes that followed each base. This machine reads the archive itself, with the user's credentials. The cluster is asked
+only if the user gives no URL: for the archive's location, and for how far the archive should reach.
+"""
 
 import contextlib
 import signal
@@ -25,8 +30,9 @@ TIME: Final = Flag("time", 'The point in time to read: in RFC 3339, or like "10 
 FILE_PREFIX: Final = Flag("file-prefix", "The archive's file_prefix, if the URL has several archives.")
 SOURCE_FLAGS: Final = (TIME, Flag("name", "Without URL: the cluster's archive, if it has several."), FILE_PREFIX)
 ORIGIN: Final = "Key Shares Of"
+"""The label of the row that names the cluster whose key shares open a fetched state."""
 USUAL_AGE_SECONDS_MAX: Final = 300
-"""Of the newest backup. Even an idle cluster writes a segment each minute."""
+"""If the newest backup is older than this, the user is warned. Even an idle cluster writes a segment each minute."""
 
 
 def wanted_time(call: Call, rejection: type[CommandError] = UsageError) -> int | None:
@@ -38,7 +44,7 @@ def wanted_time(call: Call, rejection: type[CommandError] = UsageError) -> int |
 
 
 class Source(NamedTuple):
-    """An archive, with the variables that reach it. It has a `name` if it comes from the cluster's settings."""
+    """An archive, with the environment variables for access to it. Only one from the cluster's settings has a `name`."""
 
     url: str
     file_prefix: str
@@ -46,7 +52,7 @@ class Source(NamedTuple):
     name: str = ""
 
     def fetch(self, call: Call, file: IO[bytes], date_ns: int | None) -> dict[str, str | int]:
-        """Write the state of a date, or the newest one, and describe it."""
+        """Write the state of a date to `file`, or the newest state for None. Return the rows of a table about it."""
         try:
             with contextlib.closing(Progress(call.stderr)) as progress:
                 plan = fetch_file(
@@ -98,10 +104,10 @@ def fetched(call: Call) -> Iterator[Fetched]:
     date_ns = wanted_time(call)
     source = _source(call)
     wants_newest = date_ns is None
-    promised_ns = 0
+    archived_until_ns = 0
     fault = ""
     if source.name and wants_newest:
-        promised_ns, fault = _promise(call, source.name)
+        archived_until_ns, fault = _archived_until(call, source.name)
     with _temporary_directory() as directory:
         path = directory / "backup.snap"
         try:
@@ -110,13 +116,13 @@ def fetched(call: Call) -> Iterator[Fetched]:
         except OSError as error:
             raise CommandError(f"Error writing to {directory.parent}: {error.strerror}; set TMPDIR") from error
         except ServerError as error:
-            if not call.arguments:
+            if not call.arguments:  # The user gave no URL, and may assume that the cluster reads the archive.
                 error.args = (f"{error}\nThis command reads {source.url} from this machine, with your credentials.",)
             raise
         found_ns = parse_rfc3339(str(shown["Time"]))
-        if found_ns < promised_ns:
+        if found_ns < archived_until_ns:
             fault = (
-                f"The cluster has archived its writes until {rfc3339(promised_ns)}, but {source.url} ends earlier. "
+                f"The cluster has archived its writes until {rfc3339(archived_until_ns)}, but {source.url} ends earlier. "
                 "It has lost objects, or this machine reads a copy."
             )
         if wants_newest:
@@ -126,7 +132,7 @@ def fetched(call: Call) -> Iterator[Fetched]:
         yield Fetched(path, source.url, str(shown["Time"]), str(shown[ORIGIN]), fault)
 
 
-def _promise(call: Call, name: str) -> tuple[int, str]:
+def _archived_until(call: Call, name: str) -> tuple[int, str]:
     """Ask the cluster up to which date it has archived its writes, so that the caller notices an archive that ends earlier.
 
     Return that date (0 if there is none yet) and "", or 0 and a fault. An unreadable status is only a fault, not an error,
@@ -134,6 +140,7 @@ def _promise(call: Call, name: str) -> tuple[int, str]:
     """
     try:
         status = status_of(call, name)
+        # A DR secondary only reads its archive, so there a paused one is no fault.
         if status["state"] != "running" and not is_followed(call, status):
             return 0, f'The archive "{name}" is {status["state"]}: {status["reason"]}'
     except ServerError as error:
@@ -184,7 +191,9 @@ def _temporary_directory() -> Iterator[Path]:
             stack.callback(signal.signal, number, handler)
             if handler is not signal.SIG_IGN:
                 signal.signal(number, lambda *_: signal.raise_signal(signal.SIGINT))
-        signal.signal(signal.SIGINT, signal.default_int_handler)  # With this one, asyncio cancels its task in order.
+        # SIGINT itself gets Python's default handler. Only then does `asyncio.run` cancel its task cleanly at that signal.
+        signal.signal(signal.SIGINT, signal.default_int_handler)
         directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="conclave-backup-"))
+        # The stack unwinds in reverse: SIGINT is ignored, the directory is removed, and the former handlers are restored.
         stack.callback(signal.signal, signal.SIGINT, signal.SIG_IGN)
         yield Path(directory)

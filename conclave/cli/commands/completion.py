@@ -1,6 +1,7 @@
 """`completion`: a shell script that asks this program at each Tab, and the response to it.
 
-The line travels in the environment, because it can hold secrets, and other users can read a program's arguments.
+At a Tab, the script runs `conclave completion -words SHELL`, which prints one candidate per line. The script passes the typed
+command line in the variable CONCLAVE_LINE, because it can hold secrets, and other users can read a program's arguments.
 """
 
 import re
@@ -14,7 +15,7 @@ from conclave.client.errors import EXIT_OK, UsageError
 lazy from conclave.cli.hints.completing import completions
 
 _EXIT_FILES: Final = 3
-"""Tells the script to complete the names of files."""
+"""The exit status that tells a script to complete the names of files. The scripts have it as a literal 3."""
 _SCRIPTS: Final = {
     "bash": """\
 # bash completion for conclave; load it with: source <(conclave completion bash)
@@ -72,11 +73,17 @@ def completion(call: Call) -> int:
         return EXIT_OK
 
     words, quote = _split(call.environment.get("CONCLAVE_LINE", ""))
-    start = call.environment.get("CONCLAVE_WORD", "")  # Bash also breaks words at "=", ":" and perhaps "@".
-    found = completions(words[1:-1], words[-1], call.environment)
-    for word in found or ():
-        call.out(_for_bash(start, word.removeprefix(words[-1]), quote) if shell == "bash" else word)
-    return _EXIT_FILES if found is None else EXIT_OK
+    preceding = words[1:-1]  # without the program's name
+    typed = words[-1]
+    # Bash also breaks words at "=", ":" and perhaps "@", and replaces only the last part: "j" of "-format=j". Its script
+    # passes that part in CONCLAVE_WORD.
+    start = call.environment.get("CONCLAVE_WORD", "")
+    found = completions(preceding, typed, call.environment)
+    if found is None:
+        return _EXIT_FILES
+    for word in found:
+        call.out(_for_bash(start, word.removeprefix(typed), quote) if shell == "bash" else word)
+    return EXIT_OK
 
 
 def _split(line: str) -> tuple[list[str], str]:
@@ -98,6 +105,7 @@ def _for_bash(start: str, rest: str, quote: str) -> str:
     """
     if quote:
         return "" if re.search(r"""[$`!\\'"]""", rest) else start + rest
-    if (len(start) - len(start.rstrip("\\"))) % 2:
+    trailing_backslashes = len(start) - len(start.rstrip("\\"))
+    if trailing_backslashes % 2:
         return ""  # The typed backslash would undo the first escape.
     return start + re.sub(r"[^\w/.,+-]", r"\\\g<0>", rest)

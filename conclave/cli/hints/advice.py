@@ -3,8 +3,9 @@
 Scripts match the server's error messages, so a message stays unchanged, and advice follows it on stderr. Advice is text to
 append: each of its lines starts with a line end, and "" means that there is none.
 
-Some advice needs a *probe*: a further request, for example for the token's capabilities. A probe that spends a use is only
-sent if the token is known to have no use limit. Without the probe's result, the advice is more general.
+Some advice needs a *probe*: a further request, for example for the token's capabilities (`probes.py`). Most requests count
+against a token's use limit, so such a probe is only sent if the token is known to have no limit. Without the probe's result,
+the advice is more general.
 """
 
 import os
@@ -25,6 +26,7 @@ from conclave.client.spelling import did_you_mean, nearest
 from conclave.formats.text import TextError, variable
 
 FIELDS_MAX: Final = 100
+"""Limit of the unknown fields for which a similar name is searched."""
 _PREFLIGHT: Final = "sys/internal/ui/mounts"
 """The route at which kv commands look up the mount of a path, before their actual request."""
 _LOGIN: Final = re.compile(r"(auth/.+?/)(login|oidc/auth_url)(/.*)?")
@@ -41,6 +43,7 @@ _REFUSED: Final = (
 )
 _EXPLAIN: Final = "An administrator can find the rule with `conclave policy explain`."
 _PLAIN_DENIAL: Final = re.compile(r"(permission denied|invalid token|missing client token)$|preflight capability")
+"""Matches the denials that give no detailed reason, so that probes have to find one."""
 
 
 def advice_for(error: CommandError) -> str:
@@ -53,17 +56,20 @@ def advice_for(error: CommandError) -> str:
 
 
 def mount_advice(settings: Settings, path: str) -> str:
-    """Tell if a path has no mount, or its namespace does not exist."""
+    """Return advice if a path has no mount, or its namespace does not exist."""
     probe = Probe(settings)
     try:
-        _ = probe.mounts
+        _ = probe.mounts  # This sends a request. The probe keeps the result.
     except CommandError as error:
         return _unknown_namespace(settings) if NO_NAMESPACE in str(error) else ""
     return _unmounted(probe, path)
 
 
 def field_advice(settings: Settings, path: str, typed: Iterable[str]) -> str:
-    """Name the fields of a path that were probably meant. Other words are not repeated: they may be parts of a secret."""
+    """Return advice for each typed name that is no field of a path, but is similar to one.
+
+    A name without a similar field is not repeated, because it may be a part of a secret.
+    """
     probe = Probe(settings)
     with suppress(CommandError):
         if settings.token and probe.has_unlimited_uses:
@@ -76,7 +82,11 @@ def field_advice(settings: Settings, path: str, typed: Iterable[str]) -> str:
 
 
 def login_arguments(settings: Settings) -> list[str]:
-    """Return the arguments of the last login at a named server, or else of the server's only listed method for people."""
+    """Return the arguments to suggest for `conclave login`; none if they are unknown.
+
+    For a server from `conclave servers add`, they are those of the last login. Failing that, they select the auth method for
+    people that the server lists without a token, if there is exactly one.
+    """
     with suppress(CommandError, TextError, OSError):
         if settings.server:
             last_arguments = NamedServers(os.environ).last_login(settings.server)
@@ -103,7 +113,8 @@ def _after_no_response(error: NoResponse, settings: Settings) -> str:
             return "\nCheck this machine's clock, and the dates of the server's certificate."
         lasting = "`conclave servers add`" if settings.server else "VAULT_CACERT"
         return f"\nGive the certificate of the server's CA with -ca-cert, or with {lasting}."
-    if not error.reason.startswith("dial "):
+    is_connect_failure = error.reason.startswith("dial ")  # Go's word, as in "dial tcp: lookup …: no such host"
+    if not is_connect_failure:
         return "\nRenew your client certificate, or that of its CA." if "expired certificate" in error.reason else ""
     if settings.address == Settings().address and not settings.server:
         return "\nThis is the default address. Set VAULT_ADDR, or name your server with `conclave servers add`."
@@ -181,7 +192,7 @@ def _after_denial(attempt: Attempt) -> str:
         return f"\nYou have no token for {settings.destination}. {_log_in(settings)}"
     probe = Probe(settings)
     try:
-        _ = probe.mounts
+        _ = probe.mounts  # This sends a request that every usable token may make.
     except CommandError as error:
         if isinstance(error, Rejected) and error.status == HTTPStatus.FORBIDDEN:
             # Even the list of mounts is denied, so the token itself is the problem. Conclave says "invalid token" if it is
@@ -201,7 +212,8 @@ def _after_denial(attempt: Attempt) -> str:
         )
     missing = _missing_capability(probe, attempt)
     password_path = probe.password_path() if path.startswith("auth/") else ""
-    if password_path and path.startswith(password_path.removesuffix("change-password")):
+    is_in_own_auth_method = bool(password_path) and path.startswith(password_path.removesuffix("change-password"))
+    if is_in_own_auth_method:
         return f"{missing}\nTo change your own password, use {_command(settings, 'change-password')}."
     return missing + _unmounted(probe, path)
 
@@ -247,6 +259,7 @@ def _missing_capability(probe: Probe, attempt: Attempt) -> str:
 
 
 def _listed(capabilities: list[str]) -> str:
+    # A write needs only one of "create" and "update", depending on whether its object exists.
     return " and ".join(f'"{each}"' for each in capabilities).replace('"create" and "update"', '"create" or "update"')
 
 

@@ -29,12 +29,17 @@ _CONSTRAINTS: Final[dict[str, type[x509.GeneralName]]] = {
     "uri_domains": x509.UniformResourceIdentifier,
 }
 _REPLACES: Final = {"key_type": "key_bits", "not_after": "ttl"}
-"""Fields of the user that also make another field of the template obsolete."""
+"""If the user gives the first field, the template's value of the second is dropped: its `key_bits` may not fit a new type."""
 _UTF8_STRING: Final = b"\x0c"
+"""The tag of a UTF8String in DER."""
 
 
 def fields_like(template: Issuer, changes: Mapping[str, Any], *, keeps_key: bool) -> dict[str, Any]:
-    """Return the fields for a certificate like the template, with the user's changes."""
+    """Return the fields for a certificate like the template, with the user's changes.
+
+    With `keeps_key`, they name the template's own key. Otherwise they ask for a new key of the same type and size, unless
+    the user names an external key.
+    """
     certificate = template.certificate
     fields = _names(certificate) | _limits(certificate) | _signature(certificate)
     if keeps_key:
@@ -99,6 +104,7 @@ def _signature(certificate: Certificate) -> dict[str, Any]:
     digest = certificate.view.signature_hash_algorithm
     bits = 0 if digest is None else digest.digest_size * 8
     is_pss = certificate.view.signature_algorithm_oid == SignatureAlgorithmOID.RSASSA_PSS
+    # A hash below 256 bits, such as SHA-1, is not copied. 0 lets the server choose.
     return {"signature_bits": bits if bits >= 256 else 0, "use_pss": is_pss}
 
 

@@ -1,4 +1,9 @@
-"""Replaces secret values in a stream of bytes, however it is cut into pieces. Pure."""
+"""Hides secrets in the output of a program that `conclave run` has started. Pure.
+
+A program may print a secret in another form: escaped for a URL or for JSON, or only a *secret part* of it, such as the
+password in a connection string. `patterns_of` returns the bytes of each form, the *patterns*. A `Masker` replaces them in a
+stream, however that is cut into pieces.
+"""
 
 import html
 import json
@@ -18,13 +23,14 @@ MASKED_BYTES_MIN: Final = 4
 def patterns_of(value: Any) -> tuple[set[bytes], bool]:
     """Return the forms in which a program may print a value or its secret parts, and whether all parts were found."""
     parts, is_complete = secret_parts(text_of(value))
-    # An escape within JSON text can be half a character.
+    # A JSON escape such as \ud83d decodes to half a surrogate pair, which UTF-8 cannot encode. It becomes "?".
     texts = {each.encode(errors="replace").decode() for each in (*_texts(value), *parts)}
     patterns = {form.encode() for text in texts for form in _forms(text)}
     return {each for each in patterns if len(each) >= MASKED_BYTES_MIN}, is_complete
 
 
 def _texts(value: Any) -> Iterator[str]:
+    # Yield the text of a JSON value, and that of each value inside it.
     if value is None or isinstance(value, bool):  # Like short values, these occur in any output.
         return
     yield text_of(value)
@@ -38,13 +44,15 @@ def _texts(value: Any) -> Iterator[str]:
 
 def _forms(text: str) -> Iterator[str]:
     yield from (text, quote(text), quote(text, safe=""), quote_plus(text))
-    yield from (quote(text, safe="!'()*"), quote(text, safe="$&+,;="))  # as by JavaScript, and by Go in a login
+    yield from (quote(text, safe="!'()*"), quote(text, safe="$&+,;="))  # JavaScript; Go, before the "@" of a URL
     yield text.replace("'", "'\\''")  # as in the trace of a shell
-    yield from (html.escape(text), html.escape(text, quote=False), repr(text.encode())[2:-1])
+    yield from (html.escape(text), html.escape(text, quote=False))
+    yield repr(text.encode())[2:-1]  # as Python prints bytes, without the b'' around them
     for quoted in (json.dumps(text), json.dumps(text, ensure_ascii=False), compact_json(text), repr(text)):
         escaped = quoted[1:-1]
-        # Also as by PHP, and within a JSON log.
-        yield from (escaped, escaped.replace("/", "\\/"), json.dumps(escaped)[1:-1])
+        yield escaped
+        yield escaped.replace("/", "\\/")  # PHP also escapes slashes.
+        yield json.dumps(escaped)[1:-1]  # escaped a second time, as within a JSON log
     yield from (line.strip() for line in text.splitlines())
 
 
@@ -61,7 +69,7 @@ class Masker:
     def __init__(self) -> None:
         self._tail = b""
         self._done = 0  # bytes of the tail that have been returned, or masked
-        self._ends_in_mask = False
+        self._ends_in_mask = False  # whether the output so far ends in a mask, which an adjacent value then shares
 
     @property
     def held_bytes(self) -> int:
@@ -102,8 +110,12 @@ class Masker:
 
 
 def _unfinished_at(text: bytes, pattern: bytes) -> int:
-    """Return where the longest end of the text begins that is an incomplete pattern."""
-    starts = _places(text, pattern[:1], max(len(text) - len(pattern) + 1, 0))
+    """Return the first position from which the rest of the text is an incomplete pattern; the text's length if there is none.
+
+    For the text "pw: hun" and the pattern "hunter2", that is 4.
+    """
+    earliest = max(len(text) - len(pattern) + 1, 0)  # From an earlier position, the whole pattern would fit.
+    starts = _places(text, pattern[:1], earliest)
     return next((at for at in starts if pattern.startswith(memoryview(text)[at:])), len(text))
 
 

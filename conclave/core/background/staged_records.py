@@ -1,4 +1,9 @@
-"""Drops the records that an interrupted restore has staged beside the state. The active node of a secondary does so, too."""
+"""Drops the records that an interrupted restore has left behind.
+
+A restore first *stages* the new records: each node collects them beside its live state, until a last entry swaps the two
+(`system/backup/staging.py`). If the restore fails or its leader is lost before that entry, the staged records remain. The
+active node then proposes an entry that drops them. It does so on a DR secondary, too.
+"""
 
 import asyncio
 
@@ -15,11 +20,17 @@ class StagedRecords:
         self._wake = asyncio.Event()
 
     async def drop(self, scope: Scope) -> None:
-        """Drop them now, and after each call of `wake`; raises like `ReplicatedState.abandon`."""
+        """Drop leftover records now, and after each call of `wake`, until the scope ends.
+
+        Raises:
+            NotLeader, Overloaded: as `ReplicatedState.abandon` does.
+        """
         store = self._node.store
         while scope.is_open:
             self._wake.clear()
-            if await result_of(store.settled) is ProposalResult.UNKNOWN:  # Staged records may still be in flight.
+            # Entries in flight may stage further records, so wait for their outcome first.
+            outcome = await result_of(store.settled)
+            if outcome is ProposalResult.UNKNOWN:
                 continue
             if store.has_leftovers:
                 await result_of(store.abandon)

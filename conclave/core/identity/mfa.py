@@ -1,10 +1,14 @@
 """The records of login MFA: methods, enforcements, and the authenticators of entities.
 
+A *method* has the settings of one kind of TOTP code. An *enforcement* says which logins need a code, and of which methods. An
+*authenticator* is the key that one entity shares with its app, for one method.
+
     mfa/methods              all methods
     mfa/enforcements         all enforcements, so that a login reads one record; absent if there are none
     mfa/secrets/<entity>     the entity's authenticators, by method
 
-They are in the area of the identities. `core/login/mfa.py` applies them to logins. Source: Vault's page "Login MFA".
+They are stored in the same directory as the entities and groups. `core/login/mfa.py` applies them to logins.
+Source: Vault's page "Login MFA".
 """
 
 from collections.abc import Mapping
@@ -63,13 +67,18 @@ class Enforcement(Struct, frozen=True, array_like=True):
 
 
 class Authenticator(Struct, frozen=True, array_like=True):
-    """An entity's key for one method, and the time steps of its latest codes. New fields go last, with defaults."""
+    """An entity's key for one method. New fields go last, with defaults.
+
+    Attributes:
+        used_steps: the TOTP time steps of its latest accepted codes, so that no code is accepted twice.
+    """
 
     key: CodeKey
     used_steps: list[int] = []
 
 
-_Enforcements = dict[str, Enforcement]  # built once, because every login needs it
+# Each evaluation of `dict[…]` creates an object. Every login reads the enforcements, so their type is built only once.
+_Enforcements = dict[str, Enforcement]
 
 
 class MfaRecords:
@@ -93,7 +102,9 @@ class MfaRecords:
     def set_enforcement(self, name: str, enforcement: Enforcement | None) -> None:
         """Store an enforcement; None removes it."""
         self._put(_ENFORCEMENTS, {**self.enforcements(), name: enforcement})
-        self._storage.put(GENERATION, b"")  # The cached entities of logins depend on the enforcements.
+        # What logins cache about an entity depends on the enforcements. Any write of this record, which marks a change of
+        # the identities, outdates that cache.
+        self._storage.put(GENERATION, b"")
 
     def covers(self, mount: Mount) -> bool:
         """Whether some enforcement applies to every login at a mount."""

@@ -1,10 +1,14 @@
 r"""Names with a realm: a provider may accept `alice`, `alice@corp` and `CORP\alice` for one account without saying so.
 
-So these names restrict each other (`Login.possible_names`). Two realms may also have different users of one name. Therefore
-names that differ only in their realm do not restrict each other once both have an alias.
+Each spelling would get its own alias and entity. A user whose entity is disabled, or needs a second factor, could avoid that
+by typing another spelling. So a login gets the aliases with the same user name as `Login.possible_names`. These *restrict*
+it: the login is rejected if the entity of any is disabled, and needs a second factor if any does.
 
-The index of aliases finds only whole names. The leader keeps the names of a mount's aliases in memory. After a change of
-the identities, the next login lists the index in steps, and reads only the new aliases.
+But `alice@corp` and `alice@lab` may also be different people. So two names that differ only in their realm do not restrict
+each other once both have an alias.
+
+The stored index of aliases finds only whole names, and not all realms of one user. So the leader keeps the names of a mount's
+aliases in memory. After a change of the identities, the next login lists the index in steps, and reads only the new aliases.
 """
 
 from typing import Final
@@ -22,6 +26,7 @@ from conclave.sdk.listing import VISITED_AT_ONCE
 NAMES_MAX: Final = 64
 """Limit of the aliases of one user name that are considered, the oldest first, because one step reads their entities."""
 _NAME_BYTES: Final = 400
+"""What one name counts against the cache budget."""
 
 
 class _Name(Struct, frozen=True, order=True, gc=False):
@@ -30,7 +35,14 @@ class _Name(Struct, frozen=True, order=True, gc=False):
 
 
 class _Names(Struct, frozen=True):
-    """The names of a mount's aliases."""
+    """The names of a mount's aliases, in lower case.
+
+    Attributes:
+        revision: that of the record `GENERATION` when they were read; None before the first read. That record is written
+            with every change of the identities.
+        by_key: by the key of their record in the stored index.
+        by_user: by the user name without its realm.
+    """
 
     revision: str | None = None
     by_key: dict[str, _Name] = {}
@@ -58,14 +70,14 @@ async def _names_at(view: StateView, mount_accessor: str) -> _Names:
     cache = view.barrier.caches[_Names]
     place = (view.namespace.uuid, mount_accessor)
     before: _Names = cache.get(place) or _Names()
-    names = _Names(view.area(AREA_IDENTITY).revision(GENERATION))
+    names = _Names(revision=view.area(AREA_IDENTITY).revision(GENERATION))
     if names.revision == before.revision:
         return before
     index = Identities.of(view).names
     async for key in cooperatively(index.all_keys(mount_accessor), VISITED_AT_ONCE):
-        aliases = () if key in before.by_key else index.at(key, mount_accessor)
-        new_names = (_Name(each.created_ns, each.name.lower()) for each in aliases)
-        name = next(new_names, before.by_key.get(key))
+        name = before.by_key.get(key)
+        if name is None and (aliases := index.at(key, mount_accessor)):
+            name = _Name(aliases[0].created_ns, aliases[0].name.lower())
         if name is not None:
             names.by_key[key] = name
             names.by_user.setdefault(without_realm(name.text), []).append(name)

@@ -1,17 +1,23 @@
 """How much of each secret in a mount a token could find by listing and reading. Pure.
 
-A token can only ask for a path whose names it knows. It knows the mount, and in each folder that it knows:
+A search must show a token no more than its own requests could. A token can only ask for a path whose names it knows. It knows
+the mount, and in each folder that it knows:
 
 * all names, if it may list the folder, or scan it or a known folder above;
 * the names that one of its rules spells out there, unless that rule grants nothing;
 * the name in a path that the client has typed.
 
-Of a secret whose path it knows, it sees the most that any permitted `Disclosure` shows.
+Of a secret whose path it knows, it sees the most that any permitted `Disclosure` shows. A disclosure is an operation of the
+engine, such as a read below "data/", with the `Detail` that it shows: the name, the metadata or the keys. The part "data/" is
+its *area*.
 
 Every decision is the `Acl`'s. But one decision stands for many paths: the rules divide the sorted names of a folder into a
-few zones, and all names in a zone match the same rules. So the work depends on the rules, hardly on the number of secrets.
+few *zones*, and all names in a zone match the same rules. So the work depends on the rules, hardly on the number of secrets.
 For example, a single rule for `db*` gives three zones: the names before "db", those that start with "db", and those after
-them.
+them. The zones come from `rule_tree.py`, where a `Branch` holds the rules that go on below one folder.
+
+A deep path needs many decisions. So some methods are generators that yield between *steps*, where their caller can let other
+requests run.
 """
 
 from bisect import bisect_left, bisect_right
@@ -28,9 +34,9 @@ lazy from conclave.core.search.entries import Entry, path_of
 _ANY_NAME: Final = "x"
 """Stands for all names in a folder that the rules do not divide."""
 EXAMINED_FOLDERS_MAX: Final = 32
-"""On the ways to the wildcards of one mount; each costs a few decisions."""
+"""Limit of the folders that `unknown_folders` enters in one mount, in search of `+`. Each costs a few decisions."""
 FOLDERS_MAX: Final = 256
-"""No secret is stored that deep. Each folder of a typed path costs a few decisions about its whole path."""
+"""Limit of the folders in one path; no secret is stored that deep. Each costs a few decisions about its whole path."""
 
 
 class Access(NamedTuple):
@@ -113,8 +119,10 @@ class Visibility:
         areas = dict.fromkeys(each.area for each in disclosures)
         branches = [branch for area in areas for branch in acl.branches(mount_path + area)]
         if start or typed:
+            # A typed path is added like a rule that grants something (True), which makes its names known. It gives no
+            # access, because only the ACL decides that.
             branches.append(rule_tree([(path, True) for path in (start, *typed)], has_wildcards=False))
-        self._top = self._known_folder("", branches, Detail.NOTHING)
+        self._top = self._known_folder("", branches, scanned=Detail.NOTHING)
 
     @property
     def is_blind(self) -> bool:
@@ -141,7 +149,8 @@ class Visibility:
     def unknown_folders(self, start: str) -> Iterator[str | None]:
         """Yield the folders below a known path that the rules grant as `+`, but no listing names: "teams/+/".
 
-        None ends a step, before each folder that it judges.
+        The token may have secrets there, but cannot find out the folders' names. Before each folder that it asks the ACL
+        about, this yields None, which only ends a step.
         """
         place, last_name = self._descend(start)
         examined = [(start.removesuffix(last_name), place)]
@@ -159,7 +168,10 @@ class Visibility:
                     examined.append((below, self._enter(folder, name)))
 
     def approach(self, path: str) -> Iterator[None]:
-        """Judge the folders of a path, a step for each new one. Questions about that path are quick afterwards."""
+        """Decide and remember the access to the folders of a path, so that later questions about that path are quick.
+
+        It yields before each folder that is not decided yet, to end a step.
+        """
         folders = path.split("/")[:-1]
         if len(folders) > FOLDERS_MAX:
             return
@@ -184,7 +196,7 @@ class Visibility:
         return place, last
 
     def runs(self, entries: list[Entry]) -> Iterator[tuple[Access, list[Entry]]]:
-        """Divide sorted entries into runs with the same access. An empty run stands for a step of `approach`."""
+        """Divide sorted entries into runs with the same access. An empty run only ends a step, as in `approach`."""
         start = 0
         while start < len(entries):
             yield from ((_NO_ACCESS, []) for _ in self.approach(entries[start].path))
@@ -212,6 +224,7 @@ class Visibility:
             offset = slash + 1
         secret = self._secret_in(folder, zone, name)
         bound = folder.end_of_zone(path[offset:])
+        # `end` is the first path after the zone. The last zone ends with its folder; at the top, `end` is then empty.
         end = path[:offset] + bound if bound else successor(path[:offset])
         stop = bisect_left(entries, end, start, key=path_of) if end else len(entries)
         if below == secret:  # The zone's subfolders have the same access as its secrets.
@@ -240,7 +253,8 @@ class Visibility:
             return folder
         if folder.listed is Detail.NOTHING:
             return _NO_ACCESS
-        # No rule goes on, so all deeper folders are alike. This one may still have a rule of its own.
+        # No rule goes on, so all deeper folders are alike. This one may still differ, by a rule for exactly its own path.
+        # If it shows the same as an arbitrary subfolder, one access covers everything below.
         deeper = self._known_folder(f"{folder.path}{_ANY_NAME}/", (), folder.scanned)
         is_alike = (deeper.scanned, deeper.listed) == (folder.scanned, folder.listed)
         return self._access(folder, _ANY_NAME) if is_alike else folder
@@ -262,6 +276,7 @@ class Visibility:
             if disclosure.operation is not operation:
                 continue
             target = self._target(disclosure, path)
+            # `parameters` is a function that returns the request's fields; `dict` returns none.
             if self._acl.check(target, operation, parameters=dict, wrap_ttl_seconds=self._wrap_ttl_seconds):
                 permitted.append(disclosure)
         return permitted
@@ -270,6 +285,7 @@ class Visibility:
         area = self._mount_path + disclosure.area
         if disclosure.guarded_at is None:
             return area + path
+        # A rule that restricts the same path in another area, such as a `deny`, holds for this operation, too.
         guarding_area = self._mount_path + disclosure.guarded_at
         return Target(
             area + path,
@@ -279,6 +295,12 @@ class Visibility:
 
 
 def _names(area: str, path: str) -> dict[int, str]:
-    """Return `Target.names` for a path below an area."""
+    """Return `Target.names`, which maps the index of each segment of the path to the whole path.
+
+    For the area "secret/data/" and the path "a/b", that is {2: "a/b", 3: "a/b"}.
+    """
+    if not path:
+        return {}
     start = area.count("/")
-    return dict.fromkeys(range(start, start + path.rstrip("/").count("/") + 1), path) if path else {}
+    segment_count = path.rstrip("/").count("/") + 1
+    return dict.fromkeys(range(start, start + segment_count), path)

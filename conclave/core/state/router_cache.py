@@ -1,6 +1,8 @@
 """The node's router, updated after changes of the mounts: only changed mounts are read again.
 
-The router contains the committed mounts. The *feed*, a subscription to the overlay's committed writes, reports their changes.
+A `Router` finds the mount of a path. The cached one contains the committed mounts. The *feed*, a subscription to the
+committed writes (`Overlay.subscribe`), reports the storage key of each mount that changes.
+
 A transaction may also see *unsettled* mounts: proposed changes, or its own. It then gets its own router, with those replaced.
 """
 
@@ -27,7 +29,9 @@ class RouterCache:
 
     def __init__(self) -> None:
         self._router: Router | None = None
-        self._paths: dict[bytes, str] = {}  # of all mounts that the router has or had, by storage key
+        # The paths of all mounts that the router has or had, by storage key. A key is a hash, so once a mount's record is
+        # deleted, only this map tells which path to remove from the router.
+        self._paths: dict[bytes, str] = {}
         self._changed: set[bytes] = set()  # storage keys of mounts that changed after the router was built
 
     def mount_changed(self, key: bytes) -> None:
@@ -40,7 +44,7 @@ class RouterCache:
         unsettled = view.transaction.unsettled_keys(area)
         if self._router is None:
             router = new_router(view)
-            if not unsettled:
+            if not unsettled:  # Only a router of committed mounts may be kept.
                 self._router = router
                 self._changed.clear()
                 for mount in router.mounts:
@@ -72,8 +76,9 @@ class NamespaceRouterCache:
     """The routers of recently used namespaces below the root; each is built when it is first needed."""
 
     def __init__(self) -> None:
+        # By a namespace's uuid: its cache, and the function that ends its feed. The least recently used comes first.
         self._known: OrderedDict[str, tuple[RouterCache, Callable[[], None]]] = OrderedDict()
-        self._used: set[str] = set()
+        self._used: set[str] = set()  # the uuids since the last `forget_unused`
 
     def router(self, view: StateView, overlay: Overlay) -> Router:
         """Return a router with the mounts of a namespace, as seen by the transaction of `view`."""
@@ -83,10 +88,12 @@ class NamespaceRouterCache:
                 self._drop_oldest()
             routes = RouterCache()
             area = view.area(AREA_MOUNTS).directory.id
-            self._known[uuid] = routes, overlay.subscribe(area, lambda _index, key: routes.mount_changed(key))
+            unsubscribe = overlay.subscribe(area, lambda _index, key: routes.mount_changed(key))
+            self._known[uuid] = routes, unsubscribe
         self._known.move_to_end(uuid)
         self._used.add(uuid)
-        return self._known[uuid][0].router(view)
+        cache, _ = self._known[uuid]
+        return cache.router(view)
 
     def forget_unused(self) -> None:
         """Drop the routers that were not used since the last call."""

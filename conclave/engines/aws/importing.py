@@ -1,4 +1,8 @@
-"""The configuration, roles, static keys and leases of an aws mount of Vault or OpenBao."""
+"""Imports the configuration, roles, static keys and leases of an aws mount of Vault or OpenBao.
+
+`ctx.source` has the old server's records. Each `with ctx.item(…)` imports one object. If the block raises `Unsupported` or a
+request error, its writes are undone, the report names the object, and the import goes on (`sdk/importing/importer.py`).
+"""
 
 from typing import Any, override
 
@@ -31,7 +35,8 @@ class AwsImporter(Importer):
         for name, record in ctx.source.records("role/"):
             with ctx.item(f"roles/{name}", "aws_roles", record):
                 ctx.storage.put(ROLES.path(name), _role(record))
-        for name, text in ctx.source.items("policy/"):  # Vault converts these at their first use.
+        # `policy/` has roles in an older format, which Vault converts only at their first use.
+        for name, text in ctx.source.items("policy/"):
             if not ctx.storage.exists(ROLES.path(name)):
                 with ctx.item(f"roles/{name}", "aws_roles"):
                     ctx.storage.put(ROLES.path(name), legacy_role(text.decode()))
@@ -39,9 +44,12 @@ class AwsImporter(Importer):
             current = ctx.source.record(f"static-creds/{name}") or Record({})
             with ctx.item(f"static-roles/{name}", "aws_static_roles", record, current):
                 _import_static_role(ctx, name, record, current)
+        # No static role may hand out the mount's own IAM user, so a task finds out which user that is.
         plan_search(ctx, configured(ctx).access_key)
-        for name, _ in unfinished_rotations(ctx, "user", "UserName"):  # users that no client got
-            users.plan_removal(ctx, users.Claim(users.User(name), ctx.now_ns), 0)
+        # An entry of the kind "user" in the source's `wal/` names an IAM user whose creation was not finished. No client got
+        # that user, so it is removed at once.
+        for name, _ in unfinished_rotations(ctx, kind="user", name_field="UserName"):
+            users.plan_removal(ctx, users.Claim(users.User(name), claimed_ns=ctx.now_ns), seconds=0)
 
     @override
     def import_lease(self, ctx: ImportContext, lease: SourceLease) -> ImportedLease:
@@ -55,6 +63,7 @@ class AwsImporter(Importer):
 
 def _converted[S: msgspec.Struct](fields: dict[str, Any], as_type: type[S]) -> S:
     """Return a stored type from its fields by name, after checking their types."""
+    # The constructor checks no types, but `convert` does. It needs a tuple, because stored types are `array_like`.
     return msgspec.convert(msgspec.structs.astuple(as_type(**fields)), as_type)
 
 
@@ -76,9 +85,12 @@ def _role(record: Record) -> Role:
     record.ignore("version")
     if record.text("invalid_data") or not record.texts("credential_types"):
         raise Unsupported("it has no valid credential type", "write the role again")
-    names = [name for name in Role.__struct_fields__[2:] if not name.endswith("_ttl")]
-    fields = record.take(*names, types="credential_types", is_legacy="prohibit_flexible_cred_path")
-    return _converted(fields | {name: record.seconds(name) for name in ("default_sts_ttl", "max_sts_ttl")}, Role)
+    # The source has other names for two fields, and another unit for the durations. All other fields are copied.
+    renamed = {"types": "credential_types", "is_legacy": "prohibit_flexible_cred_path"}
+    durations = ("default_sts_ttl", "max_sts_ttl")
+    copied = [name for name in Role.__struct_fields__ if name not in renamed and name not in durations]
+    fields = record.take(*copied, **renamed)
+    return _converted(fields | {name: record.seconds(name) for name in durations}, Role)
 
 
 def _import_static_role(ctx: ImportContext, name: str, record: Record, current: Record) -> None:

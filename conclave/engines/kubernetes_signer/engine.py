@@ -12,12 +12,13 @@ class KubernetesSigner(SignOperations, ExternalKeyOperations, RuleOperations, Ke
     """Signatures for the service account tokens of a Kubernetes cluster."""
 
     type = "kubernetes-signer"
+    # A restore compares the keyring with the snapshot's, by the public keys, and reports if keys would be lost.
     compared = (
         Compared(
-            Loss.KEY_VERSIONS,
-            KEYRING,
-            Keyring,
-            lambda ring: [key.public for key in (ring.signing, ring.pending, *ring.retired) if key],
+            loss=Loss.KEY_VERSIONS,
+            path=KEYRING,
+            record_type=Keyring,
+            values=lambda ring: [key.public for key in (ring.signing, ring.pending, *ring.retired) if key],
         ),
     )
-    unlisted = ("sign",)
+    unlisted = ("sign",)  # The web interface does not offer this path.

@@ -1,4 +1,8 @@
-"""transit/keys and related paths: create, read, list, configure, trim and delete keys."""
+"""transit/keys and related paths: create, read, list, configure, trim and delete keys.
+
+A key has numbered versions, and each rotation adds one. `keyset.py` defines the stored `Key`. The versions of an *external*
+key hold no key material, but refer to keys of `sys/external-keys` (`external.py`).
+"""
 
 from typing import Annotated, Final
 
@@ -131,8 +135,10 @@ class KeyOperations(Engine):
     @hints(edits=False)
     async def create_key(self, ctx: MountContext, name: str, body: CreateKey) -> Step:
         """Create a key; an existing one stays as it is."""
-        kind = _checked(body)
+        kind = _checked_type(body)
         check_period(body.auto_rotate_period)
+        # Generating the first version can be slow, so it precedes the atomic step `create`. Other requests may create or
+        # delete the key meanwhile, so that step looks for it again.
         is_new = keyset.find(ctx, name) is None
         new_version = await prepare_version(ctx, kind, body.key_size, body.external_key_ref) if is_new else None
 
@@ -151,7 +157,7 @@ class KeyOperations(Engine):
                     allows_plaintext_backup=body.allow_plaintext_backup,
                     key_size=body.key_size if kind.name == "hmac" else 0,
                     auto_rotate_period_seconds=body.auto_rotate_period,
-                    derives_like_vault=body.derived,
+                    derives_like_vault=body.derived,  # New keys use Vault's scheme of derivation; see `keyset.py`.
                 )
                 keep(step, key)
             elif kind is EXTERNAL and all(each.external_ref != body.external_key_ref for each in key.versions.values()):
@@ -218,7 +224,7 @@ class KeyOperations(Engine):
     def write_config(self, ctx: Context, body: KeysConfig) -> Response:
         """Change the configuration of this mount."""
         if body.disable_upsert is not None:
-            ctx.storage.put(CONFIG, MountConfig(body.disable_upsert, mount_config(ctx).cache_size))
+            ctx.storage.put(CONFIG, msgspec.structs.replace(mount_config(ctx), disables_upsert=body.disable_upsert))
         return self.read_config(ctx)
 
     @operation("cache-config", read=True)
@@ -232,15 +238,16 @@ class KeyOperations(Engine):
         """Store a cache size, for tools that set one."""
         if body.size and body.size < CACHE_SIZE_MIN:
             raise InvalidRequest(f"size must be 0 or a value greater or equal to {CACHE_SIZE_MIN}")
-        ctx.storage.put(CONFIG, MountConfig(mount_config(ctx).disables_upsert, body.size))
+        ctx.storage.put(CONFIG, msgspec.structs.replace(mount_config(ctx), cache_size=body.size))
         return self.read_cache_config(ctx)
 
 
-def _checked(body: CreateKey) -> KeyType:
+def _checked_type(body: CreateKey) -> KeyType:
+    """Return the type of a new key, after checking that the other fields fit it."""
     reject_managed_key(body.managed_key_name, body.managed_key_id)
     kind = EXTERNAL if body.type == EXTERNAL.name else keyset.kind_named(body.type)
     external.check_reference(kind, body.external_key_ref, "create")
-    _reject_if_external(kind, body)
+    _check_external_options(kind, body)
     if body.convergent_encryption and not body.derived:
         raise InvalidRequest("convergent encryption requires derivation to be enabled")
     if body.derived and not kind.derives:
@@ -262,14 +269,14 @@ def _checked(body: CreateKey) -> KeyType:
     return kind
 
 
-def _reject_if_external(kind: KeyType, body: CreateKey | Config) -> None:
+def _check_external_options(kind: KeyType, body: CreateKey | Config) -> None:
     for name in ("exportable", "allow_plaintext_backup", "auto_rotate_period"):
         if kind is EXTERNAL and getattr(body, name):
             raise InvalidRequest(f"{name} is not supported for keys of type external-key")
 
 
 def _configured(ctx: Context, key: Key, body: Config) -> Key:
-    _reject_if_external(key.kind, body)
+    _check_external_options(key.kind, body)
     min_decryption, min_encryption = _minimum_versions(key, body)
     for name, before, wanted in (
         ("exportable", key.is_exportable, body.exportable),
@@ -309,7 +316,7 @@ def _minimum_versions(key: Key, body: Config) -> tuple[int, int]:
         raise InvalidRequest(
             f"cannot set min encryption version of {min_encryption}, latest key version is {key.latest_version}"
         )
-    if 0 < min_encryption < min_decryption:
+    if 0 < min_encryption < min_decryption:  # 0 means that encryption has no minimum of its own.
         raise InvalidRequest(
             f"cannot set min encryption/decryption values; min encryption version of {min_encryption} must be greater "
             f"than or equal to min decryption version of {min_decryption}"

@@ -47,6 +47,8 @@ def pretty_json(value: Any) -> str:
 
 
 def _json(value: Any, newline: str, *, colon: str, step: str) -> str:
+    # `newline` is a line break with the indentation of this value, and `step` is the further indentation of each level. Both
+    # are empty for compact JSON.
     inner = newline + step
     if isinstance(value, dict):
         names = list(value) if isinstance(value, Fields) else sorted(value)

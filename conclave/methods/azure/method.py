@@ -1,4 +1,12 @@
-"""The operations of the azure auth method."""
+"""The operations of the azure auth method.
+
+A client logs in with an access token of Entra ID, Azure's identity provider. Its signature proves a principal and its groups.
+A role can also bind the client's machine, for example to a resource group. The mount then checks what the client says about
+that machine with Resource Manager, Azure's API for resources (`machines.py`).
+
+For those calls, the mount has an `Account` of its own. `ROOT_SECRET` rotates that account's client secret, and keeps a write
+of the configuration from undoing a rotation (`sdk/root_credentials/credential.py`).
+"""
 
 from typing import Annotated, Final, override
 
@@ -49,6 +57,7 @@ from conclave.sdk.jwt import BadToken, Leeways, check_audience, check_times, rea
 
 RETRIES_MAX: Final = 20
 RESOURCE_MANAGER: Final = "Resource Manager"
+"""The name of that API in reports of a provider's health."""
 
 
 class Config(Struct, frozen=True, array_like=True):
@@ -120,8 +129,9 @@ class Azure(RoleMethod):
         config = overwritten(ctx.storage.get("config", Config) or Config(), body)
         if config.max_retries > RETRIES_MAX:
             raise InvalidRequest(f"max_retries is at most {RETRIES_MAX}")
-        _audience(ctx, config)
+        _audience(ctx, config)  # This raises if there is none.
         ctx.storage.put("config", config)
+        # Failures that were recorded with the former configuration no longer count.
         health_of(ctx, self.type).forget(KEY_SET, RESOURCE_MANAGER)
         return Response()
 
@@ -191,18 +201,21 @@ class Azure(RoleMethod):
             with health_of(ctx, self.type).watching(RESOURCE_MANAGER):
                 machine = await machines.proved(azure, sent, identity)
             role.check_location(machine.location)
-            names = machine.names
+            proved_names = machine.names
         else:
-            names = machines.names_in_token(sent, identity)
-        if unproved := sorted(sent.names.keys() - names.keys()):
+            proved_names = machines.names_in_token(sent, identity)
+        # `sent.names` has the fields in which the client describes its machine, such as `vm_name`.
+        if unproved := sorted(sent.names.keys() - proved_names.keys()):
             ctx.warn(f"the token does not prove {', '.join(unproved)}; the metadata leaves that out")
 
         def confirm(storage: Storage) -> None:
+            # The core calls this before it issues the token. The settings may have changed while the login waited for Azure.
             check_current(stored, _stored(storage))
             check_unchanged(storage, role_path(sent.role), role)
 
-        metadata = {"resource_group_name": "", "subscription_id": ""} | names
-        metadata |= {"app_id": identity.appid} if identity.appid else {}
+        metadata = {"resource_group_name": "", "subscription_id": ""} | proved_names
+        if identity.appid:
+            metadata["app_id"] = identity.appid
         login = Login(
             alias_name=identity.oid,
             display_name=identity.oid,
@@ -217,7 +230,10 @@ class Azure(RoleMethod):
 
     @override
     def login_role(self, ctx: Context, path: str) -> str:
-        return decode_fields(TokenLogin, ctx.request)[0].role if path == "login" else ""
+        if path != "login":
+            return ""
+        fields, _ = decode_fields(TokenLogin, ctx.request)
+        return fields.role
 
     @override
     def renewal(self, ctx: Context, token: IssuedToken) -> TokenParameters:
@@ -255,6 +271,6 @@ async def _identity(ctx: MountContext, account: Account, audience: str, text: st
         raise PermissionDenied(str(error)) from None
     except Unavailable:  # Its message has the tenant's address, and the client has proved nothing yet.
         raise Unavailable("Entra ID gave no valid response; the server's log has the reason") from None
-    if identity.iss != provider.issuer:  # All tenants share the same keys.
+    if identity.iss != provider.issuer:  # All tenants share the same keys, so only the issuer proves the tenant.
         raise PermissionDenied(f'invalid issuer (iss) claim: "{provider.issuer}" is expected')
     return identity

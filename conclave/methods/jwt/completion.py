@@ -1,7 +1,11 @@
 """Completes verified claims with the groups and fields that `provider_config` names.
 
+Some providers leave groups out of their tokens. A login then fetches them from the provider's *directory*: Microsoft Graph
+for Entra ID, or that of Google Workspace. Google's also has *custom schemas*, which are further fields of a user.
+
 Fetched groups become the value of the role's `groups_claim`, and custom schemas become claims, so that `bound_claims` and
-`claim_mappings` see them. If a fetch fails, so does the login: it would take the user out of every external group.
+`claim_mappings` see them. If a fetch fails, so does the login, because a login without groups would take the user out of
+every external group.
 """
 
 from collections.abc import Iterator
@@ -22,7 +26,7 @@ from conclave.sdk.connectors.http_client import HttpClients
 from conclave.sdk.jwt import Claims
 
 DIRECTORY: Final = "directory API"
-"""Its name in reports of a provider's health."""
+"""The directory's name in reports of a provider's health."""
 
 
 class _GraphSettings(Struct, frozen=True):
@@ -34,6 +38,7 @@ def needs_directory(config: Config, role: Role, claims: Claims) -> bool:
     custom = config.custom
     if custom.fetches_schemas or (role.groups_claim and custom.fetch_groups):
         return True
+    # For a user with too many groups, a token of Entra ID has an address instead of the claim (`entra.py`).
     return custom.provider == AZURE and bool(role.groups_claim) and claim(claims, role.groups_claim) is None
 
 
@@ -51,7 +56,7 @@ async def from_directory(ctx: MountContext, config: Config, role: Role, claims: 
         InvalidRequest: the directory rejects the request, or cannot be reached.
     """
     custom = config.custom
-    if custom.provider != GSUITE:
+    if custom.provider != GSUITE:  # The only other directory is that of Entra ID.
         with _fetching(ctx, "groups"):
             return with_claim(claims, role.groups_claim, await _entra_groups(ctx, config, role, claims, access_token))
     user = user_name(claims, role.user_claim, is_pointer=role.is_user_claim_pointer)
@@ -67,11 +72,15 @@ async def from_directory(ctx: MountContext, config: Config, role: Role, claims: 
 
 async def _entra_groups(ctx: MountContext, config: Config, role: Role, claims: Claims, access_token: str) -> list[str]:
     if config.custom.fetch_groups:
-        host = (await providers_of(ctx, config)[0].endpoints()).msgraph_host if config.address else ""
+        host = ""  # that of the global cloud
+        if config.address:
+            # With `oidc_discovery_url`, there is one provider, and its discovery document names the host.
+            (provider,) = providers_of(ctx, config)
+            host = (await provider.endpoints()).msgraph_host
         address = entra.own_groups_address(host)
     else:
         address = entra.source_address(claims, role.groups_claim)
-    # Graph has a public certificate. As in Vault, the provider's authorities replace those of the system.
+    # Graph's certificate is from a public CA. But as in Vault, if `oidc_discovery_ca_pem` is set, only those CAs are trusted.
     clients = ctx.resource("graph", _GraphSettings(config.authorities_pem), lambda it: HttpClients(it.authorities_pem))
     return await entra.member_groups(clients, address, access_token)
 

@@ -1,4 +1,9 @@
-"""The operations of the okta auth method."""
+"""The operations of the okta auth method.
+
+A login is a *transaction* of Okta's Authentication API. Each call returns its next status, such as MFA_REQUIRED after the
+password, and SUCCESS after the second factor (`factors.py`). The token's policies come from the configuration, and from the
+mount's `users/` and `groups/` (`mappings.py`).
+"""
 
 from typing import Annotated, Final
 
@@ -69,13 +74,17 @@ class Okta(MappingOperations):
             transaction = await _past_warning(ctx, api, await factors.verify(ctx, api, transaction, body))
         _check_status(config, transaction, is_factor_needed=not config.bypass_okta_mfa)
         okta_groups = await _okta_groups(ctx, config, api, transaction)
+        # `login` is Okta's own name for the user, which may differ from the typed one. Not every response has it.
         account = first.login or transaction.login or username
         groups, policies = groups_and_policies(ctx.storage, username, okta_groups, account)
 
         def confirm(storage: Storage) -> None:
+            # The core calls this before it issues the token. The settings may have changed while the login waited for Okta.
             check_unchanged(storage, "config", config)
             check_current((groups, policies), groups_and_policies(storage, username, okta_groups, account))
 
+        # Okta accepts several names for one user, and `users/` may have entries for the others. Names, groups and policies
+        # that are only "possible" grant nothing, but can restrict the login; see `Login`.
         possible_groups, possible_policies = await of_other_names(ctx.storage, username, account)
         login = Login(
             alias_name=account,
@@ -85,9 +94,9 @@ class Okta(MappingOperations):
             alias_metadata={},
             confirm=confirm,
             groups=groups,
-            evidence=body.password,
+            evidence=body.password,  # `renewal` sends it to Okta again.
             account_names=[username, account],
-            possible_names=[account.partition("@")[0]],  # Okta accepts it unless two users have it.
+            possible_names=[account.partition("@")[0]],  # Okta accepts this short name unless two users have it.
             possible_groups=possible_groups,
             possible_policies=possible_policies,
         )
@@ -131,7 +140,10 @@ class Okta(MappingOperations):
 
 
 async def _past_warning(ctx: Context, api: OktaApi, transaction: Transaction) -> Transaction:
-    """Pass on a warning about the password. Okta may still ask for a second factor, or its enrollment, after it."""
+    """If Okta warns that the password expires soon, tell the client, and return the transaction after skipping that warning.
+
+    Okta may then still ask for a second factor, or for its enrollment.
+    """
     if transaction.status != "PASSWORD_WARN":
         return transaction
     ctx.warn("Your Okta password expires soon; change it.")
@@ -163,7 +175,7 @@ async def _okta_groups(ctx: Context, config: Config, api: OktaApi, transaction: 
 
 
 def _check_credentials(username: str, password: str) -> None:
-    # Okta ignores spaces around a name, which `users/` would then not find.
+    # Okta ignores spaces around a name. So " alice" would log in as alice, but miss her entry in `users/`.
     if not 0 < len(username) <= NAME_CHARACTERS_MAX or username != username.strip() or not username.isprintable():
         raise InvalidRequest(f"a username has 1 to {NAME_CHARACTERS_MAX} printable characters, and no spaces around it")
     if not 0 < len(password) <= PASSWORD_CHARACTERS_MAX:

@@ -10,7 +10,13 @@ from conclave.sdk.importing.record import Record
 
 
 def import_access(ctx: ImportContext, config: Record, key_file: str, endpoints: dict[str, str]) -> None:
-    """Store the credentials and endpoints of a configuration, and report what Conclave cannot use."""
+    """Store the credentials and endpoints of a configuration from Vault, and report what Conclave cannot use.
+
+    Args:
+        config: the configuration, as the old server stored it.
+        key_file: the JSON text of a service account's key; empty if the mount uses the node's credentials.
+    """
+    # These fields belong to workload identity federation, which is reported below if it is in use.
     config.ignore("identity_token_ttl", "service_account_email", "ServiceAccountEmail")
     remedy = "write the key of a service account to credentials"
     credentials = None

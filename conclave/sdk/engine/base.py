@@ -1,4 +1,14 @@
-"""The base class of secrets engines and auth methods: their routes, and the methods that the core calls."""
+"""The base class of secrets engines and auth methods: their routes, and the methods that the core calls.
+
+`Engine` has three parts, in this order:
+
+1. Class attributes, by which an engine opts in to features of the core, such as search or reports. Only `type` is required.
+2. Routing. `@operation` (`declarations.py`) gives a handler a *pattern*, such as "keys/{name}", where `{name}` is a
+   *placeholder*. When a subclass is defined, its declarations are collected and checked. `match` then finds a path's handler.
+3. Hooks that the core calls, such as `end_lease`. An engine overrides those that it needs.
+
+A *task* is work that a mount has scheduled for a later time with `MountContext.schedule`.
+"""
 
 import builtins
 from collections.abc import Awaitable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -47,7 +57,7 @@ class Engine:
     feature: ClassVar[Feature | None] = None
     """What every member of the cluster needs before it can be mounted."""
     swept: ClassVar[str] = ""
-    """A directory of its storage ("secret/") with records that expire; empty for none."""
+    """A directory of its storage ("secret/") with records that expire; empty for none. It then implements `sweep`."""
     clock_task: ClassVar[str] = ""
     """A task that is scheduled in each mount after the wall clock was set, a restore or an upgrade; empty for none."""
     searchable: ClassVar[Searchable | None] = None
@@ -57,7 +67,7 @@ class Engine:
     reported: ClassVar[tuple[Reported, ...]] = ()
     """Its secrets, roles and certificates, for `sys/reports`."""
     compared: ClassVar[tuple[Compared, ...]] = ()
-    """Its credentials, keys and revocations, which a restore names if it sets them back."""
+    """Its records of credentials, keys and revocations. A restore reports those that it sets back; see `restores.py`."""
     grantable: ClassVar[Sequence[Grantable]] = ()
     """Its secrets, roles or keys, with the levels that `access grant` offers for them."""
     costly: ClassVar[frozenset[str]] = frozenset()
@@ -77,8 +87,9 @@ class Engine:
     """With `calls_outside`: whether it changes nothing there. Its coroutines then always run, and only `pause_jobs` stops
     its jobs."""
     libraries: ClassVar[tuple[str, ...] | None] = None
-    """The modules that its writes and jobs import late; with `calls_outside`, `connectors.http_pool` by default. Only a
-    main process imports them with the mount; so import at the top what reads and `preparable` handlers need."""
+    """The modules that its writes and jobs import lazily. None means `connectors.http_pool` with `calls_outside`, and
+    otherwise none. A main process imports them when it loads the mount, but a worker does not. So a module that reads or
+    `preparable` handlers need must be imported at the top of the file instead."""
     has_roles: ClassVar[bool] = False
     """Whether its logins have roles, which quotas can name. It then implements `login_role` and sets `Login.role`."""
     reads_certificates: ClassVar[bool] = False
@@ -101,31 +112,37 @@ class Engine:
     """The patterns whose reads and lists also work in a loaded snapshot; `*` stands for any rest. Their handlers must only
     show records: they generate nothing, and call no external system."""
     recoverable: ClassVar[tuple[Recoverable, ...]] = ()
-    """Its roles, which can be read and listed in a loaded snapshot, and recovered. Only an auth method that declares some
-    can be recovered as a whole, even with `calls_outside`. It must then list its revocable credentials in `leased`, or
-    invalidate them in `after_recovery`."""
+    """Its roles, which can be read and listed in a loaded snapshot, and *recovered*: copied from there to the live state.
+    An auth method can be recovered as a whole only if it declares some; `calls_outside` does not prevent that. It must then
+    list its revocable credentials in `leased`, or invalidate them in `after_recovery`."""
     leased: ClassVar[tuple[str, ...]] = ()
     """Directories of its storage with records of leases, or revocable credentials. A recovered mount does not get them.
     It gets all other records and its tasks, under a new uuid. A secrets engine with `calls_outside` cannot be recovered."""
     spellings: ClassVar[Sequence[Spelling]] = ()
     """The placeholders that have several spellings of one name. Entries of base classes apply, too."""
     same_routes: ClassVar[Sequence[tuple[str, ...]]] = ()
-    """Groups of patterns that serve the same request, so that a guard on one holds at the others. A placeholder has the same
-    name in each; if a pattern lacks it, a field with the mark `in_path` can give it. One that starts with `_` is no name
-    of the object. Entries of base classes apply, too."""
+    """Groups of patterns that serve the same request, such as a group by its name and by its id. A *guard*, which is a rule
+    that restricts, such as a `deny`, then holds at all of them (`core/context/equivalents.py`).
+
+    A placeholder has the same name in each pattern. If a pattern lacks it, a field with the mark `in_path` can give it.
+    A placeholder whose name starts with `_` does not name the object. Entries of base classes apply, too."""
     using_routes: ClassVar[Sequence[tuple[str, ...]]] = ()
     """The groups of `same_routes` that use their object without changing it. There, a read and an update are one request."""
     subjects: ClassVar[Sequence[Subject]] = ()
-    """An approved write runs only if the records behind the read of its path are unchanged. Declare the writes here that
-    depend on other state. The first match applies."""
+    """A policy can make a write wait for an approval. It then runs only if its object has not changed meanwhile. By default,
+    that object is the records that a read of the same path uses. Declare the writes here that depend on other state. The
+    first match applies."""
     transient_writes: ClassVar[tuple[str, ...]] = ()
-    """The patterns whose writes only use the mount, and do not stop its approved deletion; `*` stands for any text. Those of
-    `subjects` with a role need no entry."""
+    """The patterns whose writes only use the mount; `*` stands for any text. If the mount's deletion waits for an approval,
+    such a write does not count as a change that stops it. The patterns of `subjects` with a role need no entry."""
+
+    # `__init_subclass__` computes the following. The *literal start* of a pattern is its text before the first placeholder.
     same_route_starts: ClassVar[tuple[str, ...]] = ()
+    """The literal starts of the patterns in `same_routes`, by which callers quickly rule out other paths."""
     _same_routes: ClassVar[list[tuple[str, str, tuple[str, ...]]]]
-    """The literal start of each such pattern, the pattern, and its group."""
+    """For each pattern in `same_routes`: its literal start, the pattern, and its group."""
     _routes: ClassVar[list[_Route]] = []
-    """The literal start of each pattern, the pattern, and its operations. It is compiled when a path first has that start."""
+    """All routes, in the order in which they are tried. A pattern is compiled when a path first has its literal start."""
     _routes_by_initial: ClassVar[dict[str, list[_Route]]] = {"": []}
     """The routes that can match a path, by its first character; those without a literal start are in every list."""
 
@@ -136,7 +153,7 @@ class Engine:
             cls.has_lockout = True
         routes = _declared_routes(cls)
         _check_methods(cls, routes)
-        _check_places(cls, routes)
+        _check_works(cls, routes)
         _add_spellings(cls, routes)
         groups = cls.route_groups()
         cls._same_routes = [(_literal_start(pattern), pattern, group) for group in groups for pattern in group]
@@ -183,7 +200,7 @@ class Engine:
         Raises:
             UnsupportedOperation: the path does not support it.
         """
-        found = False
+        has_path = False
         for start, pattern, by_operation in cls._routes_by_initial.get(path[:1]) or cls._routes_by_initial[""]:
             fits = compile_pattern(pattern).fullmatch(path) if path.startswith(start) else None
             if fits is None:
@@ -191,8 +208,8 @@ class Engine:
             declared = by_operation.get(kind)
             if declared is not None:
                 return Match(declared, fits.groupdict())
-            found = True
-        if found:
+            has_path = True
+        if has_path:
             raise unsupported_operation()
         return None
 
@@ -360,18 +377,23 @@ class Engine:
 
 
 def _check_methods(engine: type[Engine], routes: dict[str, dict[Operation, Declaration]]) -> None:
-    """Check the methods that `operation` has not seen: overrides, and those that `before_init` names."""
+    """Check the signatures of the handlers that `@operation` has not checked, because they lack the decorator.
+
+    These are overrides of an inherited handler, and the methods that `before_init` names.
+    """
     for declared in (each for route in routes.values() for each in route.values()):
         for name in filter(None, (declared.handler_name, declared.before_init)):
             owner = engine.class_of_handler(name)
             if declared not in declared_on(getattr(owner, name, None)):
                 where = f"{engine.__name__}.{name}, {declared.operation.value} of {declared.pattern!r}"
-                given = [*shapes_of(declared.pattern), *(() if declared.fields is None else ("body",))]
+                given = list(shapes_of(declared.pattern))  # the names of the placeholders
+                if declared.fields is not None:
+                    given.append("body")
                 check_method(where, owner, name, given)
 
 
-def _check_places(engine: type[Engine], routes: dict[str, dict[Operation, Declaration]]) -> None:
-    """Reject a `works` that would have no effect."""
+def _check_works(engine: type[Engine], routes: dict[str, dict[Operation, Declaration]]) -> None:
+    """Reject `@operation(works=…)` in any engine but that of `sys/`, because it would have no effect there."""
     placed = [pattern for pattern, route in routes.items() if any(declared.works for declared in route.values())]
     if placed and getattr(engine, "type", "") != "system":
         raise TypeError(f"{engine.__name__}, {placed[0]!r}: only a route of sys/ can have works")
@@ -401,7 +423,7 @@ def _by_initial(routes: Sequence[_Route]) -> dict[str, list[_Route]]:
     initials = {"", *(start[:1] for start, _, _ in routes)}
     by_initial: dict[str, list[_Route]] = {initial: [] for initial in initials}
     for route in routes:
-        start = route[0]
+        start, _, _ = route
         if start:
             by_initial[start[0]].append(route)
         else:
@@ -411,7 +433,10 @@ def _by_initial(routes: Sequence[_Route]) -> dict[str, list[_Route]]:
 
 
 def _add_spellings(engine: type[Engine], routes: dict[str, dict[Operation, Declaration]]) -> None:
-    """Give each route the spellings that the engine, or a collection, declares for the start of its pattern.
+    """Give each route the spellings that the engine, or one of its `Collection`s, declares for the start of its pattern.
+
+    Starts are compared by their *shape*, which omits the names of placeholders. So a spelling for "role/{name}" also applies
+    to "role/{role}/secret-id".
 
     Raises:
         TypeError: one of the engine's own `spellings` is the start of no pattern.

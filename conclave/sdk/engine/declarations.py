@@ -1,4 +1,8 @@
-"""`@operation`, which declares a handler's path, fields and rules, and the patterns of paths."""
+"""`@operation`, which declares a handler's path, fields and rules, and the patterns of paths.
+
+The decorator checks its options, and attaches a `Declaration` for each operation to the function. `Engine` (`base.py`)
+collects them when the class is defined.
+"""
 
 import functools
 import inspect
@@ -21,7 +25,8 @@ class Declaration(Struct, frozen=True):
 
     pattern: str
     operation: Operation
-    handler_name: str = ""  # empty until `Engine` finds a derived handler among its attributes
+    # A generated handler, such as `Collection.lister`, has no name yet. `Engine` fills in the name of its attribute.
+    handler_name: str = ""
     fields: type[Struct] | None = None  # the fields of the body or query; None if there are none
     writes: bool = False  # runs on the leader, may change state
     only_creates: bool = False  # changes nothing if `Engine.exists` returns True
@@ -48,7 +53,9 @@ class Declaration(Struct, frozen=True):
 
 
 _DECLARATIONS: Final = "__conclave_operations__"
+"""The attribute of a handler with the list of its declarations."""
 PLACEHOLDER: Final = re.compile(r"\{(\w+)(\.\.\.)?\}")
+"""Matches `{name}` and `{path...}`. Its groups are the name, and the dots if there are any."""
 
 
 def operation[Handler: Callable[..., Any]](
@@ -112,9 +119,12 @@ def operation[Handler: Callable[..., Any]](
             the mount's `audit_non_hmac_response_keys`. They must never contain a secret.
         person_seconds: how long a login may wait for a person. The time limit of its coroutine is at least this long.
         calls_outside: whether it waits for an external system, although its engine lacks `Engine.calls_outside`.
-        counts_uses: whether this local operation accepts a token with a use limit. It then runs on the leader first.
-        invalidated_by: the types of the events that outdate its response. A proxy that may get them all can cache it.
-        storage_bound: what an operation without authentication stores although it returns no token, and what limits that.
+        counts_uses: whether this local operation accepts a token with a use limit. Counting a use is a write, so the request
+            then runs on the leader first.
+        invalidated_by: the types of the events that outdate its response. A proxy can cache the response if its token may
+            subscribe to all these events.
+        storage_bound: for an operation that needs no token and returns none, but writes. Anybody could fill the storage
+            with it, so this text says what it stores, and what limits that.
         works: where else a route of `sys/` works, such as in namespaces or on a secondary.
         is_repeatable: whether a read without a query depends only on its path, its mount and the records that it gets; not on
             the client. The server may then repeat a response of `raw_json`, unless that has `depends_on_time`.
@@ -198,7 +208,9 @@ def _check_coroutine(declared: Declaration, where: str) -> None:
 
 def _check_options(declared: Declaration, where: str) -> None:
     """Reject options that contradict each other."""
-    if declared.person_seconds and declared.authenticated:  # The rollback of a lease relies on the usual time limit.
+    # `person_seconds` extends a coroutine's time limit. An operation with a token can create a lease, and the rollback of an
+    # unfinished lease relies on the usual limit.
+    if declared.person_seconds and declared.authenticated:
         raise TypeError(f"{where}: only an operation without a token can have person_seconds")
     if declared.storage_bound and (declared.authenticated or not declared.writes):
         raise TypeError(f"{where}: only an operation that writes without a token can have storage_bound")
@@ -230,18 +242,25 @@ def shape_of(pattern: str) -> str:
 
 
 def shapes_of(pattern: str) -> dict[str, str]:
-    """Return, for each placeholder, the shape of the pattern up to it."""
+    """Return, for each placeholder, the shape of the pattern up to it.
+
+    For "role/{name}/id/{id}", that is {"name": "role/{}", "id": "role/{}/id/{}"}.
+    """
     return {found[1]: shape_of(pattern[: found.end()]) for found in PLACEHOLDER.finditer(pattern)}
 
 
 def generality(pattern: str) -> tuple[int, int, str]:
     """Return a sort key that puts the patterns with the most literal characters first."""
-    return -len(PLACEHOLDER.sub("", pattern)), pattern.count("...}"), pattern
+    literal_characters = len(PLACEHOLDER.sub("", pattern))
+    rest_placeholders = pattern.count("...}")
+    return -literal_characters, rest_placeholders, pattern
 
 
 @functools.cache
 def compile_pattern(pattern: str) -> re.Pattern[str]:
     """Return the regular expression of a pattern, with a named group for each placeholder."""
+    # `split` returns the literal start, and then three items for each placeholder: its name, its dots or None, and the
+    # literal text after it. "keys/{name}/config" gives ["keys/", "name", None, "/config"].
     parts = PLACEHOLDER.split(pattern)
     expression = re.escape(parts[0])
     for name, rest, literal in zip(parts[1::3], parts[2::3], parts[3::3], strict=True):

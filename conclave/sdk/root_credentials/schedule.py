@@ -1,4 +1,11 @@
-"""The record beside a configuration: when its credential rotates, and where the current one comes from. Pure."""
+"""The record beside a configuration: when its credential rotates, and where the current one comes from. Pure.
+
+A mount logs in to its external system with a secret from its configuration. A client *writes* the first secret, and a
+rotation replaces it by a *generated* one. A tool such as Terraform may later write the first secret again, which would lock
+the mount out. So the record keeps hashes of the written secrets that rotations have replaced.
+
+`credential.py` has the rules.
+"""
 
 from typing import Any, Final
 
@@ -14,11 +21,12 @@ from conclave.sdk.formats import rfc3339
 ROOT_SCHEDULES: Final = "root-schedules/"
 """The directory of the records, and the start of their tasks. The API path of the configuration follows."""
 REPLACED_MAX: Final = 16
-"""Written secrets that are recognized: the first, and the latest others. Each costs a write 50 ms in a thread."""
+"""Limit of the hashes in `RootSchedule.replaced`. Comparing a written secret with one takes 50 ms, in a thread."""
 PERIOD_SECONDS_MAX: Final = 100 * 365 * 86_400
-"""So that the time of the task can be stored."""
+"""Limit of the rotation period, so that the time of the next rotation can be stored."""
 SWITCH_SECONDS: Final = 300
-"""The time that a due rotation gets, because clouds accept a new secret late. Then it is overdue, and starts again."""
+"""How long a scheduled rotation may take to switch to its new secret, which a cloud accepts only after a delay. After this
+time, the rotation is overdue, and starts again."""
 
 
 class RootSchedule(Struct, frozen=True, array_like=True):
@@ -29,9 +37,10 @@ class RootSchedule(Struct, frozen=True, array_like=True):
         has_failed: whether an attempt has failed since then.
         is_generated: whether the current secret comes from a rotation.
         outgoing: the hash of the current secret, if a client wrote it and a rotation has begun.
-        replaced: the hashes of earlier ones.
-        is_written: whether a client wrote the current secret, or a second one is displaced; see `credential.py`.
-        moved_ns: when a write last named a new address together with a secret.
+        replaced: the hashes of the written secrets that rotations have replaced, oldest first.
+        is_written: whether a client wrote the current secret. That includes the state DISPLACED of `credential.py`, in which
+            logins also try the former secret.
+        moved_ns: when a write last named a new address together with a secret. Older passwords may be another server's.
         rotated_ns: the last rotation; 0 if there was none, or if an older version has written the record.
     """
 
@@ -49,7 +58,11 @@ class RootSchedule(Struct, frozen=True, array_like=True):
     @property
     def last_rotation_ns(self) -> int:
         """When a rotation last replaced the secret; 0: never."""
-        return self.rotated_ns or (self.since_ns if self.is_generated or self.replaced else 0)
+        if self.rotated_ns:
+            return self.rotated_ns
+        # A record of an older version has no `rotated_ns`. If it shows signs of a rotation, `since_ns` stands in.
+        has_rotated = self.is_generated or bool(self.replaced)
+        return self.since_ns if has_rotated else 0
 
     @property
     def is_active(self) -> bool:
@@ -74,11 +87,12 @@ class RootSchedule(Struct, frozen=True, array_like=True):
         """Return the record after a rotation."""
         old = tuple(filter(None, (*self.replaced, self.outgoing)))
         # Keep the first hash and the latest others, `REPLACED_MAX` in all.
-        kept = old[:1] + old[1:][1 - REPLACED_MAX :]
+        first, others = old[:1], old[1:]
+        kept = first + others[-(REPLACED_MAX - 1) :]
         return RootSchedule(
-            self.timing,
-            self.is_disabled,
-            now_ns,
+            timing=self.timing,
+            is_disabled=self.is_disabled,
+            since_ns=now_ns,
             is_generated=True,
             replaced=kept,
             moved_ns=self.moved_ns,
@@ -86,7 +100,7 @@ class RootSchedule(Struct, frozen=True, array_like=True):
         )
 
     def with_settings_of(self, other: RootSchedule) -> RootSchedule:
-        """Return the record for this secret in the configuration of `other`."""
+        """Return a record with this one's history of secrets, and with what `other` says about its configuration."""
         return structs.replace(self, timing=other.timing, is_disabled=other.is_disabled, moved_ns=other.moved_ns)
 
     def described(self, times: Times) -> dict[str, Any]:

@@ -49,7 +49,7 @@ class Status:
 
     @property
     def condition(self) -> str:
-        """The condition of this node, for `sys/health`."""
+        """One word for the state of this node, for `sys/health`. The faults in `health.conditions` are another thing."""
         if self._node.replica.node_state is NodeState.REMOVED:
             return "removed"
         if self._node.membership.store_fault:
@@ -77,7 +77,10 @@ class Status:
         return None if view is None else cluster_info_of(view)
 
     def cluster_info_if_intact(self) -> ClusterInfo | None:
-        """Return `cluster_info` for the routes that must report corruption, not fail by it."""
+        """Like `cluster_info`, but a corrupt record is reported to the store, and gives None.
+
+        This is for the routes that must still respond on a corrupt node, in order to show the corruption.
+        """
         try:
             return self.cluster_info()
         except Corrupt as error:
@@ -87,15 +90,17 @@ class Status:
     @property
     def is_seal_healthy(self) -> bool:
         """Whether the last use of an automatic seal has succeeded."""
-        if self._seals.current is None:
+        if self._seals.current is None:  # There is no automatic seal.
             return True
-        user = self._unsealer.automatic if self._node.is_sealed else self._seal_manager.housekeeping
-        return not user.fault
+        # A sealed node uses the seal in its attempts to unseal, and an unsealed one in its regular check of the seal.
+        attempts = self._unsealer.automatic if self._node.is_sealed else self._seal_manager.housekeeping
+        return not attempts.fault
 
     def seal_status(self) -> dict[str, Any]:
         """Return `sys/seal-status`, in Vault's order of keys."""
         config = self.seal_config()
         is_migrating = config is not None and self._unsealer.is_migrating(config)
+        # The stored seal's type is shown. Without one, or during a migration to another seal, the configured type is.
         seal_type = self._seals.type if config is None or is_migrating else config.type
         status: dict[str, Any] = {
             "type": seal_type,
@@ -128,7 +133,8 @@ class Status:
         seal_warning = NOT_FOUNDED if self._founding.is_half_founded else self._unsealer.warning
         authority_warning = self._node.health.message(Check.AUTHORITY)
         warnings = list(filter(None, (self._node.membership.store_fault, authority_warning, seal_warning)))
-        if self._node.audit_broker.has_outage:  # The health report comes too late for the response to an unseal.
+        # The broker is asked directly, because the node's health shows an outage too late for the response to an unseal.
+        if self._node.audit_broker.has_outage:
             warnings.append(ALL_FAIL)
         if self._jobs.is_paused:
             warnings.append(PAUSED)

@@ -1,5 +1,11 @@
 """sys/ha-status, step-down and sys/storage/raft: the members of the cluster, leadership, joining and removal.
 
+A new node joins in three requests. The operator sends it `join`. The node then gets a `bootstrap/challenge` from the cluster,
+which it can decrypt only with the unseal key, and proves that in `bootstrap/answer`.
+
+A read with `writes=True` changes nothing here; the option makes it run on the leader, whose view it shows. `Works` explains
+the flags of each route. `lifecycle.vault` is this node's `VaultNode`.
+
 JSON recorded from a real server; where its consensus differs from this server's (for instance, its standbys may return
 outdated state), the operation says so.
 """
@@ -192,6 +198,8 @@ class RaftOperations:
         named = msgspec.json.encode({"leader": body.leader or leader.node_id})
         request = msgspec.structs.replace(ctx.request, body=named)
         outcome = await vault.forwarder.forward(request, retry_here=lambda: vault.leads)
+        # None means that nothing was forwarded. Either this node has become the leader meanwhile, so the former one is gone
+        # already, or this node redirects its clients instead of forwarding.
         if outcome is None and not vault.leads:
             raise vault.writes.redirect(ctx.request)
         if isinstance(outcome, RequestError):
@@ -286,8 +294,14 @@ class RaftOperations:
             incarnation = base64.b64decode(body.incarnation, validate=True)
         except binascii.Error, ValueError:
             raise InvalidRequest("'answer' and 'incarnation' must be base64") from None
-        request_pem = body.certificate_request.encode()
-        new = NewMember(body.server_id, body.cluster_addr, request_pem, incarnation, body.protocol, not body.non_voter)
+        new = NewMember(
+            node_id=body.server_id,
+            cluster_address=body.cluster_addr,
+            request_pem=body.certificate_request.encode(),
+            incarnation=incarnation,
+            protocol=body.protocol,
+            is_voter=not body.non_voter,
+        )
         ticket = await self.lifecycle.admission.admit(new, proof, ctx.now_ns)
         data = {
             "cluster_id": ticket.cluster_id,
@@ -394,6 +408,8 @@ class RaftOperations:
     )
     async def remove_peer(self, ctx: RequestContext, body: ServerId) -> Response:
         """Remove a member; it rejects all requests afterwards. An unknown name is an error."""
+        # In a cluster that has stopped after a loss of writes, any ordinary token may be one that those writes revoked. Here
+        # and in the other changes below, only an operation token, which comes from key shares, is then accepted.
         require_trusted_token(ctx.view, ctx.token_record)
         self._require_joins()
         _check_is_named(body)
@@ -462,6 +478,7 @@ class RaftOperations:
             "stable_since": datetime.fromtimestamp(stable_since / 1e9, UTC).isoformat().replace("+00:00", "Z"),
             "status": status,
             "version": peer.version,
+            # `status` tells whether it votes now, and this whether it is meant to, once it has caught up.
             "node_type": "voter" if peer.may_vote else "non-voter",
         }
         if peer.conditions:

@@ -2,6 +2,9 @@
 
 Both show a caller the mounts that its token may use, and those that are shown to everybody. Help is requested with
 `GET <path>?help=1`; the API translates that to `sys/internal/help/<path>`.
+
+A handler responds at once if it can. If an engine still has to be imported, or there are many mounts, it returns a coroutine
+instead (`Later`), so that other requests need not wait.
 """
 
 from collections.abc import Iterable
@@ -50,9 +53,11 @@ class SpecOperations:
     )
     def describe_api(self, ctx: RequestContext, body: SpecFields) -> Response | Later:
         """Describe all paths that are visible to the client, as OpenAPI."""
-        acl = acl_of_caller(ctx)
+        acl = acl_of_caller(ctx)  # None without a usable token
         router = ctx.view.router.public if acl is None else ctx.view.router
         engines = router.one_of_each_engine()
+        # This generator is lazy, so no mount is described before `later` has loaded the engines. A hidden mount gives b""
+        # instead of being left out, so that `cooperatively` also counts the time for checking it.
         described = (
             _described(ctx, mount, is_generic=body.generic_mount_paths) if _is_shown(acl, mount) else b""
             for mount in router.mounts
@@ -71,6 +76,7 @@ class SpecOperations:
     @operation("internal/help/{path...}", read=True, authenticated=False, works=Works.IN_NAMESPACES)
     def help_on_path(self, ctx: RequestContext, path: str) -> Response | Later:
         """Describe one path."""
+        # The path may start with the names of child namespaces. `within` is the rest, in the namespace of `view`.
         view, within = namespace_routing.descend(ctx.view, path)
         if acl_of_caller(ctx, view) is None:
             raise PermissionDenied("permission denied")

@@ -1,10 +1,15 @@
 """The objects that a field refers to: the options of its picker, the ids of typed names, and warnings about unknown ones.
 
-All come from the person's own token, and only from calls that it is known to allow, so the audit log gets no denials. Without
-them, a control takes typed text, and the API decides. `path` is always that of the form's write.
+Some fields name other objects, such as the policies of a role. A *picker* is a control that suggests the existing ones,
+each as an `Option`. A field's `Reference` names the lists that have them; `refers_to` in `sdk/fields/marks.py` explains its
+attributes. A list with a leading slash is a whole API path; any other is below the mount that the form writes to. `path` is
+always the API path of that write.
 
-A *picker* is a control that suggests existing objects, such as policies. A field's `Reference` names the lists that have
-them. A list with a leading slash is a whole API path; any other is below the mount of the write.
+A form calls `offer` to fill its pickers. For a submitted value, `ids_of` turns names into the ids that the API takes, and
+`warnings_about` reports names that do not exist.
+
+The lists are read with the person's own token, and only by calls that it is known to allow, so the audit log gets no denials.
+Without a list, a control takes typed text, and the API decides.
 """
 
 import re
@@ -50,7 +55,7 @@ _CHOSEN: Final = re.compile(
 )
 """The `Option.text` of an entity or a user. `pickers.js` has the same pattern."""
 _TABLES: Final = ("sys/auth", "sys/mounts")
-"""These are read, not listed."""
+"""The lists that the API returns for a read, instead of for a LIST."""
 _ID: Final = re.compile(
     r"""
       [0-9a-f]{8} (?: - [0-9a-f]{4} ){3} - \S+  # a UUID, with any ending
@@ -58,7 +63,7 @@ _ID: Final = re.compile(
     """,
     re.VERBOSE,
 )
-"""An id or accessor that no list has may be of another namespace."""
+"""Matches an id or accessor. `ids_of` accepts one even if no list has it, because it may be of another namespace."""
 
 
 async def offer(ctx: PageContext, path: str, controls: Iterable[Control]) -> None:
@@ -68,11 +73,13 @@ async def offer(ctx: PageContext, path: str, controls: Iterable[Control]) -> Non
         if (reference := control.field.refers_to) is None:
             continue
         if reference not in found:
+            # One more than the limit shows `search_address` that the list goes on.
             found[reference] = await options_of(ctx, path, reference, OPTIONS_MAX + 1)
         if options := found[reference]:
             shown = worth_offering(reference, options[:OPTIONS_MAX])
             if address := search_address(ctx, reference, options):
                 control.search_address = address
+                # The list is cut off, so it may lack objects that are saved in the field. The picker needs their names, too.
                 missing = sorted(set(control.items_of(control.saved)) - {each.id for each in shown})
                 shown += await with_ids(ctx, reference, missing)
             control.offer(shown)
@@ -93,11 +100,11 @@ def name_in(text: str) -> str:
 
 def list_path(reference: Reference) -> str:
     """Return the API path that lists entities or groups."""
-    return f"{reference.lists[0][1:]}/"
+    return reference.lists[0].removeprefix("/") + "/"
 
 
 def search_address(ctx: PageContext, reference: Reference, options: list[Option]) -> str:
-    """Return where a picker searches; empty if these options are all, or their list has no search."""
+    """Return the URL at which a picker searches for more options; empty if it has them all, or their list has no search."""
     if reference not in _SEARCHABLE or len(options) <= OPTIONS_MAX:
         return ""
     return ctx.url(list_path(reference), view="options", of="anybody" if reference == ANYBODY else None)
@@ -113,7 +120,10 @@ async def with_ids(ctx: PageContext, reference: Reference, ids: list[str]) -> li
 
 
 async def options_for(ctx: PageContext, path: str, reference: Reference, texts: Iterable[str]) -> list[Option] | None:
-    """Like `options_of`, but many entities or groups are searched for these names, ids or aliases instead of listed."""
+    """Return options among which to look up `texts`, which are names, ids or aliases; None if they cannot be listed.
+
+    Usually that is the whole list. If there are more than `OPTIONS_MAX` entities or groups, each text is searched instead.
+    """
     if reference not in _SEARCHABLE:
         return await options_of(ctx, path, reference)
     options = await options_of(ctx, path, reference, OPTIONS_MAX + 1)  # One more shows that the list goes on.
@@ -139,7 +149,14 @@ def _searched_names(texts: Iterable[str]) -> set[str]:
 async def options_of(
     ctx: PageContext, path: str, reference: Reference, limit: int = 0, **query: str
 ) -> list[Option] | None:
-    """Return the objects, or up to `limit` of each list, sorted by their labels; None if they cannot be listed."""
+    """Return the objects, sorted by their labels; None if they cannot be listed.
+
+    The fixed values of `reference.also`, such as "*", come first.
+
+    Args:
+        limit: of the objects from each list; 0: none.
+        query: further fields for the LIST request, such as `search`.
+    """
     options = []
     query |= {"limit": str(limit or ""), "display_names": "true" if reference.lists == ENTITIES.lists else ""}
     for folder in await _folders(ctx, path, reference):
@@ -150,15 +167,18 @@ async def options_of(
     if reference == ANYBODY:
         options += await _users_beside(ctx, options, query.get("search", ""), limit)
     ordered = sorted(set(options), key=lambda each: (each.label.casefold(), each))
-    return [*(Option(each, each) for each in reference.also), *ordered]
+    return [*(Option(name=each, id=each) for each in reference.also), *ordered]
 
 
 async def _users_beside(ctx: PageContext, entities: list[Option], search: str, limit: int) -> list[Option]:
-    """Return the users that are not among some entities. Angle brackets in a name would make its `Option.text` unclear."""
+    """Return the users of userpass that are not among `entities`; a user has no entity before its first login.
+
+    A user with an angle bracket in its path is left out, because `Option.text` uses those to enclose the path.
+    """
     known = {each.login for each in entities}
     found = (await users.search(ctx, search)).found
     offered = [user for user in found if user.label not in known and {"<", ">"}.isdisjoint(user.path)]
-    return [Option(user.path, user.path, login=user.label) for user in offered[: limit or None]]
+    return [Option(name=user.path, id=user.path, login=user.label) for user in offered[: limit or None]]
 
 
 async def _folders(ctx: PageContext, path: str, reference: Reference) -> list[str]:
@@ -176,7 +196,7 @@ async def _folders(ctx: PageContext, path: str, reference: Reference) -> list[st
 
 
 async def _listed(ctx: PageContext, folder: str, query: Mapping[str, str]) -> dict[str, Any] | None:
-    """Return the keys of a list with their details. A failure must not take the form away."""
+    """Return the keys of a list with their details; None if it is denied or fails, because the form works without it."""
     try:
         if folder in _TABLES:
             if not await _allowed(ctx, [folder], "read"):
@@ -206,9 +226,9 @@ def _option(reference: Reference, key: str, info: Mapping[str, Any]) -> Option:
     name = info.get(reference.name_key) or key
     shown = filters.known_as(info) if is_entity else name
     return Option(
-        name,
-        info.get(reference.id_key) or key,
-        tuple(logins),
+        name=name,
+        id=info.get(reference.id_key) or key,
+        aliases=tuple(logins),
         login="" if shown == name else shown,
         is_chosen_by_id=reference == ANYBODY,
         is_disabled=is_entity and bool(info.get("disabled")),
@@ -246,6 +266,7 @@ class Index:
 
 
 def _folded(name: str) -> str:
+    # People may type the auth method "userpass/" as "Userpass" or "auth/userpass".
     return name.lower().removeprefix(AUTH_PREFIX).removesuffix("/")
 
 
@@ -258,6 +279,7 @@ async def ids_of(ctx: PageContext, path: str, control: Control, value: Any) -> A
     reference = control.field.refers_to
     saved = set(control.items_of(control.saved))
     assert reference is not None
+    # Saved ids and offered options need no search. An unchanged value needs no list at all.
     known = saved | {each.text for each in control.options}
     added = [text for text in control.items_of(value) if text not in known]
     options = None if value == control.saved else await options_for(ctx, path, reference, added)
@@ -288,7 +310,7 @@ async def warnings_about(ctx: PageContext, path: str, control: Control, value: A
     if reference == POLICIES:
         names = [each.lower() for each in names]
     options = await options_of(ctx, path, reference)
-    if options is None:
+    if options is None:  # A token that may not list the objects may still read each.
         records = await _read_each(ctx, path, reference, names)
         missing = [name for name, record in records.items() if record is None]
     else:

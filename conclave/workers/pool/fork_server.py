@@ -3,8 +3,12 @@
 It is forked from the main process after the imports, and before there are threads, open data files or unsealed keys. So
 workers share the memory of the program, start within milliseconds, and inherit nothing that a seal would have to remove.
 
-A worker is forked twice, and the main process adopts it. It then ends with the main process, but not with the fork server. A
-lost fork server is replaced by a new interpreter. Source: prctl(2).
+The main process *orders* a worker by sending the worker's descriptors over a socket. The fork server forks a middle process,
+which forks the worker and exits. The main process is a subreaper, so it adopts the orphaned worker. The worker then ends with
+the main process, but not with the fork server.
+
+If the fork server is lost, the main process may have threads and keys by then. So the replacement is not forked, but is a new
+interpreter that runs this module. Source: prctl(2).
 """
 
 import contextlib
@@ -34,7 +38,8 @@ _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_NAME: Final = 15
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _FOR_MAIN: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
-"""Terminals and service managers send these to all processes of a node."""
+"""Terminals and service managers send these to all processes of a node. The fork server ignores them, and workers inherit
+that."""
 
 
 class ForkServer:
@@ -54,7 +59,7 @@ class ForkServer:
         os.ftruncate(self.memory, MEMORY_BYTES)
         _prctl(_PR_SET_CHILD_SUBREAPER, 1)
         process.preload()
-        settle_memory()  # a collection would write to the shared pages
+        settle_memory()  # Garbage collections must skip the existing objects, or each worker would copy their pages.
         self._build = _build()
         self._orders, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         self._pid: int | None = os.fork()
@@ -70,12 +75,14 @@ class ForkServer:
         Raises:
             OSError: there is no fork server, and none can be started.
         """
-        if self._pid is not None and os.waitpid(self._pid, os.WNOHANG)[0]:
-            self._pid = None
+        if self._pid is not None:
+            exited_pid, _ = os.waitpid(self._pid, os.WNOHANG)  # 0 while the fork server runs
+            if exited_pid:
+                self._pid = None
         if self._pid is None:
             self._start()
         self._orders.setblocking(False)
-        socket.send_fds(self._orders, [b"."], descriptors)
+        socket.send_fds(self._orders, [b"."], descriptors)  # The byte only carries the descriptors.
 
     def _start(self) -> None:
         self._orders.close()
@@ -95,6 +102,7 @@ class ForkServer:
 
 
 def _build() -> str:
+    """Identify the installed code. A replacement loads it from disk, and must run the same as the main process."""
     found = revision.find()
     return conclave.__version__ + ("" if found is None else f"+{found.commit}")
 
@@ -103,7 +111,10 @@ def _serve(orders: socket.socket) -> None:
     _become(b"conclave-fork")
     for number in _FOR_MAIN:
         signal.signal(number, signal.SIG_IGN)
-    while received := socket.recv_fds(orders, 1, len(Descriptors._fields))[1]:
+    while True:
+        _, received, _, _ = socket.recv_fds(orders, 1, len(Descriptors._fields))
+        if not received:  # The main process has closed the socket.
+            return
         with contextlib.suppress(OSError):  # the main process sees the closed sockets, and tries again
             _fork_worker(orders, Descriptors(*received))
         for descriptor in received:
@@ -114,10 +125,13 @@ def _fork_worker(orders: socket.socket, descriptors: Descriptors) -> None:
     def fork_again() -> None:
         middle = os.getpid()
         if os.fork():
-            return
+            return  # The middle process exits. The rest runs in the worker.
+        # The worker gives up the socket for orders. In a replaced fork server, that is standard input, which must stay open.
+        # So /dev/null takes its place.
         with Path(os.devnull).open("rb") as nothing:
-            os.dup2(nothing.fileno(), orders.fileno())  # it may be standard input, which must stay open
-        while os.getppid() == middle:  # the kernel has no event for an adoption
+            os.dup2(nothing.fileno(), orders.fileno())
+        # `_become` ties the worker's life to its parent, so the adoption must come first. The kernel has no event for that.
+        while os.getppid() == middle:
             time.sleep(ADOPTION_POLL_SECONDS)
         _become(b"conclave-worker")
         try:
@@ -155,7 +169,7 @@ def _prctl(option: int, value: int | bytes) -> None:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
 
-if __name__ == "__main__":
+if __name__ == "__main__":  # a replacement, from `ForkServer._start`
     if sys.argv[1:] != [_build()]:
         sys.exit("Another version of Conclave was installed; restart this node to get its workers back.")
     os.closerange(3, os.sysconf("SC_OPEN_MAX"))  # LMDB leaves its data file open across exec

@@ -1,4 +1,8 @@
-"""Extensions of certificates, built from the fields of roles and requests. Pure. Source: RFC 5280, section 4.2."""
+"""Extensions of certificates, built from the fields of roles and requests. Pure.
+
+A function for an optional extension returns a list, which is empty if there is nothing to add. Callers join these lists.
+Source: RFC 5280, section 4.2.
+"""
 
 from collections.abc import Iterable, Sequence
 from typing import Final
@@ -28,7 +32,7 @@ KEY_USAGES: Final = {
     "encipheronly": "encipher_only",
     "decipheronly": "decipher_only",
 }
-"""In the order of their bits."""
+"""The attribute of `x509.KeyUsage` for each name in the field `key_usage`, in the order of their bits in the extension."""
 _SIGNING_USAGES: Final = frozenset({"digitalsignature", "contentcommitment", "certsign", "crlsign"})
 PURPOSES: Final = {
     "any": "2.5.29.37.0",
@@ -46,6 +50,7 @@ PURPOSES: Final = {
     "microsoftcommercialcodesigning": "1.3.6.1.4.1.311.2.1.22",
     "microsoftkernelcodesigning": "1.3.6.1.4.1.311.61.1.1",
 }
+"""The OID for each name in the field `ext_key_usage`. RFC 5280 calls an extended key usage a *purpose*."""
 
 
 class Policy(Struct, omit_defaults=True):
@@ -62,7 +67,10 @@ def extension(value: x509.ExtensionType, *, is_critical: bool = False) -> Extens
 
 
 def encoded(each: Extension) -> Extension:
-    """Return an extension that many certificates share, in a form that the library only has to copy."""
+    """Return an extension with its value already in DER, for one that many certificates share.
+
+    `cryptography` copies the bytes of an `UnrecognizedExtension`, instead of encoding the value for each certificate.
+    """
     return extension(x509.UnrecognizedExtension(each.oid, each.value.public_bytes()), is_critical=each.critical)
 
 
@@ -105,7 +113,10 @@ def key_usage(names: Iterable[str]) -> list[Extension]:
 
 
 def for_key(listed: Iterable[Extension], key: PublicKey) -> list[Extension]:
-    """Return the last extension of each OID. An ML-DSA key keeps only the usages that sign (RFC 9881, section 5)."""
+    """Return the final extensions for a certificate of `key`. Of several with one OID, the last is kept.
+
+    An ML-DSA key keeps only the usages that sign (RFC 9881, section 5).
+    """
     found = {each.oid: each for each in listed}
     if isinstance(key, MlDsaPublicKey) and x509.KeyUsage.oid in found:
         found[x509.KeyUsage.oid] = _signing_usages_only(found[x509.KeyUsage.oid])
@@ -156,7 +167,7 @@ def _policy(entry: str) -> x509.PolicyInformation:
         check_url(policy.cps, "policy_identifiers")
         qualifiers.append(policy.cps)
     if policy.notice:
-        qualifiers.append(x509.UserNotice(None, policy.notice))
+        qualifiers.append(x509.UserNotice(notice_reference=None, explicit_text=policy.notice))
     return x509.PolicyInformation(parse_oid(policy.oid, "policy_identifiers"), qualifiers or None)
 
 
@@ -183,4 +194,7 @@ def delta_locations(urls: Locations) -> list[Extension]:
 
 
 def _points(urls: Iterable[str]) -> list[x509.DistributionPoint]:
-    return [x509.DistributionPoint([x509.UniformResourceIdentifier(url)], None, None, None) for url in urls]
+    return [
+        x509.DistributionPoint([x509.UniformResourceIdentifier(url)], relative_name=None, reasons=None, crl_issuer=None)
+        for url in urls
+    ]

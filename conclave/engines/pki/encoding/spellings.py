@@ -1,5 +1,9 @@
 """The normal spellings of the names in a request, for certificates and for the parameter rules of policies. Pure.
 
+A policy can restrict the fields of a request, for example by denying the `common_name` "db.example.com". A client must not
+avoid that rule by sending "DB.example.com.". So the values of both the request and the rule are normalised before they are
+compared; `fields.py` says which function applies to which field.
+
 No function rejects a text, because the values of rules may be globs.
 """
 
@@ -13,7 +17,7 @@ from conclave.sdk.body_check import VALUES_MAX
 from conclave.sdk.formats import clean_value
 
 INTERNATIONAL_CHARACTERS_MAX: Final = 1024
-"""Of all names that one request converts to Punycode, which is slow."""
+"""Limit of the total length of the names that one request converts to Punycode, because the conversion is slow."""
 _LABEL_CHARACTERS_MAX: Final = 63
 _LABEL_CATEGORIES: Final = "LMN"
 """Unicode's letters, marks and numbers."""
@@ -27,7 +31,11 @@ def host(name: str) -> str:
 
 
 def in_punycode(field: str, given: Mapping[str, Any]) -> list[str]:
-    """Return the international names in a field as a certificate has them; none if the handler rejects so many."""
+    """Return the names in a field that are not ASCII, as a certificate has them, so that rules judge that spelling, too.
+
+    `given` has the fields as they were sent. Beyond `INTERNATIONAL_CHARACTERS_MAX`, nothing is converted, because the handler
+    rejects such a request anyway.
+    """
     sent = given.get(field)
     entries = sent.split(",", VALUES_MAX) if isinstance(sent, str) else sent
     if not isinstance(entries, list):
@@ -40,7 +48,10 @@ def in_punycode(field: str, given: Mapping[str, Any]) -> list[str]:
 
 
 def ascii_label(label: str) -> str:
-    """Return a label as Punycode. One with more than letters, marks, digits and dashes stays as it is, and so is invalid."""
+    """Return one label of a host name as Punycode: "xn--bcher-kva" for "bücher". An ASCII label stays as it is.
+
+    So does one that is too long, or has other characters than letters, marks, digits and dashes. The name is then invalid.
+    """
     lower = unicodedata.normalize("NFC", label.lower())
     if lower.isascii() or len(lower) > _LABEL_CHARACTERS_MAX:
         return label
@@ -56,5 +67,5 @@ def uri(text: str) -> str:
 
 
 def other_name(text: str) -> str:
-    """Return "OID;UTF8:value" with that spelling of its encoding."""
+    """Return an entry of `other_sans` as "OID;UTF8:value", also if it spells the encoding like "utf-8"."""
     return _OTHER_NAME_KIND.sub(r"\1;UTF8:", clean_value(text))

@@ -1,4 +1,8 @@
-"""The names in encrypted directories, in order and in short steps. A step without a result yields None.
+"""Walks through the paths of records in sorted order and in short steps, for reports.
+
+The storage keeps names encrypted and unordered, so a directory has to be read whole before its first name is known. A small
+one is read and sorted here; a large one comes from the cache of `sorted_names.py`. That can take long, so a walk also yields
+None after a step without a result. At each yield, the caller can let other requests run.
 
 The storage must be that of a reading transaction. Records may come and go during a walk.
 """
@@ -15,34 +19,40 @@ STEP_NAMES: Final = 16
 PAGE_NAMES: Final = 1024
 """Names taken from the cache at once."""
 _PAUSE: Final = ""
-"""Sorts before all names, so that a merge passes it on at once."""
+"""Stands for a step without a result within a stream of names. It sorts before all names, so `merge` passes it on at once."""
 
 
 def paths_from(
     storage: Records, directories: Sequence[str], start: str, prefix: str, is_wanted: Callable[[str], bool]
 ) -> Iterator[str | None]:
-    """Yield the paths of the records below some directories, each once.
+    """Yield the paths of the records below some directories, relative to those, and each only once.
 
     Args:
-        start: the lowest path.
-        prefix: of all paths.
+        start: lower paths are skipped.
+        prefix: only paths that start with it are yielded.
         is_wanted: tells whether to open a folder ("a/b/").
     """
     start = max(start, prefix)
 
     def below(folder: str) -> Iterator[str | None]:
-        head, slash, _ = start[len(folder) :].partition("/") if start.startswith(folder) else ("", "", "")
-        runs = [_names_from(storage, directory + folder, head + slash) for directory in directories]
+        # A folder on the way to `start` is entered in its middle: for "a/b/c", the folder "a/" begins at the name "b/".
+        first = ""
+        if start.startswith(folder):
+            head, slash, _ = start.removeprefix(folder).partition("/")
+            first = head + slash
+        runs = [_names_from(storage, directory + folder, first) for directory in directories]
         last = None
         for name in merge(*runs):
-            if name in (_PAUSE, last):
+            if name in (_PAUSE, last):  # A name repeats if several directories have it.
                 yield None
                 continue
             last = name
             path = folder + name
-            if not path.startswith(prefix) and not (name.endswith("/") and prefix.startswith(path)):
-                return
-            if not name.endswith("/"):
+            is_folder = name.endswith("/")
+            leads_to_prefix = is_folder and prefix.startswith(path)
+            if not path.startswith(prefix) and not leads_to_prefix:
+                return  # The names are sorted, so no later one has the prefix.
+            if not is_folder:
                 yield path
             elif is_wanted(path):
                 yield None
@@ -54,6 +64,8 @@ def paths_from(
 
 
 def _names_from(storage: Records, folder: str, first: str) -> Iterator[str]:
+    # Yield the sorted names in one folder from `first` on, with pauses among them. The listings below return only the names
+    # after `first`, so that one is looked up by itself.
     if first and storage.exists(folder + first):
         yield first
     if storage.directory.count(folder, limit=LARGE_NAMES) < LARGE_NAMES:

@@ -1,9 +1,12 @@
-"""The plugin "pkcs11". Each configuration has a child process with one session (`hsm_process.py`).
+"""The plugin "pkcs11" of `sys/external-keys`: keys in a hardware security module (HSM).
+
+A *token* here is a device of PKCS #11. A *configuration* names a vendor's library, a token and its PIN. Each configuration
+has a child process, which loads the library and keeps one session with the token (`hsm_process.py`).
 
 A process that hangs, crashes or loses its session is replaced. A rejected PIN is not sent again, because tokens lock the
 user after a few attempts. Only a failed login pauses the configuration; any other fault fails one call.
 
-A *token* here is a device of PKCS #11. Configurations can name one token in several ways: by slot, label or serial number.
+Configurations can name one token in several ways: by slot, label or serial number.
 So a PIN that was rejected under one name is *suspect* under all others, and is not sent to a token that reports failed
 attempts. `calls.py` defines the kinds of faults.
 """
@@ -42,11 +45,13 @@ log = logging.getLogger(__name__)
 RESTART_SECONDS: Final = 1.0
 """The pause after a failed login; calls get its fault meanwhile. It doubles with each further one."""
 RESTART_SECONDS_MAX: Final = 30.0
-"""The longest pause. Unclear faults replace no process for as long, once that has not helped: bad input may cause them."""
+"""The longest pause after a failed login. It is also how long a process is kept despite "unclear" faults, once a new process
+has had such a fault, too. The cause is then probably bad input, and no broken device."""
 EXIT_SECONDS_MAX: Final = 1.0
 """The time to log out, before the process is killed."""
 PROCESSES_MAX: Final = 48
-"""Of a namespace: one for each configuration, and some for verifications. Terraform writes ten at a time."""
+"""Limit of the processes of one namespace. Each configuration needs one, and so does each write of a configuration while its
+login is verified. Terraform sends ten such writes at a time."""
 REJECTED_PINS_MAX: Final = 1024
 WRONG_PIN: Final = (
     "the token rejected the PIN, so it is not sent again; write another pin, or this one with verify=false"
@@ -63,7 +68,12 @@ class LoginDigest(NamedTuple):
 
 
 class Libraries:
-    """The configuration's `pkcs11_` keys, and what the node knows about logins, by their digests."""
+    """What all configurations on a node share: the allowed libraries, the rejected PINs, and the locks of logins.
+
+    Args:
+        aliases: `pkcs11_aliases` of the node's configuration file: the path of each library, by its name.
+        namespaces: its `pkcs11_namespaces`, which may use them besides the root namespace.
+    """
 
     def __init__(self, aliases: Mapping[str, str], namespaces: Iterable[str] = ()) -> None:
         self.rejected: deque[LoginDigest] = deque(maxlen=REJECTED_PINS_MAX)
@@ -79,7 +89,8 @@ class Libraries:
             raise Unavailable("this namespace is not in pkcs11_namespaces of the active node's configuration")
         if not (path := self._aliases.get(settings.lib or "")):
             raise Unavailable("lib must be a name in pkcs11_aliases of the active node's configuration")
-        return Login(path, *_pin_and_token(settings), bool(settings.disable_software_encryption))
+        pin, slot, label, serial = _pin_and_token(settings)
+        return Login(path, pin, slot, label, serial, encrypts_in_token=bool(settings.disable_software_encryption))
 
     def allow_again(self, settings: Settings) -> None:
         """Allow one more attempt with a rejected PIN."""
@@ -88,7 +99,12 @@ class Libraries:
 
 
 class Hsm(Holder):
-    """Passes one call at a time to the process. `note_rejection` is called whenever the PIN is found to be rejected."""
+    """The client of one configuration. It passes one call at a time to the process.
+
+    Args:
+        note_rejection: called whenever the PIN is found to be rejected.
+        is_pin_suspect: whether the stored configurations record a rejection of this PIN.
+    """
 
     def __init__(
         self,
@@ -119,7 +135,8 @@ class Hsm(Holder):
         login = self._libraries.login(self._settings, self._namespace_path)
         async with external_call("pkcs11", call.action):
             await self._lock.acquire()
-            # The response must be read even if the caller gives up: it may say that the PIN is wrong.
+            # The response must be read even if the caller gives up: it may say that the PIN is wrong. So the call is a task
+            # of its own, which releases the lock when it ends.
             self._running = asyncio.create_task(self._run(login, call))
             self._running.add_done_callback(self._unlock)
             result = await asyncio.shield(self._running)
@@ -179,18 +196,23 @@ class Hsm(Holder):
         return Result(fault="pin", reason=WRONG_PIN)
 
     async def _try_pin(self, login: Login, digest: LoginDigest) -> Result:
-        """Find the token's serial number first: simultaneous logins under other names would all see attempts left."""
+        """Log in, while no other configuration logs in to the same token, under whichever name."""
+        # Simultaneous logins would all see that the token has attempts left, and together could lock it. So the process
+        # gets the login twice. The first time, it only finds the token, and returns its serial number and label, which
+        # select the lock. The second time, it sends the PIN.
         libraries = self._libraries
         found = await self._ask(login, LOGIN_SECONDS_MAX)
         if found.fault:
             return found
-        async with libraries.login_locks.setdefault(found.data, asyncio.Lock()):
+        token_identity = found.data
+        async with libraries.login_locks.setdefault(token_identity, asyncio.Lock()):
             if self._is_closed:
                 return _CLOSED
             is_suspect = self._is_pin_suspect or any(each.pin == digest.pin for each in libraries.rejected)
             return await self._ask(structs.replace(login, is_pin_suspect=is_suspect), LOGIN_SECONDS_MAX)
 
     async def _ask(self, message: Login | Call, seconds: float) -> Result:
+        """Exchange one message with the process. Start it if there is none, and stop it if it is left without a session."""
         try:
             if self._process is None:
                 if self._libraries.process_counts[self._namespace_path] >= PROCESSES_MAX:
@@ -229,12 +251,12 @@ class Hsm(Holder):
 
 
 class _Process:
-    """The child. It is not started by the event loop, which would fork the whole node."""
+    """The child. It is started with `subprocess`, because the event loop's functions for that would fork the whole node."""
 
     def __init__(self) -> None:
         self._socket, theirs = socket.socketpair()
         self._socket.settimeout(0)
-        command = [sys.executable, "-P", "-m", f"{__name__}_process"]
+        command = [sys.executable, "-P", "-m", f"{__name__}_process"]  # the module `hsm_process`
         with theirs:
             self.child = subprocess.Popen(command, stdin=theirs.fileno(), start_new_session=True)  # noqa: S603  (a fixed command)
 
@@ -253,12 +275,17 @@ class _Process:
 
     async def stop(self) -> None:
         """Close the socket, so that the child logs out and exits. Kill it if that takes too long."""
-        for end in (self._socket.close, self.child.kill):
-            end()
-            for _ in range(int(EXIT_SECONDS_MAX / _POLL_SECONDS)):
-                if self.child.poll() is not None:
-                    return
-                await asyncio.sleep(_POLL_SECONDS)
+        self._socket.close()
+        if not await self._exits_in_time():
+            self.child.kill()
+            await self._exits_in_time()
+
+    async def _exits_in_time(self) -> bool:
+        for _ in range(int(EXIT_SECONDS_MAX / _POLL_SECONDS)):
+            if self.child.poll() is not None:
+                return True
+            await asyncio.sleep(_POLL_SECONDS)
+        return False
 
 
 def login_digest(settings: Settings) -> LoginDigest:

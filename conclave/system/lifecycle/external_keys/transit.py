@@ -1,6 +1,10 @@
-"""The plugin "transit": keys in the transit engine of another server.
+"""The plugin "transit" of `sys/external-keys`: keys in the transit engine of another server.
 
-An HTTP call costs both servers more than a signature. So signatures that wait for one key share the next call.
+`Transit` translates each `Call`, one operation with a key (`calls.py`), into a request to that engine.
+
+An HTTP call costs both servers more than a signature. So signatures that wait for one key share the next call, as a *batch*.
+The first caller starts the batch's task. Others add their messages while that task waits for its turn, or for the batch to
+grow. The task then sends all messages, and each caller takes the result at its own position.
 """
 
 import asyncio
@@ -23,8 +27,9 @@ from conclave.system.lifecycle.seals.transit import keep_renewed
 BATCHES_MAX: Final = 2
 """Simultaneous calls with the same key and parameters. With one, a lost connection would stop them all."""
 BATCH_INPUTS_MAX: Final = 64
+"""Limit of the messages in a batch. A further one starts a new batch."""
 GATHERED_INPUTS_MAX: Final = 32
-"""A batch of this size waits for no more, because reads wait while its results are stored."""
+"""A batch of this size does not wait to grow further. Its callers then store their results together, which delays reads."""
 BATCHED_BYTES_MAX: Final = 16 * 1024
 """A longer message gets a call of its own."""
 _DEFAULT_ADDRESS: Final = "https://127.0.0.1:8200"
@@ -66,7 +71,7 @@ class _Batch(NamedTuple):
 
 
 class Transit(Holder):
-    """Kept connections to one engine."""
+    """The client of one transit engine. Its connections stay open between calls."""
 
     def __init__(self, settings: Settings) -> None:
         self._address = (settings.address or _DEFAULT_ADDRESS).strip()
@@ -76,8 +81,10 @@ class Transit(Holder):
         self._client = HttpClient(
             HttpSettings(
                 self._address,
-                settings.tls_ca_cert_bytes or "",
-                "\n".join(filter(None, (settings.tls_client_cert_bytes, settings.tls_client_key_bytes))),
+                authorities_pem=settings.tls_ca_cert_bytes or "",
+                certificate_pem="\n".join(
+                    filter(None, (settings.tls_client_cert_bytes, settings.tls_client_key_bytes))
+                ),
                 is_insecure=bool(settings.tls_skip_verify),
                 server_name=settings.tls_server_name or "",
             )
@@ -116,7 +123,7 @@ class Transit(Holder):
             raise Unavailable(f'the transit key "{key.name}" has no version {key.version}')
         if data.derived:
             raise InvalidRequest("a derived transit key cannot be an external key")
-        if not isinstance(version, _Version) or not version.public_key:
+        if not isinstance(version, _Version) or not version.public_key:  # A symmetric key has none.
             return b""
         is_pem = version.public_key.startswith("-")
         return version.public_key.encode() if is_pem else _decoded(version.public_key)
@@ -125,8 +132,8 @@ class Transit(Holder):
         inputs, task = self._open_batch(call)
         position = len(inputs)
         inputs.append(call.data)
-        results = await asyncio.shield(task)
-        if isinstance(results, RequestError):
+        results = await asyncio.shield(task)  # The batch must go on for the others if this caller is cancelled.
+        if isinstance(results, RequestError):  # Each caller raises its own copy of the shared error.
             raise type(results)(*results.messages)
         if len(results) != len(inputs):
             raise Unavailable(_UNEXPECTED)
@@ -147,7 +154,10 @@ class Transit(Holder):
         return batch
 
     async def _sign_batch(self, kind: Call, inputs: list[bytes]) -> _Results:
-        """Return an error instead of raising it, because all callers may have given up."""
+        """Send a batch, and return its results.
+
+        An error is returned instead of raised. All callers may have given up, and asyncio logs an exception that nobody gets.
+        """
         try:
             async with (
                 asyncio.timeout(CALL_SECONDS_MAX),
@@ -156,7 +166,7 @@ class Transit(Holder):
                 await _gather(inputs)
                 self._end_batch(kind, inputs)
                 data = await self._use("sign", kind.key, _signing_fields(kind, inputs))
-                return data.batch_results or (data,)
+                return data.batch_results or (data,)  # A single message is sent as a plain request.
         except TimeoutError:
             self._end_batch(kind, inputs)
             return Unavailable(f"{self._address} does not respond in time")
@@ -175,21 +185,23 @@ class Transit(Holder):
         return data
 
     async def _send(self, path: str, fields: dict[str, Any] | None = None) -> _Response:
-        request = "GET" if fields is None else "PUT", f"/v1/{quote(path)}", fields
+        method = "GET" if fields is None else "PUT"
+        api_path = f"/v1/{quote(path)}"
         try:
-            reply = await self._client.call(*request, headers=self._headers)
+            reply = await self._client.call(method, api_path, fields, headers=self._headers)
         except ConnectionLost:  # The server may have closed a kept connection. Each of these calls can be repeated.
-            reply = await self._client.call(*request, headers=self._headers)
+            reply = await self._client.call(method, api_path, fields, headers=self._headers)
         if 300 <= reply.status < 400:
             raise Unavailable(f"{self._address} redirects, but the token goes to no other address; use the active node")
         response = reply.read(_Response) if reply.body else _Response()
+        # A batch with an error status can still have a result for each message, which `_sign` checks.
         if reply.is_success or (response.data and response.data.batch_results):
             return response
         said = " ".join("; ".join(response.errors).split()) or reply.reason
         # OpenBao has the status 400 for a key that is gone, and 500 for a bad input to RSA.
-        is_input = (reply.status == 400 and "not found" not in said) or "crypto/rsa" in said
+        is_bad_input = (reply.status == 400 and "not found" not in said) or "crypto/rsa" in said
         message = f"{self._address} returned {reply.status} for {path}: {said[:REASON_CHARACTERS_MAX]}"
-        if is_input:
+        if is_bad_input:
             raise InvalidRequest(message)
         if reply.status == 403:
             raise Forbidden(message)
@@ -201,6 +213,7 @@ class Transit(Holder):
             self._renewal = self._spawn(keep_renewed(self._renew, "cannot renew the token of external keys"))
 
     async def _renew(self) -> int:
+        """Renew the token, and return its new lifetime in seconds; 0 if it is not renewable."""
         try:
             auth = (await self._send("auth/token/renew-self", {})).auth
         except InvalidRequest:  # It is not renewable.
@@ -219,14 +232,18 @@ class Transit(Holder):
             self._renewal.cancel()
         await self._client.aclose()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        await self._client.aclose()  # One of them may just have been opening it.
+        await self._client.aclose()  # A task may just have been opening the client during the first close.
 
 
 async def _gather(inputs: list[bytes]) -> None:
-    """Wait while a batch grows: the leader starts a burst of certificates one in each iteration of the event loop."""
-    count = 0
-    while count < len(inputs) < GATHERED_INPUTS_MAX:
-        count = len(inputs)
+    """Wait as long as each iteration of the event loop adds to a batch.
+
+    In a burst of requests for certificates, the leader starts only one in each iteration. Without this wait, a batch would
+    leave with its first message alone.
+    """
+    previous_count = 0
+    while previous_count < len(inputs) < GATHERED_INPUTS_MAX:
+        previous_count = len(inputs)
         await asyncio.sleep(0)
 
 
@@ -235,7 +252,7 @@ def _signing_fields(call: Call, inputs: list[bytes]) -> dict[str, Any]:
     if call.hash_name or call.is_prehashed:
         name = call.hash_name or "none"
         if name in ("sha224", "sha256", "sha384", "sha512"):
-            name = name.replace("sha", "sha2-")
+            name = name.replace("sha", "sha2-")  # Transit's name for "sha256" is "sha2-256".
         fields |= {"hash_algorithm": name, "prehashed": call.is_prehashed, "signature_algorithm": "pkcs1v15"}
     if call.pss_salt_bytes is not None:
         fields |= {"signature_algorithm": "pss", "salt_length": str(call.pss_salt_bytes)}

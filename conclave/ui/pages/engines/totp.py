@@ -1,4 +1,8 @@
-"""totp: the current code of a key, the validation of a code, and new keys."""
+"""totp: the current code of a key, the validation of a code, and new keys.
+
+A key is either *imported* from another service, for which Conclave then shows the codes, or *generated* for a user's
+authenticator app, whose codes Conclave then validates.
+"""
 
 from typing import Final
 
@@ -13,12 +17,14 @@ from conclave.ui.pages.engines.items import ANY_NAME, Collection, Use, checked_n
 from conclave.ui.routing import action, page
 
 QR_PIXELS: Final = 280
-"""It fits on a phone."""
+"""The size of a generated key's QR code. It fits on the screen of a phone."""
 
-SHOW: Final = Use("code", "Show", ("read",))
-VALIDATE: Final = Use("code", "Validate")
-OPEN: Final = Use("code", "Open", ("read", "update"))
-KEYS: Final = Collection("keys", "key", (SHOW, VALIDATE))
+# A `Use` is something that people do with a key, with the capabilities that allow it. Each of these is at `code/NAME`. The
+# page of that path has both other uses, so either capability opens it.
+SHOW: Final = Use(directory="code", label="Show", capabilities=("read",))
+VALIDATE: Final = Use(directory="code", label="Validate", capabilities=("update",))
+OPEN: Final = Use(directory="code", label="Open", capabilities=("read", "update"))
+KEYS: Final = Collection(directory="keys", noun="key", uses=(SHOW, VALIDATE))
 
 _NAME: Final = Field("name", description="The key's name in paths and policies.", is_required=True)
 _CODE: Final = Field("code", description="A valid code is used up.", is_required=True)
@@ -90,7 +96,7 @@ async def generate_key(ctx: PageContext) -> Response:
 
 
 async def _create(ctx: PageContext, form: Form, **fixed: int) -> tuple[str, Reply] | None:
-    """Return the name of the new key and the API's response; None if the form is rejected."""
+    """Create a key from the form and the `fixed` fields. Return its name and the API's response; None if it is rejected."""
     values = form.take(ctx)
     if values is None:
         return None

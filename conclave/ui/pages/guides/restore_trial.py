@@ -1,4 +1,8 @@
-"""The last step of setting up backups: an archive's status, and a test that loads its newest state and unloads it again."""
+"""The last step of setting up backups: an archive's status, and a test that loads its newest state and unloads it again.
+
+An *archive* is a continuous backup. Its *bases* are full snapshots: one is written at each `interval`, and `retain` are kept.
+The test loads a snapshot beside the live state, so it restores nothing.
+"""
 
 import asyncio
 import math
@@ -17,9 +21,11 @@ from conclave.ui.pages.recovery.loading import ARCHIVE_LOAD, ARCHIVE_STATUS
 from conclave.ui.routing import action, page
 
 PAUSES_SECONDS: Final = (0.05, 0.2, 0.5, 1, 2, 3, 4)
-"""Before each look at a loading snapshot. Each look is audited, and a proxy waits only so long for the page."""
+"""The pause before each poll of a loading snapshot. There are few polls, because each is audited, and a proxy waits only so
+long for the page. After the last one, the page offers to keep waiting."""
 _ARCHIVE: Final = BACKUPS_PATH + "/{name}"
 _ANY_SNAPSHOT: Final = LOADED_SNAPSHOTS + "ID"
+"""Stands in for the snapshot's path when permissions are checked, because its id is not known yet."""
 
 
 class Trial(NamedTuple):
@@ -39,7 +45,11 @@ def require_root(ctx: PageContext) -> None:
 @page(_ARCHIVE)
 @action(_ARCHIVE, "test")
 async def show_archive(ctx: PageContext, name: str, *, warnings: Sequence[str] = (), is_new: bool = False) -> Response:
-    """Show an archive, and test it in a POST. No failure hides that a new one is saved, or its warnings."""
+    """Show an archive, and test it in a POST.
+
+    `backups.py` also calls this after it has saved an archive, with `is_new` and the warnings of that write. A failure is
+    then shown as a failed test, because an error page would hide that the archive is saved, and its warnings.
+    """
     require_root(ctx)
     needs = [
         (ARCHIVE_STATUS + name, "read"),
@@ -80,13 +90,14 @@ async def show_archive(ctx: PageContext, name: str, *, warnings: Sequence[str] =
 
 
 def _expiry_days(settings: dict[str, Any]) -> int:
-    """Return the age from which no retained time needs an object: the oldest time needs the base before it."""
+    """Return how many days a bucket's lifecycle rule must keep the objects of an append-only archive."""
+    # One interval is added, because restoring the oldest retained time needs the base before that time.
     seconds: int = (settings["retain"] + 1) * settings["interval"]
     return math.ceil(seconds / SECONDS_OF_A_DAY)
 
 
 async def _try_restore(ctx: PageContext, name: str, status: dict[str, Any]) -> Trial:
-    """Load the newest state, or keep waiting for the form's `snapshot`."""
+    """Load the newest state, wait for the result, and unload it. If the form names a `snapshot`, wait for that one."""
     snapshot_id = ctx.form.get("snapshot")
     if not snapshot_id:
         if status["state"] != "running":
@@ -99,5 +110,5 @@ async def _try_restore(ctx: PageContext, name: str, status: dict[str, Any]) -> T
         snapshot = await ctx.api.read(LOADED_SNAPSHOTS + snapshot_id)
         if snapshot["status"] != "loading":
             await ctx.api.delete(LOADED_SNAPSHOTS + snapshot_id)
-            return Trial("failed" if snapshot["error"] else "passed", snapshot["time"], snapshot["error"])
+            return Trial("failed" if snapshot["error"] else "passed", time=snapshot["time"], error=snapshot["error"])
     return Trial("loading", snapshot_id=snapshot_id)

@@ -1,4 +1,8 @@
-"""The versions of a secret: their list and differences, and the actions that restore, delete and destroy."""
+"""The versions of a secret: their list and differences, and the actions that restore, delete and destroy.
+
+The version number 0 means that none is given, or known; a read then returns the newest version. `store.py` defines the secret
+that `open_secret` returns. Its `may` tells what the token may do, and its `outline` returns a version's number and keys.
+"""
 
 from itertools import pairwise
 from typing import Any, Final, NamedTuple
@@ -19,8 +23,8 @@ DIFFERENCES_SHOWN_MAX: Final = 500
 
 class Version(NamedTuple):
     number: int
-    state: str
-    about: dict[str, Any]
+    state: str  # "live", "deleted" or "destroyed"
+    about: dict[str, Any]  # the API's metadata of the version
 
 
 def _versions(metadata: dict[str, Any]) -> list[Version]:
@@ -32,7 +36,7 @@ def _versions(metadata: dict[str, Any]) -> list[Version]:
 @page("metadata/{name...}", view="versions", engine=VERSIONED)
 async def list_versions(ctx: PageContext, name: str) -> Response:
     secret = await open_secret(ctx, name)
-    secret.store.follow(name)
+    secret.store.follow(name)  # The open page is updated when the secret changes.
     metadata = await ctx.api.read(secret.path("metadata"))
     after = version_in(ctx.query, "after")
     versions = [each for each in _versions(metadata) if not after or each.number < after]
@@ -79,7 +83,7 @@ async def roll_back(ctx: PageContext, name: str) -> Response:
     """Write an old version's data as a new version, if the one that the person saw is still the newest."""
     secret = await open_secret(ctx, name)
     number = _chosen(ctx)
-    old = _existing(await secret.read(number, is_masked=True))
+    old = _existing(await secret.read(number, is_masked=True))  # Nobody sees the values, so reports count no use.
     if old.state != "live":
         raise InvalidRequest(f"version {number} is {old.state}")
     reply = await secret.write(old.data, version_in(ctx.form, "newest"))
@@ -90,9 +94,11 @@ async def roll_back(ctx: PageContext, name: str) -> Response:
 async def delete_version(ctx: PageContext, name: str) -> Response:
     secret = await open_secret(ctx, name)
     number = version_in(ctx.form)
+    # A write to `delete/` deletes a chosen version. A token without that right may still delete at `data/`, but that hits
+    # whichever version is the newest. So it is done only if the person means that one.
     if number and secret.may.delete:
         await ctx.api.write(secret.path("delete"), {"versions": [number]})
-    elif number in (0, (await secret.outline()).version):  # this path deletes whichever version is the newest
+    elif number in (0, (await secret.outline()).version):
         await ctx.api.delete(secret.path())
     else:
         raise InvalidRequest("your token may only delete the newest version, and that is another one; reload the page")
@@ -119,11 +125,11 @@ async def destroy_version(ctx: PageContext, name: str) -> Response:
 @secret_action("remove")
 async def remove_secret(ctx: PageContext, name: str) -> Response:
     secret = await open_secret(ctx, name)
-    seen_version = version_in(ctx.form, "newest")
+    seen_version = version_in(ctx.form, "newest")  # the newest version when the page was shown
     if seen_version and (await secret.outline()).version not in (0, seen_version):
         raise Outdated("this secret has a version that you have not seen; reload the page")
     await ctx.api.delete(secret.path("metadata"))
-    note_recent(ctx, exists=False)
+    note_recent(ctx, exists=False)  # This takes it off the list of recent secrets.
     return ctx.redirect(secret.back_url, f"{secret.title} is permanently deleted.")
 
 

@@ -19,6 +19,7 @@ _METHODS: Final = "identity/mfa/method/totp/"
 _GENERATE: Final = "identity/mfa/method/totp/generate"
 _REFUSED: Final = "a policy forbids this change, or wrong passwords have locked your account. Ask an administrator"
 _LOGIN: Final = re.compile(r"(auth/.+)/login/([^/]+)")
+"""Matches the path at which a token was issued, such as "auth/userpass/login/alice": the mount and the user name."""
 
 
 @page(PATH)
@@ -50,7 +51,7 @@ async def change_password(ctx: PageContext) -> Response:
         raise InvalidRequest("your token does not come from a login with userpass")
     if not password or password != ctx.form.get("repeated"):
         return await _render(ctx, {"password": "type the same new password twice"})
-    if unseen := unseen_in(password):
+    if unseen := unseen_in(password):  # such as "ends with a space"
         return await _render(ctx, {"password": f"this password {unseen}"})
     current = {"current_password": ctx.form.get("current_password", "")} if needs_current else {}
     try:
@@ -94,7 +95,7 @@ async def _render(
     password_path, needs_current = await _password_route(api, lookup)
     permissions = await api.permissions([_RENEW, _GENERATE, _METHODS])
     can_enroll = bool(lookup.get("entity_id")) and permissions.allows(_GENERATE, "update")
-    # A token that may not look itself up can still read its limits, which also have its lifetime.
+    # A policy may deny `lookup-self`. But every token may read `LIMITS_PATH`, which also has its lifetime.
     ttl_seconds = lookup.get("ttl") if lookup else (await api.read(session.LIMITS_PATH))["ttl"]
     methods = None
     if can_enroll and permissions.allows(_METHODS, "list"):
@@ -116,9 +117,10 @@ async def _render(
 
 
 async def _password_route(api: ApiClient, lookup: dict[str, Any]) -> tuple[str, bool]:
-    """Return the path that changes the user's password, or "", and whether it needs the current one.
+    """Return the path that changes the user's password, or "" if there is none, and whether it needs the current password.
 
-    A route that a policy grants comes first, because only that one can wait for an approval.
+    There are two routes. The self-service one, `change-password`, needs the current password. `users/NAME/password` needs a
+    policy that grants it instead. It is preferred, because only that one can wait for an approval.
     """
     self_service_path = (await api.read(session.LIMITS_PATH)).get("password_path", "")
     if not self_service_path:

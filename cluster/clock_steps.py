@@ -12,7 +12,7 @@ these steps, which are the newest ones. `conclave/core/state/clock.py` stores th
 from typing import Final
 
 type Steps = tuple[tuple[int, int], ...]
-"""The cluster's time of each step and its length in nanoseconds, oldest first."""
+"""A pair `(at_ns, length_ns)` for each step, oldest first. `at_ns` is the cluster's time at which the step was recorded."""
 
 STEP_NS_MIN: Final = 10**9
 """A smaller change of the wall clock is no step: lifetimes are whole seconds."""
@@ -39,8 +39,10 @@ def corrected(steps: Steps, by_ns: int, unconfirmed_ns: int) -> Steps:
     If an unconfirmed step has about that length, the correction undoes that step, even if newer ones follow it. Otherwise it
     shortens the newest steps.
     """
-    for index in reversed(range(len(shortened(steps, unconfirmed_ns)), len(steps))):
-        if abs(steps[index][1] - by_ns) < STEP_NS_MIN:
+    confirmed_count = len(shortened(steps, unconfirmed_ns))
+    for index in reversed(range(confirmed_count, len(steps))):
+        _, length_ns = steps[index]
+        if abs(length_ns - by_ns) < STEP_NS_MIN:
             return (*shortened(steps[: index + 1], by_ns), *steps[index + 1 :])
     return shortened(steps, by_ns)
 
@@ -49,11 +51,13 @@ def uncorrected_ns(steps: Steps, unconfirmed_ns: int, elapsed_ns: int) -> int:
     """Return the part of `unconfirmed_ns` that the wall clock still includes when a node starts.
 
     The clock may have been corrected while the node was stopped. `elapsed_ns` is how far the wall clock is ahead of the log's
-    time, apart from the confirmed offset. If the clock still includes a step of an hour, that is at least an hour. If it is
-    only a minute, the step was corrected.
+    time, apart from the difference that an operator has confirmed. If the clock still includes a step of an hour,
+    `elapsed_ns` is at least an hour. If `elapsed_ns` is only a minute, the step was corrected.
     """
     for _, length_ns in reversed(steps):
-        if unconfirmed_ns - elapsed_ns <= length_ns // 2:  # A clock that is a little behind is no correction.
+        # A clock that is a little behind is no correction. So a step is removed only if more than half of it is missing.
+        missing_ns = unconfirmed_ns - elapsed_ns
+        if missing_ns <= length_ns // 2:
             break
         unconfirmed_ns = max(0, unconfirmed_ns - length_ns)
     return unconfirmed_ns
@@ -75,8 +79,12 @@ def newest(steps: Steps, length_ns: int) -> Steps:
 
     If the steps are too short, a step at time 0 makes up the difference. No lifetime began before it, so it shortens none.
     """
-    surplus_ns = length_since_ns(steps, -1) - length_ns
-    return shortened(steps[::-1], surplus_ns)[::-1] if surplus_ns >= 0 else ((0, -surplus_ns), *steps)
+    total_ns = length_since_ns(steps, -1)  # -1 includes a step at time 0
+    if total_ns < length_ns:
+        return ((0, length_ns - total_ns), *steps)
+    # `shortened` cuts from the end. In the reverse order, it cuts the oldest steps.
+    newest_first = shortened(steps[::-1], total_ns - length_ns)
+    return newest_first[::-1]
 
 
 def resized(steps: Steps, by_ns: int, now_ns: int) -> Steps:
@@ -88,11 +96,16 @@ def renewal_times(arrived_ns: int, renewed_ns: int, expires_ns: int, steps_ns: i
     """Return the expiry to store for a renewal, and the time from which steps shorten it.
 
     Usually only the steps after the renewal count. But a renewal may be capped by the maximum age, which all steps since the
-    issue have brought closer. That expiry is stored without their effect, and they count from `arrived_ns`. So a correction
-    still gives the time back.
+    issue have brought closer. Such an expiry is stored without the effect of these steps, and they count from `arrived_ns`.
+    So a correction still gives the time back.
+
+    For example, a token is issued at 9:00 with a maximum age of 8 hours, and a step of an hour follows. A renewal is capped
+    at 16:00. The result is (17:00, 9:00): the token ends at 16:00 while the step is recorded, and at 17:00 without it.
 
     Args:
         arrived_ns: when the token or lease was issued or imported.
         steps_ns: by how much steps have shortened `expires_ns` through the maximum age; 0 if they have not.
     """
-    return expires_ns + steps_ns, arrived_ns if steps_ns else renewed_ns
+    if steps_ns:
+        return expires_ns + steps_ns, arrived_ns
+    return expires_ns, renewed_ns

@@ -1,9 +1,15 @@
 """Decides when the requests of one process start, and rejects them under overload.
 
-* An iteration of the event loop gives each kind of work one slice of time. The rest waits, so heartbeats stay on time.
-* The handler only queues a read. While its queue is full, requests wait here, where they can be rejected.
+Requests share the event loop with consensus. If a flood of them all started at once, heartbeats would be late. So
+`Admission` stands between the connections and the *handler*, which is the core's side of `api/handler.py`.
+
+* Ordinary requests, essential requests, rejections and TLS handshakes each get a *slice*: a limited time in each iteration
+  of the event loop. Work that does not fit into its slice waits for a later iteration.
+* The handler does not serve a read at once, but queues it for a batch. While that queue is full, requests wait here, where
+  they can be rejected.
 * A queue is overloaded if it is both long and slow. A burst is only long, and a slow machine with few clients is only slow.
-* Started requests are a queue for each mount and operation, so a slow database or slow logins do not affect other requests.
+* Requests that have started and not finished count as queues, too: one for the reads of each mount, and one for its other
+  requests. So a slow database or slow logins cause rejections only at their own mount.
 * A rejected request has not started. Routes with `Works.UNDER_OVERLOAD` have their own slices, and are never rejected.
 """
 
@@ -22,15 +28,16 @@ from conclave.system.routes.whole import PLACES
 from conclave.telemetry.metrics import Counter
 
 SLICE_SECONDS: Final = 0.01
-"""The slices of all kinds together take about one interval of heartbeats."""
+"""The length of one slice. All slices of an iteration together take about one interval of heartbeats."""
 LONG_QUEUE: Final = 1024
 LONG_QUEUE_SECONDS_MAX: Final = 1.0
+"""A queue of more than `LONG_QUEUE` requests is overloaded if its oldest has waited longer than this."""
 SHORT_QUEUE: Final = 256
 SHORT_QUEUE_SECONDS_MAX: Final = 5.0
-"""A queue with more requests is overloaded if its oldest has waited longer."""
+"""The same for more than `SHORT_QUEUE` requests. A shorter queue is never overloaded."""
 REJECTION_SECONDS: Final = 0.001
+"""A rejection is delayed by this time for each rejection that is still unsent. That slows down clients that retry at once."""
 REJECTION_SECONDS_MAX: Final = 0.5
-"""The delay of a rejection for each pending one, and in total. It slows down clients that retry at once."""
 ESSENTIAL_PATHS: Final = PLACES.paths(Works.UNDER_OVERLOAD)
 OVERLOADED: Final = "this node is overloaded, and has not started the request; try again later"
 
@@ -46,7 +53,7 @@ def is_overloaded(length: int, waited_seconds: float) -> bool:
 
 
 class Slices:
-    """Runs one kind of work in order, for a limited time in each iteration of the event loop.
+    """Runs work in order, for one slice in each iteration of the event loop.
 
     Args:
         backlog: a queue that the work fills, and each iteration shortens. A slice also ends at `SHORT_QUEUE` items there.
@@ -76,6 +83,7 @@ class Slices:
             self.waiting.append(work)
 
     def _begin(self) -> float:
+        # Begins the slice of this iteration, and returns the time at which it ends.
         self._has_begun = True
         asyncio.get_running_loop().call_soon(self._next_iteration)
         return perf_counter() + SLICE_SECONDS
@@ -101,13 +109,13 @@ class Handshakes:
     at once, and no time goes to clients that have given up.
 
     Attributes:
-        later_steps: they do not wait behind new handshakes.
+        later_steps: runs the steps of handshakes that have begun, so that they do not wait behind new handshakes.
     """
 
     def __init__(self) -> None:
         self.later_steps = Slices()
         self._first_steps = Slices()
-        self._waiting: OrderedDict[object, tuple[float, _Work]] = OrderedDict()
+        self._waiting: OrderedDict[object, tuple[float, _Work]] = OrderedDict()  # each first step with its arrival time
         # A turn is a call of `_begin_next` that waits in `_first_steps`. It picks its handshake only when it runs, so the
         # turn of a cancelled handshake serves another one.
         self._turns = 0
@@ -125,8 +133,9 @@ class Handshakes:
     def _begin_next(self) -> None:
         self._turns -= 1
         if self._waiting:
-            oldest, _ = next(iter(self._waiting.values()))
-            _, (_, step) = self._waiting.popitem(last=is_overloaded(len(self._waiting), perf_counter() - oldest))
+            oldest_arrival, _ = next(iter(self._waiting.values()))
+            serves_newest = is_overloaded(len(self._waiting), perf_counter() - oldest_arrival)
+            _key, (_arrival, step) = self._waiting.popitem(last=serves_newest)
             step()
 
 
@@ -135,7 +144,7 @@ class Admission:
 
     Started requests form one queue for each kind (`_kind_of`). Finding the kind costs time, and matters only if a queue may
     be long. So a started request first goes into `_unsorted`, under a ticket that identifies it. Only when more than
-    `SHORT_QUEUE` requests are in progress does `_is_behind` move them into the queues of `_started`.
+    `SHORT_QUEUE` requests are in progress does `_sort_and_judge` move them into the queues of `_started`.
 
     Args:
         connections: those of the process.
@@ -152,16 +161,17 @@ class Admission:
         self._connections = connections
         self._shed = shed
         self._reads = reads
-        self._started: dict[Hashable, OrderedDict[object, float]] = {}  # start times, by kind and request
-        self._kinds: dict[object, Hashable] = {}  # of those requests
-        self._unsorted: dict[object, tuple[Request, float]] = {}  # with their start times
+        self._started: dict[Hashable, OrderedDict[object, float]] = {}  # start times, by kind and ticket
+        self._kinds: dict[object, Hashable] = {}  # the kind of each ticket in `_started`
+        self._unsorted: dict[object, tuple[Request, float]] = {}  # requests with their start times, by ticket
         self._pending_rejections = 0
 
     def handle(self, request: Request, done: _Done, /) -> None:
         now = perf_counter()
         is_open = now < self.requests.open_until and len(self._reads) < SHORT_QUEUE
         if is_open and request.operation is _READ and len(self._connections) <= SHORT_QUEUE:
-            self._handler.handle(request, done)  # The most frequent case needs no bookkeeping.
+            # The most frequent case needs no ticket: so few connections cannot make a queue of reads long.
+            self._handler.handle(request, done)
         elif request.path in ESSENTIAL_PATHS:
             self._essential.run(partial(self._handler.handle, request, done))
         elif is_open:
@@ -177,7 +187,8 @@ class Admission:
             self._start(request, done, now)
 
     def _start(self, request: Request, done: _Done, now: float) -> None:
-        if len(self._unsorted) + len(self._kinds) > SHORT_QUEUE and self._is_behind(request, now):
+        in_progress = len(self._unsorted) + len(self._kinds)
+        if in_progress > SHORT_QUEUE and self._sort_and_judge(request, now):
             self._reject(done)
             return
         ticket = object()
@@ -185,14 +196,15 @@ class Admission:
         self._handler.handle(request, partial(self._finish, ticket, done))
 
     def _finish(self, ticket: object, done: _Done, outcome: Outcome) -> None:
-        if self._unsorted.pop(ticket, None) is None and (kind := self._kinds.pop(ticket, None)) is not None:
+        was_unsorted = self._unsorted.pop(ticket, None) is not None
+        if not was_unsorted and (kind := self._kinds.pop(ticket, None)) is not None:
             queue = self._started[kind]
             del queue[ticket]
             if not queue:
                 del self._started[kind]
         done(outcome)
 
-    def _is_behind(self, request: Request, now: float) -> bool:
+    def _sort_and_judge(self, request: Request, now: float) -> bool:
         """Sort the started requests into their queues, and tell whether the queue of this request's kind is overloaded."""
         for ticket, (other, began) in self._unsorted.items():
             kind = self._kinds[ticket] = _kind_of(other)

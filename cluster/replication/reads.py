@@ -1,12 +1,15 @@
 """Reads that wait for a leader's confirmation: all reads that arrive during one round share the next one.
 
-In a round, this node requests a read index from the core, the core forwards that to the leader, and the leader confirms
-it with a quorum. At most one round is in progress, and one is forming, so any number of reads takes at most two round
-trips. If a round gets no response (lost message, new leader), its request is repeated with a new number. A response to
-any of these numbers completes the round, because its reads had arrived before each of them.
-Deadlines are checked together with these repetitions, so a read needs no timer of its own.
+A read must see every acknowledged write. So it needs a *read index*: the leader's commit index, confirmed after the read has
+arrived. In a *round*, this node requests one read index for many reads, and the leader confirms it with a quorum. At most
+one round is in progress, and one is forming, so any number of reads takes at most two round trips.
 
-Numbers start at a random value, so that a response to an earlier process of this node matches nothing.
+Each request has a number, its *context*, which the response repeats. If a round gets no response (lost message, new leader),
+its request is repeated with a new context. A response to any of these requests completes the round, because the round's
+reads had arrived before each of them. Deadlines are checked together with these repetitions, so a read needs no timer.
+
+The owner (`driver.py`, or `external/replica.py`) sends the requests. It calls `advance` after `join`, and `retry` while
+`is_waiting`. With Raft, contexts start at a random value, so that a response to an earlier process matches nothing.
 """
 
 import asyncio
@@ -39,9 +42,9 @@ class ReadRounds:
     """The rounds of one node.
 
     Args:
-        request_index: requests a read index from the core, with this number.
+        request_index: requests a read index from the leader, with this context.
         clock: seconds, monotone.
-        first_context: the first number; random.
+        first_context: the contexts count up from here.
     """
 
     def __init__(self, request_index: Callable[[int], None], clock: Callable[[], float], first_context: int) -> None:
@@ -73,7 +76,7 @@ class ReadRounds:
             self._send(self._outstanding)
 
     def response_received(self, context: int, index: int) -> None:
-        """Handle a response of the core."""
+        """Complete the round in progress with a read index, if the context is one of that round's."""
         outstanding = self._outstanding
         if outstanding is None or context not in outstanding.contexts:
             return
@@ -88,7 +91,8 @@ class ReadRounds:
         outstanding = self._outstanding
         if outstanding is None:
             return
-        outstanding.waiting, self._forming = self._in_time(outstanding.waiting), self._in_time(self._forming)
+        outstanding.waiting = self._drop_overdue(outstanding.waiting)
+        self._forming = self._drop_overdue(self._forming)
         if not outstanding.waiting:
             self._outstanding = None  # all of its reads have given up
             self.advance()
@@ -104,7 +108,7 @@ class ReadRounds:
         self._outstanding = None
         self._forming = []
 
-    def _in_time(self, reads: list[_Read]) -> list[_Read]:
+    def _drop_overdue(self, reads: list[_Read]) -> list[_Read]:
         """Fail the reads that are past their deadline, and return those that still wait."""
         now = self._clock()
         for response, deadline in reads:

@@ -1,7 +1,9 @@
 """The process of an agent, a proxy or a Kubernetes plugin: starts its parts, and handles signals.
 
-The exit code is 0 after SIGTERM, SIGINT, the quit endpoint or `exit_after_auth`, and 1 after an error. In exec mode it is the
-code of a child that exits by itself.
+The parts are *workers*, which are threads (`threads.py`). One is auto-auth, which logs in. *Sinks* write its token to files.
+
+The exit code is 0 after SIGTERM, SIGINT, the quit endpoint or `exit_after_auth`, and 1 after an error. In exec mode, the
+agent runs a child process. If that child exits by itself, the agent exits with the child's code.
 """
 
 import logging
@@ -46,7 +48,9 @@ def start_logging(name: str, config: Config, warnings: list[str]) -> None:
 
 
 class Process:
-    """The main thread. Signals and other threads send it events; a number is the exit code.
+    """The main thread, which waits for events from signals and other threads.
+
+    An event is "reload" after SIGHUP, "progress" after each step of a worker, or a number: the code with which to exit.
 
     Args:
         load: reads the configuration again.
@@ -58,7 +62,8 @@ class Process:
 
     def __init__(self, options: Options, config: Config, upstreams: Upstreams, load: Callable[[], Config]) -> None:
         self.workers: list[Worker] = []
-        self._nodes = upstreams.nodes.members if upstreams.nodes else []
+        # If the server has several addresses, one worker checks the health of each (`failover.py`).
+        self._health_checkers = upstreams.nodes.members if upstreams.nodes else []
         self.cleanup = ExitStack()
         self._options = options
         self._config = config
@@ -72,6 +77,11 @@ class Process:
     def run(self, title: str, assemble: Callable[[], object], is_done: Callable[[], bool] = lambda: False) -> int:
         """Assemble and start all parts, wait until the process must exit, and return the exit code.
 
+        Args:
+            title: the name of the program in its first line of output.
+            assemble: creates the parts, and adds them to `workers`.
+            is_done: called after each step of a worker; True ends the process with the code 0.
+
         Raises:
             CommandError: it cannot start.
         """
@@ -80,7 +90,7 @@ class Process:
         if self._config.log_format == "standard":
             sys.stderr.write(f"==> Conclave {title} started! Version {__version__}\n")
         with self.cleanup:
-            self._start(self._nodes)  # first, because restoring the cache calls the server
+            self._start(self._health_checkers)  # first, because `assemble` calls the server to restore the cache
             assemble()
             if self._config.pid_file:
                 files.write(Path(self._config.pid_file), b"%d" % os.getpid(), 0o600)
@@ -103,7 +113,7 @@ class Process:
 
     def _start(self, workers: Sequence[Worker]) -> None:
         for worker in workers:
-            worker.start(lambda: self._events.put("progress"), lambda: self.stop(1))
+            worker.start(stepped=lambda: self._events.put("progress"), failed=lambda: self.stop(1))
 
     def _wait(self, is_done: Callable[[], bool]) -> int:
         while not isinstance(event := self._events.get(), int):
@@ -118,8 +128,11 @@ class Process:
 
     def _deliver_token(self) -> None:
         """Write the token of a login in flight to the sinks. Otherwise nobody could revoke it."""
-        for worker in self.workers:  # the login comes first
-            if isinstance(worker, AutoAuth | Sink) and worker.halt(HALT_SECONDS_MAX) and isinstance(worker, Sink):
+        # Auto-auth precedes the sinks in `workers`. So its login has had time to finish before the first sink writes.
+        for worker in self.workers:
+            if isinstance(worker, AutoAuth):
+                worker.halt(HALT_SECONDS_MAX)
+            elif isinstance(worker, Sink) and worker.halt(HALT_SECONDS_MAX):
                 worker.step_locally()
 
     def _notify_systemd(self) -> None:

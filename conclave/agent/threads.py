@@ -2,7 +2,7 @@
 
 Two words have their own meaning in the agent. A *worker* is a thread, not a server's worker process. A *step* is one round of
 its loop, and may block, for example on a request. Workers notify each other through lists of callbacks, called `followers`:
-a sink adds its `wake` to those of auto-auth, and so takes a step after each login.
+a sink, which writes the token to a file, adds its `wake` to the followers of auto-auth, and so takes a step after each login.
 """
 
 import logging
@@ -19,8 +19,10 @@ from conclave.client.errors import CommandError
 log = logging.getLogger(__name__)
 
 NEVER: Final = math.inf
+"""The result of a step after which nothing is due."""
 SLEEP_SECONDS_MAX: Final = 10.0
-"""Times are those of the wall clock, because leases also expire while a machine is suspended. This bounds the delay."""
+"""The longest sleep between two steps. Steps are due by the wall clock, because leases also expire while a machine is
+suspended. A sleep may not count the time of a suspension, so this limit bounds how late the next step is."""
 
 
 class Worker:
@@ -31,7 +33,7 @@ class Worker:
         self._stepping = threading.Lock()
 
     def step(self) -> float:
-        """Do the work that is due, and return the time of the next step. It may be called earlier.
+        """Do the work that is due, and return the `time.time()` of the next step. That step may also come earlier.
 
         Raises:
             CommandError: the agent must exit.
@@ -48,7 +50,9 @@ class Worker:
 
     def halt(self, seconds_max: float) -> bool:
         """Let the current step finish, and allow no further one in the thread; return whether it finished in time."""
-        return self._stepping.acquire(timeout=seconds_max)
+        return self._stepping.acquire(
+            timeout=seconds_max
+        )  # It is never released, so `_run` blocks before its next step.
 
     def _run(self, stepped: Callable[[], object], failed: Callable[[], object]) -> None:
         try:

@@ -43,8 +43,8 @@ def rows_of(data: Mapping[str, Any]) -> list[list[str]]:
 
 
 def _entry(name: str, value: Any) -> str:
-    is_length = name in _DURATION_NAMES or name.endswith(tuple("_" + suffix for suffix in _DURATION_NAMES))
-    if is_length and isinstance(value, int | float) and not isinstance(value, bool):
+    is_duration = name in _DURATION_NAMES or name.endswith(tuple("_" + suffix for suffix in _DURATION_NAMES))
+    if is_duration and isinstance(value, int | float) and not isinstance(value, bool):
         return format_short(int(value))
     return cell(value)
 
@@ -55,14 +55,14 @@ def key_value_table(rows: Sequence[Sequence[str]]) -> str:
 
 
 def heading(title: str, width: int) -> str:
-    """Centre a title in a line of "=" about `width` wide, with at least two on each side."""
-    missing = width - len(title) - 2
+    """Centre a title in a line of "=" about `width` wide. A title that leaves no room gets two on each side."""
+    missing = width - len(title) - 2  # A space stands on each side of the title.
     bar = "=" * ((missing + 1) // 2) if missing > 0 else "=="
     return f"{bar} {title} {bar}"
 
 
 def data_width(names: Sequence[str]) -> int:
-    """Return the width of the heading above a table with these names."""
+    """Return the `width` for the heading above a `key_value_table` with these keys: up to the end of the word "Value"."""
     return max(map(len, names), default=0) + len(GAP) + len("Value")
 
 

@@ -1,7 +1,14 @@
 r"""Data from the command line: K=V pairs, files and stdin.
 
-`a=b` is the string "b"; `a=@file` the content of a file, `a=-` that of stdin; `a=\\@x` the string "@x". `@file` and `-` alone
-are a JSON object, whose entries are added; `@name=b` is the key "@name". A repeated key collects its values in a list.
+    a=b        the key "a" with the string "b"
+    a=@file    with the content of a file
+    a=-        with the content of stdin
+    a=\@x      with the string "@x"; a shell needs `a=\\@x` for that
+    @file      all entries of the JSON object in a file
+    -          all entries of the JSON object on stdin
+    @name=b    the key "@name" with the string "b"
+
+A repeated key collects its values in a list.
 """
 
 from collections.abc import Callable, Sequence
@@ -18,7 +25,7 @@ _NOT_JSON: Final = (
 
 
 def parse_data(words: Sequence[str], stdin: IO[str], warn: Callable[[str], None]) -> dict[str, Any]:
-    """Parse K=V arguments; `warn` is called for files that may contain more than expected.
+    """Parse K=V arguments; `warn` is called for a value from a file or stdin that starts with a byte-order mark.
 
     Raises:
         UsageError: an argument is not a pair, a file cannot be read, or JSON is invalid.
@@ -69,11 +76,14 @@ def _object(name: str, stdin: IO[str]) -> dict[str, Any]:
     text = reading.document(name, stdin)
     try:
         value = parse_json(without_last_commas(text))
-        compact_json([[value]])  # The parser takes deeper nesting than a request can be written with.
+        # The parser accepts deeper nesting than `compact_json`, which later writes the request. So this trial, with two
+        # levels to spare, raises the `RecursionError` now.
+        compact_json([[value]])
     except RecursionError:
         raise ValueError("it is nested too deeply") from None
     except ValueError as error:
-        if text.lstrip()[:1] in ("{", "[", ""):
+        is_empty_or_like_json = text.lstrip()[:1] in ("{", "[", "")
+        if is_empty_or_like_json:
             raise
         raise ValueError(f"{error}\n{_NOT_JSON}") from error
     if not isinstance(value, dict):

@@ -1,4 +1,4 @@
-"""The settings of a client."""
+"""The settings of the API client: the server, the credentials, TLS and limits. `cli/settings.py` fills them from flags."""
 
 import re
 from typing import Final, NamedTuple
@@ -18,13 +18,20 @@ class Settings(NamedTuple):
         address: http://host:port, https://host:port or unix:///path/to/socket.
         namespace: with a trailing slash, or "".
         wrap_ttl: a duration in Go's form, or "".
+        mfa: the credentials for the header `X-Vault-Mfa`.
+        unlock_key: for a locked namespace.
         headers: additional headers, sent unchanged.
+        ca_cert, ca_cert_text, ca_path: the trusted CAs as a file, as PEM text, or as a directory. The first one set counts.
+        client_cert, client_key: the files of the client's own certificate and key.
         retries_max: number of repetitions after a response that allows them.
         timeout_seconds: for each step of a request; None for no limit.
-        show: "curl" or "policy" to raise `OutputOnly` instead of sending; "" to send.
-        token_flag: the flag with which `print token` finds this token, for the curl command.
-        server: the name of a named server. Then nothing may be sent to another address.
+        show: "" to send requests. "curl" or "policy" raises `OutputOnly` instead, with the curl command for the request or
+            the policy that it needs (`dry_run.py`).
+        token_flag: that curl command gets its token from `conclave print token`, with this flag.
+        server: the name under which the user has saved this server (`named_servers.py`), or "". With a name, nothing may be
+            sent to another address.
         proxy_variables: the environment's variables about HTTP proxies.
+        approval_reason: for the header `APPROVAL_REASON`.
     """
 
     address: str = "https://127.0.0.1:8200"
@@ -52,7 +59,7 @@ class Settings(NamedTuple):
 
     @property
     def shown_address(self) -> str:
-        """The address without a password, which is neither sent nor shown."""
+        """The address for messages: `https://me:***@host` for `https://me:password@host`. The password is not sent either."""
         return re.sub(r"^(\w+://[^/@:]*):[^/@]*@", r"\1:***@", self.address)
 
     @property

@@ -1,8 +1,9 @@
 """Whether this cluster is the newest one, and what waits while it may not be. Pure; `core/node/role_gate.py` drives it.
 
 A cluster is not the newest one if a secondary was promoted meanwhile, or if its own disks have gone back in time. It must not
-drop accounts or rotate passwords then, because its records of them are outdated. Only the archive can tell: a promoted
-cluster stores a claim there, and lost writes are still there. See docs/internals/adr/0046-generations.md.
+drop accounts or rotate passwords then, because its records of them are outdated. Only the *archive* can tell, the continuous
+backup in a bucket that secondaries replay. A promoted cluster, the *successor*, stores a *claim* to the archive there, and
+lost writes are still there. See docs/internals/adr/0046-generations.md.
 
 `State` is the table of what waits. A cluster can be in three states at once, and work waits if any of them says so:
 
@@ -12,11 +13,17 @@ cluster stores a claim there, and lost writes are still there. See docs/internal
 
 A *stall* is a period in which the node stood still, as a suspended machine does.
 
-A primary is *in doubt* from a start or a long stall until it has read its archive. An ordinary election raises no doubt, and
-hardly waits for the check. After any stall, new writes wait for another check. After a long one, jobs wait, too.
-A primary with secondaries is *cut off* if it then cannot read the archive for a while.
-After an outage, the first reads end neither state: a cluster that was promoted meanwhile has yet to store its claim.
-A primary that starts cannot know of an outage. It serves all requests at once, but expiry and rotations wait for as long.
+* A primary is *in doubt* from a start or a long stall until it has read its archive. An *ordinary* election, shortly after
+  the cluster had a leader without doubt, raises no doubt, and hardly waits for the check.
+* After any stall, new writes wait for another check. After a long one, jobs wait, too.
+* A primary with secondaries and without doubt is *cut off* if it cannot read the archive for `CUT_OFF_SECONDS`.
+* After an outage of the archive, the doubt or the cut-off ends only when reads have succeeded for `GRACE_SECONDS`. A cluster
+  that was promoted during the outage needs that time to store its claim.
+* A primary that starts cannot know whether an outage has just ended. It serves all requests at once. But if it has
+  secondaries, expiry and rotations wait for `GRACE_SECONDS` after its first read. That period is the *grace*.
+
+For example, the bucket fails at 0 s, so the primary is cut off at 30 s. The bucket is back at 100 s. Reads succeed from then
+on and find no claim, and the first one after 120 s ends the cut-off.
 """
 
 import math
@@ -28,15 +35,16 @@ CONFIRMED_SECONDS_MAX: Final = 15.0
 CUT_OFF_SECONDS: Final = 30.0
 """Longer than a hiccup of a bucket, and shorter than people need to decide on a promotion."""
 GRACE_SECONDS: Final = 20.0
-"""For a forced promotion to store its claim once the bucket is back: a call that hangs, a pause, and another call."""
+"""The time that a forced promotion needs for its claim once the bucket is back: a call that hangs, a pause, another call."""
 LONG_STALL_SECONDS: Final = 10.0
-"""Then jobs wait, too. That cancels running requests and resets lockouts, which an overload must not cause."""
+"""After a longer stall, jobs wait, too. That cancels running requests and resets lockouts. So the limit is high enough that
+a mere overload does not reach it."""
 SILENT_SECONDS_MAX: Final = 3.0
 """How long requests wait for an archive's first response, after a start of all nodes."""
 SLOW_SECONDS_MAX: Final = 15.0
-"""How long they wait for the rest of that look."""
+"""How long requests wait for the look in all, if the archive responds."""
 UNCHECKED_SECONDS_MAX: Final = 60.0
-"""How long scheduled work waits for it."""
+"""How long scheduled changes in external systems wait for the look."""
 UNREAD: Final = (
     "this primary has not read its archive since it started or stood still, so another cluster may have been promoted; "
     "if none was, run `conclave operator take-over`"
@@ -71,6 +79,8 @@ UNCHECKED: Final = "after a start, scheduled changes in external systems wait fo
 
 
 class Waits(Flag):
+    """The kinds of work that a state can hold back."""
+
     NOTHING = 0
     SCHEDULED = auto()  # expiry and rotations in external systems
     CALLS = auto()  # the calls to external systems that clients cause
@@ -82,6 +92,7 @@ class Waits(Flag):
 class State(Enum):
     """The table: what waits in each state, and why. Clients without a token can read the reason."""
 
+    # The name after each comma is one of the messages above, not a member of this class.
     NEWEST = Waits.NOTHING, ""
     LOOKING = Waits.SCHEDULED | Waits.JOBS | Waits.REQUESTS, UNCHECKED
     UNCHECKED = Waits.SCHEDULED, UNCHECKED
@@ -104,10 +115,10 @@ class Look(Enum):
     """How far the first look at the archives has come."""
 
     NOT_BEGUN = auto()
-    SILENT = auto()
+    SILENT = auto()  # An archive has not responded yet.
     RESPONDING = auto()
     FAILED = auto()
-    STORING = auto()  # a loss, or its end
+    STORING = auto()  # The look has found a loss, or the end of one, and that finding is not stored yet.
     DONE = auto()
 
 
@@ -115,14 +126,16 @@ class Standing:
     """The state machine of one node. Each event has its time, in seconds of a steady clock.
 
     Attributes:
-        look: `LOOKING` or `UNCHECKED`.
+        look: `LOOKING`; `UNCHECKED` once requests have stopped waiting for a slow or failed look; None after the look.
         has_served: whether requests have ever stopped waiting for the look.
-        loss: `RECOVERED` or `STOPPED`.
-        is_resumed: see `Loss`. A new doubt or a read of the archive ends it.
-        doubt: `UNREAD`, `EMPTIED` or `DISPUTED`, on a primary's active node.
+        loss: `RECOVERED`, `STOPPED` or None. The role gate sets it from the stored `Loss`.
+        is_resumed: whether an operator has declared that no secondary was promoted during this outage of the archive. The
+            role gate also sets it from the stored `Loss`. A new doubt or a read of the archive ends it.
+        doubt: `UNREAD`, `EMPTIED`, `DISPUTED` or None; only a primary's active node has a doubt.
+        is_active: whether this node is the active one; the role gate sets it.
         has_secondaries: whether another cluster could be promoted; the archiver sets it.
         is_cut_off: whether it has secondaries, and has not read its archive for a while.
-        check_count: rises whenever earlier reads of the archive become outdated.
+        check_count: rises with each check. A read of the archive that began at a lower count is outdated, and ends no doubt.
         holds_jobs: whether a check is running, after an election or a long stall.
     """
 
@@ -132,13 +145,17 @@ class Standing:
         self.doubt: State | None = None
         self.is_resumed = False
         self.has_served = True
-        self._look_seconds = math.inf  # when it began
         self.is_primary = self.is_active = self.has_secondaries = self.is_cut_off = self.holds_jobs = False
         self.check_count = 0
-        self._read_seconds = -math.inf  # the last read of the archive that counted; infinite after `resumed`
-        self._reachable_since_seconds = self._reached_seconds = -math.inf
-        self._confirmed_seconds = self._stalled_seconds = self._long_stalled_seconds = -math.inf
-        self._grace_until_seconds = -math.inf  # after a start; only a read from then on ends the grace
+        # The rest are points in time. Minus infinity means never, or too long ago to count.
+        self._look_seconds = math.inf  # when the look began; infinite until then
+        self._read_seconds = -math.inf  # the last read of the archive that could end a doubt; infinite after `resumed`
+        self._reached_seconds = -math.inf  # the last successful read, unless one has failed since
+        self._reachable_since_seconds = -math.inf  # the first of the present series of successful reads
+        self._confirmed_seconds = -math.inf  # when the cluster last had a leader without doubt
+        self._stalled_seconds = -math.inf  # the end of the last stall
+        self._long_stalled_seconds = -math.inf  # the end of the last long stall
+        self._grace_until_seconds = -math.inf  # the first read from this time on ends the grace
 
     def holding(self, what: Waits) -> State | None:
         """Return a present state in which `what` waits."""
@@ -163,6 +180,7 @@ class Standing:
 
     @property
     def may_have_successor(self) -> bool:
+        """Whether a secondary may have been promoted without this primary's knowledge."""
         return self.is_cut_off or (self.has_secondaries and self.as_primary is not State.NEWEST)
 
     def started(self) -> None:
@@ -171,6 +189,7 @@ class Standing:
         self.has_served = False
 
     def looked(self, now: float, look: Look) -> None:
+        """Note how far the look has come. If it fails or takes too long, first requests and later all work stop waiting."""
         if look is not Look.NOT_BEGUN:
             self._look_seconds = min(self._look_seconds, now)
         seconds = now - self._look_seconds
@@ -181,7 +200,8 @@ class Standing:
             self.look = None
         elif self.look and (look is Look.FAILED or seconds >= seconds_max):
             self.look = State.UNCHECKED
-        self.has_served |= self.look is not State.LOOKING
+        if self.look is not State.LOOKING:
+            self.has_served = True
 
     def role_changed(self, now: float, *, is_primary: bool) -> None:
         self.is_primary = is_primary
@@ -214,10 +234,14 @@ class Standing:
         self.is_cut_off = is_overdue and self.is_confirmed and self.has_secondaries
 
     def leader_heard(self, now: float, age_seconds: float, *, is_cut_off: bool) -> None:
-        """Learn from a leader without doubt. Messages from before a long stall do not count."""
-        if now - self._long_stalled_seconds <= CONFIRMED_SECONDS_MAX:
+        """Note on a standby that it heard from a leader without doubt `age_seconds` ago; `is_cut_off` is that leader's.
+
+        If this node is elected soon, it continues with the leader's standing.
+        """
+        if now - self._long_stalled_seconds <= CONFIRMED_SECONDS_MAX:  # The message may be from before that long stall.
             return
-        if now - self._confirmed_seconds > CONFIRMED_SECONDS_MAX:  # It may have just started.
+        # If this is the first such leader for a while, the cluster may have just started, and be within its grace.
+        if now - self._confirmed_seconds > CONFIRMED_SECONDS_MAX:
             self._grace_until_seconds = now + GRACE_SECONDS
         self._confirmed_seconds = now - age_seconds
         self._read_seconds = -math.inf if is_cut_off else self._confirmed_seconds
@@ -237,18 +261,21 @@ class Standing:
         After an outage, the archive must first have been reachable for `GRACE_SECONDS`. A cluster that was promoted during
         the outage could not reach the bucket either, and needs that time to store its claim.
         """
-        if now - self._reached_seconds > CUT_OFF_SECONDS:
+        if now - self._reached_seconds > CUT_OFF_SECONDS:  # the first read ever, after a failure, or after a long pause
             self._reachable_since_seconds = now
         self._reached_seconds = now
         if self.is_resumed and not self.doubt:
-            self.resumed(now, check_count)  # The operator may have told an earlier leader.
+            # The operator's declaration may have gone to an earlier leader, and come here only through the stored `Loss`.
+            self.resumed(now, check_count)
         self.is_resumed = False
+        # If the doubt has outlasted the check, that check could not read the archive.
         is_unread_after_check = self.doubt is State.UNREAD and not self.holds_jobs
         had_outage = self.is_cut_off or (self.has_secondaries and is_unread_after_check)
         if self.doubt and self.has_secondaries and not had_outage:
+            # No outage is known, so this read ends the doubt. One may have ended just before, so the grace begins.
             self._grace_until_seconds = now + GRACE_SECONDS
         elif self.may_have_successor and self._reachable_since_seconds > self._read_seconds:
-            had_outage = True  # within the grace after a start
+            had_outage = True  # The series of successful reads was interrupted, as by a failure within the grace.
         if not had_outage or now - self._reachable_since_seconds >= GRACE_SECONDS:
             self._end_doubt(now, check_count)
 
@@ -262,7 +289,10 @@ class Standing:
             self._confirmed_seconds = -math.inf
 
     def resumed(self, now: float, check_count: int) -> None:
-        """Like `archive_read`, on an operator's word. It is not cut off before it has read the archive again."""
+        """End the doubt, the cut-off and the grace, because an operator has declared that no secondary was promoted.
+
+        The primary cannot be cut off again before it has read the archive once more.
+        """
         self._end_doubt(now, check_count)
         self._read_seconds = math.inf
         self._grace_until_seconds = -math.inf

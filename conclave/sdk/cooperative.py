@@ -8,15 +8,15 @@ from typing import Final
 from conclave.tasks import together as together  # noqa: PLC0414  (engines import only the SDK)
 
 SECONDS_AT_ONCE: Final = 0.005
-"""The duration of a step: the same as for a whole handler."""
+"""A step ends after this time. It may block the event loop for as long as a whole ordinary handler may."""
 
 
 async def cooperatively[T](items: Iterable[T], at_once: int) -> AsyncIterator[T]:
     """Yield items, and let other requests run after each step.
 
     Args:
-        items: time for computing them counts as well.
-        at_once: items per step, if they are quick; slow ones make a step shorter.
+        items: may be lazy. A step's time includes both computing the items and the caller's work on them.
+        at_once: the most items in one step. A step has fewer if it reaches `SECONDS_AT_ONCE` first.
     """
     began = perf_counter()
     count = 0

@@ -13,13 +13,14 @@ from typing import Final, NamedTuple
 
 START_SECONDS_MAX: Final = 60
 PREFIXES: Final = ("VAULT_", "BAO_", "CONCLAVE_")
-"""Of the variables that could lead to a real server or seal."""
+"""The server does not inherit environment variables with these prefixes, because they could lead to a real server or seal."""
 _PROGRAM: Final = """
 import os, runpy, threading
 threading.Thread(target=lambda: (os.read(0, 1), os._exit(0)), daemon=True).start()
 runpy.run_module("conclave", run_name="__main__")
 """
-"""The command line, until its input is closed. So the server also ends if pytest is killed."""
+"""Runs the command `conclave`, with a thread that exits as soon as stdin is closed. Stdin is a pipe from the test's process,
+so the server also ends if pytest is killed."""
 
 
 class RunningServer(NamedTuple):
@@ -31,7 +32,7 @@ class RunningServer(NamedTuple):
 
 @contextlib.contextmanager
 def running_server(home: Path) -> Iterator[RunningServer]:
-    """Yield an unsealed server on a free port of loopback, with its files in an empty directory."""
+    """Yield an unsealed server on a free port of loopback. `home` is an empty directory for its files."""
     details = home / "server.json"
     log = home / "server.log"
     flags = ["-dev", "-dev-no-store-token", f"-dev-cluster-json={details}"]
@@ -56,7 +57,11 @@ def running_server(home: Path) -> Iterator[RunningServer]:
 
 @contextlib.contextmanager
 def _free_port() -> Iterator[int]:
-    """Yield a port. Linux lets the server listen on it while this socket keeps parallel tests from getting it."""
+    """Yield a free port.
+
+    A socket stays bound to it, so that parallel tests do not get the same port. With SO_REUSEADDR, Linux still lets the
+    server listen there. On other systems, the socket is closed first.
+    """
     with socket.socket() as reservation:
         reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         reservation.bind(("127.0.0.1", 0))
@@ -69,7 +74,7 @@ def _free_port() -> Iterator[int]:
 def _started(process: subprocess.Popen[bytes], details: Path, log: Path) -> RunningServer:
     deadline = time.monotonic() + START_SECONDS_MAX
     while process.poll() is None and time.monotonic() < deadline:
-        with contextlib.suppress(FileNotFoundError, ValueError):  # it is not written yet
+        with contextlib.suppress(FileNotFoundError, ValueError):  # The file is still missing or incomplete.
             found = json.loads(details.read_bytes())
             return RunningServer(found["nodes"][0]["api_address"], found["root_token"])
         time.sleep(0.01)  # Only the file shows that the server is ready.

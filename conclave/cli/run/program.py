@@ -1,4 +1,4 @@
-"""What all operating systems share about starting a program and waiting for it."""
+"""Signals and start errors of the program that `conclave run` starts. `platforms/` has what differs between systems."""
 
 import errno
 import signal
@@ -11,7 +11,7 @@ from conclave.formats.text import printable
 
 EXIT_NOT_EXECUTABLE: Final = 126
 STOP_SECONDS_MAX: Final = 10.0
-"""The time between SIGTERM and SIGKILL at a restart."""
+"""The time between SIGTERM and SIGKILL when `supervisor.py` stops the program in order to restart it."""
 
 
 def signals_named(*names: str) -> frozenset[int]:
@@ -25,7 +25,7 @@ CHILD_SIGNALS: Final = signals_named("CHLD")
 
 
 class NotStarted(CommandError):
-    """The program cannot start; the exit code is that of a shell."""
+    """The program cannot start. As in a shell, the exit code is 127 if it does not exist, and otherwise 126."""
 
     def __init__(self, name: str, error: OSError) -> None:
         reason = "the secrets are too large for an environment" if error.errno == errno.E2BIG else error.strerror
@@ -35,7 +35,7 @@ class NotStarted(CommandError):
 
 @contextmanager
 def handling(numbers: Iterable[int], handler: Callable[[int], object]) -> Iterator[None]:
-    """Handle signals within a block. Ignored ones, as under nohup, stay ignored for the program, too."""
+    """Handle signals within a block. A signal that is ignored, as under nohup, gets no handler: the program inherits that."""
     old_handlers = {}
     for number in numbers:
         is_ignored = signal.getsignal(number) == signal.SIG_IGN
@@ -47,8 +47,9 @@ def handling(numbers: Iterable[int], handler: Callable[[int], object]) -> Iterat
     finally:
         for number, old in old_handlers.items():
             if number in CHILD_SIGNALS and not callable(old):
-                # Another thread may be receiving the signal. Python would print a traceback if it then found no handler.
+                # The old handler is SIG_DFL or SIG_IGN, but an empty function takes its place. Another thread may be
+                # receiving the signal, and Python would print a traceback if it then found no function to call.
                 signal.signal(number, lambda *_: None)
-                signal.siginterrupt(number, False)
+                signal.siginterrupt(number, False)  # The empty handler must not interrupt system calls.
             else:
                 signal.signal(number, old)

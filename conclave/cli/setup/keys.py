@@ -1,4 +1,7 @@
-"""Hands a new cluster's key shares to the operator.
+"""Hands a new cluster's key shares to the operator, during `conclave setup`: in the output, or in the file of -keys-file.
+
+`setup` records its progress, so that it can be repeated (`conclave/setup/progress.py`). Until the stage `KEYS_SHOWN` is
+saved, a repeat sets the new cluster aside and starts again, which makes these shares useless (`founding.py`).
 
 With -pgp-keys, the shares are encrypted here, not by the server, because this process needs them in clear to unseal the node.
 """
@@ -31,15 +34,16 @@ class Handover:
     def __init__(self, node: Node) -> None:
         self._node = node
         flags = node.call.flags
-        self._holders = public_keys(flags.text("pgp-keys"))
-        self.count = (
-            len(self._holders) if self._holders and not flags.is_given("key-shares") else flags.integer("key-shares")
-        )
+        self._pgp_keys = public_keys(flags.text("pgp-keys"))
+        if self._pgp_keys and not flags.is_given("key-shares"):
+            self.count = len(self._pgp_keys)
+        else:
+            self.count = flags.integer("key-shares")
         self.threshold = flags.integer("key-threshold") if flags.is_given("key-threshold") else self.count // 2 + 1
         if not (1 < self.threshold <= self.count <= SHARES_MAX or self.threshold == self.count == 1):
             raise UsageError(f"-key-threshold must be between 2 and -key-shares (at most {SHARES_MAX}), or both be 1")
-        if len(self._holders) not in (0, self.count):
-            raise UsageError(f"-pgp-keys has {len(self._holders)} keys, for {self.count} shares")
+        if len(self._pgp_keys) not in (0, self.count):
+            raise UsageError(f"-pgp-keys has {len(self._pgp_keys)} keys, for {self.count} shares")
         # An unusable PGP key must fail now, before the cluster is initialised.
         self._encoded([b"test"] * self.count)
         self._file = Path(flags.text("keys-file")).expanduser().resolve() if flags.text("keys-file") else None
@@ -49,26 +53,35 @@ class Handover:
         file = self._file
         machine = self._node.machine
         if file is None:
-            with suppress(OSError):
+            with suppress(OSError):  # The output may have no file descriptor.
                 if os.path.samestat(os.fstat(self._node.call.stdout.fileno()), Path(os.devnull).stat()):
                     raise UsageError("The output is discarded, so nobody would see the key shares. Use -keys-file.")
         elif exists(file):
             raise UsageError(f"-keys-file: {file} exists, and may have the keys of another cluster")
         elif any(map(file.is_relative_to, (machine.config, machine.data, machine.logs, machine.backups))):
             raise UsageError("-keys-file must not lie in the server's directories")
+        # The file's directory may still be missing if it lies above the configuration's directory, which `setup` creates.
         elif problem := write_problem(file, creates_directories=file.parent in machine.config.parents):
             raise UsageError(f"-keys-file: {problem}")
 
     def _encoded(self, shares: list[bytes]) -> list[str]:
-        if self._holders:
+        if self._pgp_keys:
             try:
-                shares = [each.message for each in encrypt(self._holders, [share.hex() for share in shares])]
+                shares = [each.message for each in encrypt(self._pgp_keys, [share.hex() for share in shares])]
             except PgpError as error:
                 raise UsageError(f"-pgp-keys: {error}") from error
         return [base64.b64encode(share).decode() for share in shares]
 
     def perform(self, root_token: str, *, is_recovery: bool) -> bool:
-        """Show or store the node's shares, and record that. Return whether this has printed the command's document."""
+        """Show or store the node's shares, and record that.
+
+        Args:
+            root_token: goes into the progress file, where it stays until it is revoked.
+            is_recovery: whether the shares are recovery keys, as with an automatic seal.
+
+        Returns:
+            whether this has printed the final report, too. In JSON or YAML, the report and the shares are one document.
+        """
         node = self._node
         call = self._node.call
         progress = self._node.progress
@@ -98,7 +111,7 @@ class Handover:
         call.stdout.flush()
         with suppress(OSError):  # only a file can be synced
             os.fsync(call.stdout.fileno())
-        if self._holders:
+        if self._pgp_keys:
             call.warn("To decrypt a share: echo SHARE | base64 -d | gpg -d")
         if call.can_prompt and not self._are_stored():
             raise CommandError("Discard these keys. Repeat the command to get new ones.")

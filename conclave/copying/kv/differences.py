@@ -1,4 +1,8 @@
-"""Compares the current data of two secrets or trees, key by key. A deleted or destroyed secret counts as absent."""
+"""Compares the current data of two secrets or trees, key by key. A deleted or destroyed secret counts as absent.
+
+Each side is a `Folder`: a mount, and a path in it (`Folder.key`). The paths of secrets are relative to that folder. The empty
+path stands for the secret at the folder's own path, so two single secrets are compared as two folders at the path "".
+"""
 
 import heapq
 from collections.abc import Iterable, Iterator
@@ -58,8 +62,9 @@ def values_of(data: Raw) -> dict[str, Raw]:
 def walk_both(
     remote: Remote, left: Folder, right: Folder, report: Report, *, with_itself: bool = True
 ) -> Iterator[str]:
-    """Yield the paths that are in either tree, like `walk`."""
+    """Yield the paths that are in either tree, sorted. Without `with_itself`, the empty path is left out."""
     walks = (walk(remote, folder, report, with_itself=with_itself) for folder in (left, right))
+    # Both walks are sorted. So a path of both trees comes twice in a row, and `groupby` yields it once.
     return (path for path, _ in groupby(heapq.merge(*walks)))
 
 
@@ -67,7 +72,9 @@ def compare(remote: Remote, left: Folder, right: Folder, paths: Iterable[str]) -
     """Yield one result for each path, in their order."""
 
     def values(folder: Folder, path: str) -> dict[str, Raw] | None:
-        secret = read_current(remote, folder, path) if folder.key or path else None
+        if not folder.key and not path:  # This is the mount itself, which cannot be a secret.
+            return None
+        secret = read_current(remote, folder, path)
         return None if secret is None else values_of(secret.data)
 
     def compare_one(path: str) -> Difference:

@@ -1,8 +1,17 @@
 """Sweeping: removes expired records of engines, and ended lockouts, about once a minute.
 
-An engine declares the directory of such records (`Engine.swept`), and removes expired ones (`Engine.sweep`). This module
-visits all mounts and records in limited steps. Its position is only in memory: a new leader starts again. The pause after a
-round grows with the duration of the round, so sweeping uses a small part of a node's time with any amount of data.
+An engine declares the directory of such records (`Engine.swept`), and removes expired ones (`Engine.sweep`). A *lockout*
+blocks a user after failed logins (`core/login/lockout.py`). `scheduler.py` calls `Sweeper.step` for each limited step.
+
+A *round* visits all mounts and records once, in three phases:
+
+1. the mounts of the root namespace, from its mount table;
+2. the mounts of other namespaces, from the index of those that have something to sweep (`core/state/mount_index.py`);
+3. the expired entries that `Lockouts` has in memory.
+
+The first two phases find a few mounts at a time, and sweep their directories before they go on. The position is only in
+memory: a new leader starts again. The pause after a round grows with the duration of the round, so sweeping uses a small part
+of a node's time with any amount of data.
 """
 
 from collections.abc import Callable
@@ -24,8 +33,6 @@ REST_FACTOR: Final = 20
 """The minimum pause, as a multiple of the round's duration."""
 MOUNTS_MAX: Final = 16
 """Mounts examined by one step."""
-
-
 SWEPT_MAX: Final = 64
 """Records examined by one step."""
 
@@ -33,7 +40,7 @@ SWEPT_MAX: Final = 64
 class _Place(NamedTuple):
     """A directory to visit, and the position in it."""
 
-    sweep: Callable[[Storage, str, int], None]
+    sweep: Callable[[Storage, str, int], None]  # gets the mount's storage, the path of one record, and `now_ns`
     mount_uuid: str
     path: str
     cursor: bytes = b""
@@ -48,25 +55,29 @@ class Sweeper:
 
     def __init__(self, now_ns: int, lockouts: Lockouts | None = None) -> None:
         self._lockouts = lockouts or Lockouts()
-        self._places: list[_Place] = []
-        self._mounts_cursor: bytes | None = None  # None: no round in progress; empty: all mounts were found
-        self._index_cursor: bytes | None = None  # the same for the mounts in other namespaces
+        self._places: list[_Place] = []  # the directories that were found, and not yet swept
+        # The positions of phases 1 and 2. Each is None before its phase, and empty after it. `list_piece` takes an empty
+        # cursor for the start of a listing, and returns an empty one at the end.
+        self._mounts_cursor: bytes | None = None
+        self._index_cursor: bytes | None = None
         self._started_ns = 0
         self._next_ns = now_ns + PAUSE_SECONDS * NANOSECONDS
 
     def step(self, view: StateView, limit: int) -> int:
-        """Examine at most `limit` records; return the number of examined items, 0 for a pause."""
+        """Examine at most `limit` records, and return the amount of work: at least 1 within a round, and 0 for a pause."""
         if view.now_ns < self._next_ns:
             return 0
         if self._places:
             return self._sweep(view, limit)
-        if self._mounts_cursor is None:
+        if self._mounts_cursor is None:  # A new round begins.
             self._started_ns = view.now_ns
             return self._find_mounts(view, b"")
         if self._mounts_cursor:
             return self._find_mounts(view, self._mounts_cursor)
-        if self._index_cursor != b"":
-            return self._find_in_namespaces(view, self._index_cursor or b"")
+        if self._index_cursor is None:
+            return self._find_in_namespaces(view, b"")
+        if self._index_cursor:
+            return self._find_in_namespaces(view, self._index_cursor)
         if forgotten := self._lockouts.forget_expired(view.now_ns):
             return forgotten
         self._mounts_cursor = self._index_cursor = None
@@ -87,7 +98,7 @@ class Sweeper:
         index = view.area(AREA_MOUNT_INDEX)
         uuids, self._index_cursor = index.directory.list_piece(SWEPT, cursor, limit=MOUNTS_MAX)
         for uuid in uuids:
-            directory = index.get(SWEPT + uuid)
+            directory = index.get(SWEPT + uuid)  # the directory to sweep in that mount's storage
             if directory and any(map(view.mount_storage(uuid).exists, (directory.decode(), LOCKED_USERS))):
                 self._add(view, view_of_mount(view, uuid).router.by_uuid.get(uuid))
         return 1 + len(uuids)
@@ -97,7 +108,7 @@ class Sweeper:
             return
         if mount.is_auth and view.mount_storage(mount.uuid).exists(LOCKED_USERS):
             self._places.append(_Place(partial(self._lockouts.sweep, mount), mount.uuid, LOCKED_USERS))
-        if not view.is_loading(mount):  # otherwise, the next round finds it
+        if not view.is_loading(mount):  # An engine that is still being imported is left to the next round.
             engine = view.engine_of(mount)
             if engine is not None and engine.swept:
                 self._places.append(_Place(engine.sweep, mount.uuid, engine.swept))
@@ -120,5 +131,8 @@ class Sweeper:
 
 
 def _has_no_tickets(view: StateView, mount: Mount) -> bool:
-    """Tell whether a mount is `identity/` with nothing to sweep, so that its engine need not be imported."""
+    """Tell whether a mount is `identity/` with nothing to sweep, so that its engine need not be imported.
+
+    That engine sweeps *tickets*: short-lived records such as unfinished logins (`core/login/tickets.py`).
+    """
     return mount.engine_key == ON_DEMAND and not view.mount_storage(mount.uuid).exists(tickets.DIRECTORY)

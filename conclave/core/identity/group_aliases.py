@@ -3,8 +3,9 @@
 They are for auth methods that report a user's groups (`Login.groups`). Each login and renewal adds the user to the reported
 groups, and removes them from that mount's others (`Identities.follow_groups`).
 
-    group_alias/<id>                              group_alias_key/…  → ids; see `alias_names.py`
-    group_alias_of/<group>  → id
+    group_alias/<alias id>     → the alias
+    group_alias_of/<group id>  → the id of the group's alias
+    group_alias_key/…          → the ids of the aliases with one name at one mount; see `alias_names.py`
 
 They are stored in the area of the identities. Source: Vault's API page "Group alias".
 """
@@ -38,7 +39,7 @@ class GroupAliases:
 
     @property
     def names(self) -> AliasIndex:
-        """Their index."""
+        """The index that finds an alias by its mount and name."""
         return AliasIndex(self._storage, "group_alias_key", self.find, self._ignores_case)
 
     def find(self, alias_id: str) -> Alias | None:
@@ -61,26 +62,28 @@ class GroupAliases:
         check_name(alias.name)
         if group.type != EXTERNAL:
             raise InvalidRequest("alias can't be set on an internal group")
-        holder = self.named(alias.mount_accessor, alias.name)
-        if holder is not None and holder.id != alias.id:
+        same_name = self.named(alias.mount_accessor, alias.name)
+        if same_name is not None and same_name.id != alias.id:
             raise InvalidRequest("combination of mount and group alias name is already in use")
 
     def save(self, alias: Alias, group: Group) -> Alias:
         """Store a new or changed alias as the only one of a group, and return its stored form.
 
         Raises:
-            InvalidRequest: as for `check`.
-            Unavailable: the name has another spelling, which some member would not tell from it.
+            InvalidRequest: as for `check`, or too many aliases at the mount differ from this one only in case.
         """
         self.check(alias, group)
         if alias == self.of(group.id):
-            return alias  # renewals of older tokens rely on the time of the last change
+            # Nothing changes, so `updated_ns` must stay. If a token lacks the group names of its login, its renewal keeps
+            # only the groups whose aliases have not changed since that login (`core/login/renewal.py`).
+            return alias
+        # The alias may have had another name or group, and the group another alias.
         for former in (self.find(alias.id), self.of(group.id)):
             if former is not None:
                 self.delete(former)
         alias = msgspec.structs.replace(alias, entity_id=group.id, updated_ns=self._now_ns)
         self._storage.put(f"group_alias/{alias.id}", alias)
-        self.names.move(None, alias)
+        self.names.move(before=None, alias=alias)
         self._storage.put(f"group_alias_of/{group.id}", alias.id.encode())
         self._changed()
         return alias
@@ -93,10 +96,16 @@ class GroupAliases:
         self._changed()
 
     def _changed(self) -> None:
-        self._storage.put(GENERATION, b"")  # Caches compare the encrypted record, which differs after each write.
+        # This record tells caches that an identity has changed. It needs no value: they compare its encrypted form, which
+        # differs after each write.
+        self._storage.put(GENERATION, b"")
 
     def mount_removed(self, mount_accessor: str, limit: int) -> int:
-        """Remove at most `limit` names of a removed auth mount, after those of entities; return their number."""
+        """Remove the aliases of at most `limit` names at a removed auth mount; return the number of names.
+
+        `Identities.mount_removed` calls this once the aliases of entities are gone. So if no name is left here, the mount
+        has no aliases at all, and its checksum in `DisabledMethods` is final.
+        """
         keys = self.names.some_keys(mount_accessor, limit)
         deleted = []
         for key in keys:

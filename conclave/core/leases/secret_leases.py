@@ -9,8 +9,11 @@ Each transition is one atomic step, so whichever node fails, no account is left 
 lease whose request fails is rolled back at once, and again when no operation can be in progress any more: the external
 system may execute a failed leader's request late.
 
-Area `held-leases`: `<name of a token>/<last part of a lease id>` the ids of the leases that are revoked with a token.
-It is in the token's namespace, which may be above that of the lease. All namespaces share `unborn-leases`.
+A token *holds* the leases that are revoked with it. The area `held-leases` has the id of each such lease, at
+`<name of a token>/<last part of a lease id>`. It is in the token's namespace, which may be above that of the lease. All
+namespaces share `unborn-leases`.
+
+A *grant* (`core/grants/`) is a permission that may be limited in time. A lease must not outlive the grant that permits it.
 """
 
 from collections.abc import Iterable
@@ -44,13 +47,13 @@ LOST: Final = "the secret of this request was revoked, because its mount or the 
 
 
 class LeaseOptions(Struct, frozen=True):
-    """An engine's settings for a lease; 0: the mount's."""
+    """An engine's settings for a lease. A TTL of 0 stands for that of the mount."""
 
     ttl_seconds: int = 0
     max_ttl_seconds: int = 0
     is_renewable: bool = True
-    target: str = ""
-    granted_seconds: int = 0  # the rest of the grant that permits it; 0: no limit
+    target: str = ""  # the external system that has the secret
+    granted_seconds: int = 0  # the remaining time of the grant that permits the request; 0: no limit
 
 
 # -- creation --
@@ -123,14 +126,15 @@ def begin(view: StateView, record: LeaseRecord, request_seconds: float) -> None:
 
 
 def settles_after(ended_ns: int) -> int:
-    """Return when no call can be in progress any more, of a request that ends at this time."""
+    """Return the time after which the external system can no longer execute a call of a request that ends at `ended_ns`."""
     return ended_ns + SETTLE_SECONDS * NANOSECONDS
 
 
 def activate_lease(view: StateView, lease: Lease, token: TokenRecord | None) -> None:
-    """Activate a lease, together with the response that contains it. The response may set an earlier expiry.
+    """Activate a pending lease, in the step that makes the response with `lease`.
 
-    Otherwise the lifetime starts now, as in Vault: the client counts from the response, however long it has waited.
+    If `lease` expires earlier than the pending record, that expiry counts. Otherwise the lifetime starts again now, as in
+    Vault: the client counts from the response, however long it has waited for the external system.
 
     Raises:
         Unavailable: it no longer exists.
@@ -145,8 +149,8 @@ def activate_lease(view: StateView, lease: Lease, token: TokenRecord | None) -> 
         seconds = max(0, lease.expires_ns - record.issued_ns) // NANOSECONDS
         record = msgspec.structs.replace(record, expires_ns=lease.expires_ns, ttl_seconds=seconds)
     elif not (record.granted_seconds or (token and token.is_batch)):
-        # The time of waiting is added only here, because a lease must not outlive its grant or batch token.
-        waited_ns = max(0, view.now_ns - record.issued_ns) // NANOSECONDS * NANOSECONDS
+        # A lease of a grant or a batch token keeps its expiry, because it must not outlive them.
+        waited_ns = max(0, view.now_ns - record.issued_ns) // NANOSECONDS * NANOSECONDS  # in whole seconds
         record = msgspec.structs.replace(
             record, issued_ns=record.issued_ns + waited_ns, expires_ns=record.expires_ns + waited_ns
         )
@@ -155,7 +159,7 @@ def activate_lease(view: StateView, lease: Lease, token: TokenRecord | None) -> 
 
 def encrypted(view: StateView, record: LeaseRecord) -> LeaseRecord:
     """Return a lease with the engine's data under the key of its namespace, for an area that all namespaces share."""
-    if view.cipher is None:
+    if view.cipher is None:  # The namespace has no key of its own.
         return record
     return msgspec.structs.replace(record, data=view.cipher.encrypt(record.id.encode(), record.data))
 
@@ -175,7 +179,11 @@ def register(view: StateView, record: LeaseRecord) -> None:
 
 
 def renew(view: StateView, record: LeaseRecord, lease: Lease, began_ns: int) -> None:
-    """Change the expiry of an active lease. Steps of the clock count from when the engine began the renewal."""
+    """Change the expiry of an active lease.
+
+    `began_ns` is when the engine began the renewal. Later jumps of the wall clock shorten the new lifetime
+    (`cluster/clock_steps.py`).
+    """
     times = renewal_times(record.arrived_ns, began_ns, lease.expires_ns, lease.steps_ns)
     _emit(view, "lease/renewed", leases_of(view).renew(record, *times))
 
@@ -211,14 +219,14 @@ def as_returned(record: LeaseRecord, now_ns: int) -> Lease:
 def as_held(record: LeaseRecord, increment_seconds: int = 0) -> HeldLease:
     """Return a lease in the form for its engine."""
     return HeldLease(
-        record.id,
-        record.issued_ns,
-        record.expires_ns,
-        record.data,
-        record.target,
-        increment_seconds,
-        record.arrived_ns,
-        record.granted_seconds,
+        id=record.id,
+        issued_ns=record.issued_ns,
+        expires_ns=record.expires_ns,
+        data=record.data,
+        target=record.target,
+        increment_seconds=increment_seconds,
+        arrived_ns=record.arrived_ns,
+        granted_seconds=record.granted_seconds,
     )
 
 
@@ -230,6 +238,7 @@ def revoke(view: StateView, record: LeaseRecord) -> None:
     if record.is_revoking:
         return
     leases = leases_of(view)
+    # The lease stops being active, but its record stays until the job has revoked the secret.
     leases.remove(record.id)
     revoking = msgspec.structs.replace(record, is_revoking=True, expires_ns=min(record.expires_ns, view.now_ns))
     leases.keep(revoking)
@@ -253,13 +262,13 @@ def forget(view: StateView, record: LeaseRecord) -> None:
 
 
 def revoke_held(view: StateView, token: str, limit: int) -> int:
-    """Revoke some leases of a revoked token; return their number."""
+    """Revoke at most `limit` leases of the revoked token with this name; return their number."""
     held = view.area(AREA_HELD)
     names, _ = held.directory.list_piece(token, limit=limit)
     for name in names:
         lease_id = (held.get(f"{token}/{name}") or b"").decode()
-        owner = view.view_of_id(lease_id)
-        if owner is not None and owner.is_sealed:
+        owner = view.view_of_id(lease_id)  # the lease's namespace
+        if owner is not None and owner.is_sealed:  # The lease is revoked once its namespace is unsealed.
             postpone(owner, lease_id)
         elif owner is not None and (record := leases_of(owner).lookup(lease_id)) is not None:
             revoke(owner, record)
@@ -277,7 +286,8 @@ def roll_back_pending(view: StateView, names: Iterable[str], *, has_ended: bool 
     Args:
         view: in a transaction that writes.
         names: the last parts of the leases' ids; active leases are ignored.
-        has_ended: whether their request has just ended. That of a former leader may run until its deadline.
+        has_ended: whether their request has just ended, so that `SETTLE_SECONDS` count from now. Otherwise they count from
+            the request's deadline, because a request on a former leader may run until then.
     """
     pending = view.root.area(AREA_PENDING_LEASES)
     planned: list[Job] = []
@@ -292,7 +302,7 @@ def roll_back_pending(view: StateView, names: Iterable[str], *, has_ended: bool 
 
 
 def plan_rollback(view: StateView, pending: LeaseRecord) -> Job:
-    """Schedule the revocation of a lease that has no other record than this job."""
+    """Schedule the revocation of a pending lease. Its record is no longer stored anywhere else, so the job contains it."""
     data = msgspec.msgpack.encode(pending)
     job = Job(JobKind.PENDING, pending.id, pending.mount_uuid, view.now_ns, pending.target, data=data)
     Jobs(view).plan(job)

@@ -1,5 +1,7 @@
 """Step 1 of a decision: the rules of a token's policies that count now, merged by their paths. Pure.
 
+`Acl.compile` in `acl.py` starts with `current_rules`. The `Acl` then decides whether these rules permit a request.
+
 **An expired rule is omitted**, even a `deny`. So is a rule whose template the token's entity cannot fill in.
 
     policy a: read on kv/*; deny on kv/data/* with expiration = 1; deny on kv/data/{{identity.entity.name}}*
@@ -26,7 +28,13 @@ from conclave.core.policy.rules import ZERO_TIME_NS, Policy, Rule
 
 
 class Merged(Struct, gc=False):
-    """Permissions by the paths of their rules. Further rules for a path are in `repeated`, until `settle` merges them."""
+    """Rules, collected by their paths. `add` and `extend` only collect; `settle` then merges the rules of each path.
+
+    Attributes:
+        by_path: before `settle`, the permissions of the last rule for each path; afterwards, those of all its rules.
+        patterns: the paths with wildcards, each with its precedence over other patterns that match the same request.
+        repeated: the permissions of the earlier rules for a path, until `settle`.
+    """
 
     by_path: dict[str, Permissions] = {}
     patterns: dict[str, Precedence] = {}
@@ -42,6 +50,7 @@ class Merged(Struct, gc=False):
             self.patterns[path] = precedence(path)
 
     def extend(self, other: Merged) -> None:
+        """Add the rules of `other`, which must be settled: its `repeated` is ignored."""
         own = self.by_path
         more = other.by_path
         for path in own.keys() & more.keys():
@@ -50,7 +59,11 @@ class Merged(Struct, gc=False):
         self.patterns |= other.patterns
 
     def settle(self) -> Merged:
-        """Merge the rules of each path in pairs: one by one, each would copy the parameters of all earlier ones."""
+        """Merge the rules of each path, and return this object.
+
+        Each merge copies the parameter constraints of both sides. Merged one by one, many rules would take quadratic time. So
+        they are merged in pairs, and the results in pairs again: [a, b, c, d] becomes [ab, cd], and then [abcd].
+        """
         for path, rules in self.repeated.items():
             rules.append(self.by_path[path])
             while len(rules) > 1:
@@ -63,7 +76,19 @@ class Merged(Struct, gc=False):
 def current_rules(
     policies: Iterable[Policy], fill: Callable[[str], str | None] | None, now_ns: int, ahead_ns: int
 ) -> tuple[Merged, Merged, set[int]]:
-    """Return the ordinary rules, those with `ZERO_TIME_NS`, and all past and future expiries; see `Acl.compile`."""
+    """Collect the rules of some policies that count now.
+
+    Args:
+        fill: resolves the templates in a rule's path for the token's entity; returns None if it cannot.
+        now_ns: the cluster's time, by which a whole policy expires.
+        ahead_ns: `now_ns` minus the wall clock, by which a single rule expires.
+
+    Returns:
+        * the ordinary rules, settled;
+        * the *restrictions*, not yet settled. These are the rules whose `expiration` is 0 or before 1970 (`ZERO_TIME_NS`).
+          That may mean "never" or "long ago", so such a rule restricts, but grants nothing;
+        * all past and future expiries, in the cluster's time. The result is outdated once the time passes one of them.
+    """
     rules = Merged()
     restrictions = Merged()
     expiries = set()
@@ -74,6 +99,7 @@ def current_rules(
         fixed, variable = _parts_of(policy)
         rules.extend(fixed)
         for rule in variable:
+            # An expiry of 0 means never. It stays 0 here, and is removed at the end.
             expiries.add(rule.expires_ns and rule.expires_ns + ahead_ns)
             if (path := current_path(rule, fill, now_ns - ahead_ns)) is not None:
                 (restrictions if rule.expires_ns == ZERO_TIME_NS else rules).add(path, rule, policy.name)
@@ -89,11 +115,12 @@ def current_path(rule: Rule, fill: Callable[[str], str | None] | None, wall_ns: 
     return fill(rule.path) if fill else None
 
 
+# The results of `_parts_of`. Each is kept for as long as its policy is in memory.
 _parts: Final[WeakKeyDictionary[Policy, tuple[Merged, tuple[Rule, ...]]]] = WeakKeyDictionary()
 
 
 def _parts_of(policy: Policy) -> tuple[Merged, tuple[Rule, ...]]:
-    """Return the rules that are the same for each token and time, merged once for all of them; and the other rules."""
+    """Return a policy's fixed rules, merged once for all tokens; and its variable rules, which expire or have a template."""
     parts = _parts.get(policy)
     if parts is None:
         fixed = Merged()

@@ -1,7 +1,19 @@
 """Authorization: the check of a request's token, and of the permission that its policies give.
 
 A token is found in its own namespace. Its policies are relative to that namespace, and grant nothing above or beside it.
-Only after a denial does it look for a control group, whose approval would permit the request.
+
+A rule can have a *control group*: other people must approve a request before it runs (`approvals/`). So the policies are
+first checked as if nobody had approved. Only after a denial are they checked again with `is_approved`. If they permit the
+request then, it needs an approval.
+
+The other terms of this file:
+
+* A `Plan` has the mount, the engine and the route of a request (`core/context/plans.py`).
+* A `Session` is the cached record of a token. Its `TokenAccess` has the ACL from all its policies.
+* A *target* is what policies judge: the request's path, and the other spellings and routes that reach the same object
+  (`core/policy/targets.py`).
+* A *guard* is a `deny`, a parameter rule or a control group. A guard at one of those other routes holds here, too.
+* A *DR operation token* is made from key shares, where nobody can log in (`core/tokens/operation_tokens.py`).
 """
 
 import contextlib
@@ -54,7 +66,9 @@ from conclave.sdk.errors import (
 USES_NOT_COUNTED: Final = "a DR secondary cannot count uses, so it needs a token without a use limit"
 _CANNOT_WAIT: Final = "operations on one node, a loaded snapshot or a DR secondary cannot wait for one"
 _UPDATE: Final = Operation.UPDATE
-_NO_ROUTE: Final = Declaration("", Operation.READ)
+_NO_ROUTE: Final = Declaration(
+    "", Operation.READ
+)  # It has the defaults for the audit record of a path without a route.
 
 
 class NeedsLeader(Exception):
@@ -119,13 +133,16 @@ class Authorizer:
         if permissions is None:
             permissions = self._require(plan, request, view, record, access, is_approved=True)
             self._check_approval(plan, request, view, Authorized(record, session, access, permissions))
-        elif request.approval:  # Its control group was removed meanwhile.
+        elif request.approval:  # The request was approved, but its control group has been removed since.
             context = RequestContext(plan, request, view, record, self._runtime)
             use_approval(context, self._operation(plan, request, view, record), None)
-        # Such a route writes only if its record is missing. A transaction that only reads leaves that case to the leader.
+        # A route with `only_creates` writes only if the named record is missing. A read-only transaction can serve it if the
+        # record exists, and otherwise leaves it to the leader.
         is_left = plan.only_creates and not view.transaction.is_writable
         if is_left and not self._exists(plan, request, view, record):
             raise NeedsLeader
+        # A token can write to a cubbyhole in a namespace below its own. That is noted, so that the cubbyhole is deleted with
+        # the token. A token without a name is not stored, like a batch token.
         if record.namespace_id != view.namespace.id and record.name and _fills_cubbyhole(plan):
             note_cubbyhole(view, record)
         if record.num_uses > 0:
@@ -144,7 +161,7 @@ class Authorizer:
         """
         if not plan.is_authenticated:
             return None
-        if authorized is OPERATION_TOKEN:  # A promotion deletes its own token.
+        if authorized is OPERATION_TOKEN:  # It is not looked up again, because a promotion deletes its own token.
             return authorized
         if authorized is None or authorized.num_uses >= 0:
             record = (_session_of(request, view) or self._without_session(request, view)).record
@@ -155,6 +172,7 @@ class Authorizer:
             if not Tokens(view.above(record.namespace_id)).is_valid(structs.replace(record, num_uses=0)):
                 raise invalid_token()
         access = _usable_access(request, view, record)
+        # `ROUTES` is the prefix of the paths that handle approvals. They need none themselves; see `_check_approval`.
         is_approved = bool(request.approval) or request.path.startswith(ROUTES)
         self._require(plan, request, view, record, access, is_approved=is_approved)
         return record
@@ -175,8 +193,8 @@ class Authorizer:
     def count_use(self, plan: Plan, request: Request, view: StateView) -> None:
         """Count the use of a rejected request's token.
 
-        Requests that need no token do not count, and neither do attempts from forbidden addresses: otherwise others could use
-        it up.
+        Requests that need no token do not count. Neither do attempts from addresses that the token forbids: otherwise
+        somebody who cannot use the token could still spend its uses.
         """
         record = self.known_token(plan, request, view)
         if record is None or self._planner.is_secondary:
@@ -188,8 +206,8 @@ class Authorizer:
     def _without_session(self, request: Request, view: StateView) -> Session:
         """Handle a token that is not stored: accept a DR operation token, or raise the fitting rejection.
 
-        Such a token works on a secondary, and for repairs on a cluster that has stopped serving because it is behind its
-        archive.
+        An operation token works on a secondary, and for repairs on a cluster that has stopped serving because it is behind
+        its archive.
         """
         if self._planner.is_secondary and is_operation_token(view, request, self._planner.places):
             return Session(OPERATION_TOKEN)
@@ -211,7 +229,10 @@ class Authorizer:
         *,
         is_approved: bool,
     ) -> Permissions:
-        """Return the rules that permit a request, or deny it. A denial names no other route: that could reveal a name."""
+        """Return the rules that permit a request, or raise `PermissionDenied`.
+
+        If a guard at another route is the cause, the error says so. It omits that route, whose path could reveal a name.
+        """
         permitting = partial(self._permitting, plan, request, view, record, access, is_approved=is_approved)
         if (found := permitting()) is not None:
             return found
@@ -225,7 +246,8 @@ class Authorizer:
         """Stop a request that needs an approval, unless it has one."""
         record = authorized.record
         access = authorized.access
-        if request.path.startswith(ROUTES):  # Otherwise, with a guard on `sys/*`, each approval would need another.
+        # The paths that handle approvals need none. Otherwise, with a control group on `sys/*`, each would need another.
+        if request.path.startswith(ROUTES):
             return
         operation = self._operation(plan, request, view, record)
         target = self._target(plan, request, view, record)
@@ -235,7 +257,9 @@ class Authorizer:
             use_approval(RequestContext(plan, request, view, record, self._runtime), operation, group)
         elif plan.is_local or request.snapshot is not None or self._planner.is_secondary:
             raise PermissionDenied(f"permission denied: {NEEDS_APPROVAL}, but {_CANNOT_WAIT}")
-        elif request.is_approval_unwanted:  # Clients match the end of this message.
+        elif (
+            request.is_approval_unwanted
+        ):  # The client prefers a denial to waiting, and matches the end of this message.
             advice = f"{NEEDS_REASON}, because " if group.requires_reason and not request.approval_reason else ""
             raise PermissionDenied(f"permission denied: {advice}{NEEDS_APPROVAL}")
         else:
@@ -252,6 +276,7 @@ class Authorizer:
         is_approved: bool = False,
         target: Target | None = None,
     ) -> Permissions | None:
+        """Return the rules that permit a request; None if the policies deny it. `target` replaces the request's own."""
         acl = access.acl_in(view, record.namespace_id)
         if acl.is_root:
             return OF_ROOT
@@ -282,7 +307,7 @@ class Authorizer:
         return Operation.CREATE if self._exists(plan, request, view, record) is False else request.operation
 
     def _exists(self, plan: Plan, request: Request, view: StateView, record: TokenRecord) -> bool | None:
-        """Distinguish create from update for policies; None if the engine does not."""
+        """Tell whether the object of a write exists: if not, policies see a create. None if the engine does not tell."""
         if request.operation is not Operation.UPDATE or plan.engine is None or plan.declaration is None:
             return None
         context = RequestContext(plan, request, view, record, self._runtime)
@@ -301,11 +326,16 @@ class Authorizer:
     ) -> Subject:
         """Return the data of a request for the audit log. It has any valid token, even if the route needs none.
 
-        `token` is the authorized record after its use; None if `view` is too old to tell a create from an update.
+        Args:
+            authorized: the result of `authorize`; None if the request was rejected, or needs no token.
+            token: the authorized record after its use. With it, the engine is asked whether an update is really a create. So
+                pass None if `view` is too old to tell; the record in `authorized` is then logged.
         """
         operation = request.operation
         location = plan.location
         declared = plan.declaration or _NO_ROUTE
+        # `shown` has the token's part of an audit record, already encoded. It is valid only for the session's own record,
+        # not for one whose count of uses has changed.
         access = shown = None
         if authorized is not None:
             access = authorized.access
@@ -318,6 +348,7 @@ class Authorizer:
             token = None if authorized is None else authorized.record
         elif operation is _UPDATE and plan.is_authenticated and self._exists(plan, request, view, token) is False:
             operation = Operation.CREATE
+        # The arguments follow the fields of `Subject` (`core/audit/records.py`), which explains each of them.
         return Subject(
             request,
             operation,
@@ -352,7 +383,9 @@ def _session_of(request: Request, view: StateView) -> Session | None:
     if view.namespace.id:
         return find_session(view, request.token)
     session = session_in(view, request.token)
-    if session is None and namespace_id_in(request.token):  # Its policies will deny, and the audit log names it.
+    # A token of a lower namespace may be sent to the root namespace. Its policies will deny the request, but it is still
+    # looked up, so that the audit log names it.
+    if session is None and namespace_id_in(request.token):
         return find_session(view, request.token)
     return session
 

@@ -34,6 +34,7 @@ PATH_CHARACTERS_MAX: Final = 1024
 RUNNING_VERSION: Final = "v0.1.0+builtin.conclave"
 """The reported version of each built-in engine."""
 _DEFAULT_HEADERS: Final = {SYSTEM_PATH: ["Accept"], IDENTITY_PATH: ["Authorization"]}
+"""The `passthrough_request_headers` with which these built-in mounts start."""
 GENERIC: Final = "generic"
 """The name of kv version 1 before Vault 0.10, which old configuration files still use; such a mount keeps its name."""
 OLDER_TYPES: Final = {GENERIC: "kv", "openldap": "ldap"}
@@ -99,11 +100,15 @@ class Mount(Struct, array_like=True, frozen=True):
     plugin_version: str = ""
     lockout: LockoutSettings | None = None  # of an auth method; None: the configuration's
     trim_request_trailing_slashes: bool = False  # a write to "a/" goes to "a"
-    identity_token_key: str = ""  # this and the next two are only stored
+    identity_token_key: str = ""  # This and the next two are stored and shown, but have no effect.
     allowed_managed_keys: list[str] = []
     delegated_auth_accessors: list[str] = []
-    is_versioned: bool = False  # of the type `generic`, whose option `version` had no effect in earlier releases
-    is_recovered: bool = False  # from a snapshot, at `created_ns`
+    # Only for the type `generic`: whether it is a kv of version 2. Earlier releases ignored that type's option `version`. So
+    # a mount from then may have the option "2", and still hold data of version 1.
+    is_versioned: bool = False
+    is_recovered: bool = (
+        False  # whether it was recovered from a snapshot; `created_ns` is then the time of that recovery
+    )
 
     @property
     def is_auth(self) -> bool:
@@ -116,7 +121,7 @@ class Mount(Struct, array_like=True, frozen=True):
 
     @property
     def table_path(self) -> str:
-        """Its path within its table: "approle/" for `auth/approle/`."""
+        """Its path as `sys/auth` or `sys/mounts` lists it: "approle/" for `auth/approle/`."""
         return table_path_of(self.path)
 
     def overlaps(self, prefix: str) -> bool:
@@ -130,7 +135,7 @@ class Mount(Struct, array_like=True, frozen=True):
 
     @property
     def shown_options(self) -> dict[str, str] | None:
-        """Its options with the version that is in effect, by which clients choose their paths."""
+        """Its options for clients. They choose kv's paths by `version`, so that is the one in effect (`is_versioned`)."""
         if self.type == GENERIC and not self.is_versioned and self.options and self.options.get("version") == "2":
             return self.options | {"version": "1"}
         return self.options
@@ -220,7 +225,11 @@ def engine_key_of(mount_type: str, options: Mapping[str, str] | None) -> str:
 
 
 class TakenPaths(Protocol):
-    """The paths of a namespace's mounts. The router knows their order; in storage, their names are encrypted."""
+    """Finds the mount that conflicts with a new path; see `MountTable.in_the_way`.
+
+    The names in storage are encrypted, and so unordered: `MountTable` has to read all mounts. The *router*, which finds the
+    mount of each request (`router.py`), knows the order of their paths, and is faster.
+    """
 
     def in_the_way(self, path: str) -> str: ...
 
@@ -270,7 +279,7 @@ class MountTable:
         self._storage.put(record_name(mount.path), mount)
 
     def enable(self, mount: Mount, taken: TakenPaths | None = None) -> None:
-        """Add a mount. A request passes the router of this table as `taken`.
+        """Add a mount. A request passes its namespace's router as `taken`, which avoids reading all mounts.
 
         Raises:
             InvalidRequest: its path is not available.
@@ -332,7 +341,7 @@ class MountTable:
 
 
 def new_mount(path: str, kind: str, random: Random, now_ns: int, options: Mapping[str, str] | None = None) -> Mount:
-    """Return a mount with new ids; "kv-v1" and "kv-v2" are kv with an option."""
+    """Return a mount with new ids. `kind` is its type; "kv-v1" and "kv-v2" become the type kv with the option `version`."""
     given = dict(options or {})
     if kind in ("kv-v1", "kv-v2"):
         given["version"] = kind.removeprefix("kv-v")
@@ -363,7 +372,8 @@ def check_path(path: str) -> None:
         raise InvalidRequest("backend path must be specified")
     if len(path) > PATH_CHARACTERS_MAX:
         raise InvalidRequest(f"a mount's path has at most {PATH_CHARACTERS_MAX} characters")
-    if any(segment.strip() in ("", ".", "..") or not segment.isprintable() for segment in table_path[:-1].split("/")):
+    segments = table_path[:-1].split("/")  # A mount's path ends in a slash.
+    if any(segment.strip() in ("", ".", "..") or not segment.isprintable() for segment in segments):
         raise InvalidRequest(f'invalid mount path "{path}"')
 
 
@@ -388,7 +398,7 @@ def normalize(path: str, *, is_auth: bool) -> str:
 
 
 def mount_path_in(path: str) -> str:
-    """Return the path of an auth method for the one that manages it ("sys/auth/ldap/"); other paths stay unchanged."""
+    """Turn the path that manages an auth method into the method's own: "sys/auth/ldap/" → "auth/ldap/". Others stay."""
     return path.removeprefix(SYSTEM_PATH) if path.startswith(SYSTEM_PATH + AUTH_PREFIX) else path
 
 

@@ -1,12 +1,18 @@
 """The challenge by which a joining node proves that it has the unseal key. Pure.
 
-`system/lifecycle/join/joiner.py` sends the proof.
-The challenge contains a hash of the node id and the time slot, keyed by the root key, so the leader stores nothing for it.
-This secret is never sent back: it is the key of a hash of all of the node's claims, so someone who overhears a proof can only
-repeat the same claims. It is encrypted twice:
+1. The leader sends a *challenge*: an encrypted secret, which the code calls `response` (`create_challenge`). The secret is a
+   hash of the node id and the time slot, keyed by the root key. So the leader stores nothing, and can compute it again.
+2. The node decrypts the secret with the unseal key (`open_challenge`).
+3. The node sends its *claims*, such as its address, and a *proof*: a hash of all claims, keyed by the secret (`prove`). The
+   secret itself is never sent back, so someone who overhears a proof can only repeat the same claims.
+4. The leader checks the proof (`is_proof`).
 
-* for the unseal public key, so that no key of an earlier state opens it;
-* then by the join key, which is derived from the unseal key (HKDF, RFC 5869). So the node recognises its cluster.
+`system/lifecycle/join/joiner.py` is the node's side. The secret is encrypted twice:
+
+* First for the *unseal public key*. Its private half is derived from the unseal key, and never stored. So the keys in an
+  earlier copy of the state, which include the join key, do not open the challenge.
+* Then with the *join key*, which is also derived from the unseal key (HKDF, RFC 5869). Only a cluster with the node's unseal
+  key has that key, so the node recognises its cluster.
 """
 
 import hmac
@@ -43,8 +49,8 @@ class JoinClaims(Struct, frozen=True, array_like=True):
     """A joining node's claims, which its proof covers, apart from its node id. The order of fields never changes."""
 
     cluster_address: str
-    request_pem: bytes
-    incarnation: bytes
+    request_pem: bytes  # the signing request for the node's certificate
+    incarnation: bytes  # tells the node's data directory from any earlier one
     is_voter: bool
 
 
@@ -54,7 +60,7 @@ def join_key(unseal_key: bytes) -> bytes:
 
 
 def expected_response(key: bytes, node_id: str, slot: int) -> bytes:
-    """Return the secret in the challenge of a time slot for a node."""
+    """Return the secret in the challenge of a time slot for a node. `key` is `JoinKeys.response_key`."""
     return hmac.digest(
         key, b"conclave join answer v1\0" + slot.to_bytes(8, "big", signed=True) + node_id.encode(), "sha256"
     )

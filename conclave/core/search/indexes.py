@@ -1,5 +1,8 @@
 """The indexes of one node: created by the first search of a mount, fed by committed writes, and bounded in memory.
 
+`sys/search` finds secrets by their names and metadata. Storage encrypts these, so a node keeps an *index* of them in memory
+for each searched mount (`index.py`). A write only notes its keys in the index. `catch_up` later reads the changed records.
+
 An index holds names in clear. So it is dropped when the node or its namespace is sealed, when its mount is disabled, moved or
 upgraded, and when a snapshot replaces the state. A node on which nobody searches has no index, and does not subscribe to the
 *feed*, the stream of committed writes (`Overlay.subscribe`).
@@ -31,14 +34,14 @@ INDEX_BYTES_MAX: Final = 512 << 20
 RETRY_SECONDS: Final = 600
 """How long a mount whose index was too large is left out of searches."""
 CHANGES_MAX: Final = 128
-"""So many changes are left to the next search, which takes about 3 ms for them; more are taken in the background."""
+"""Up to this many changes wait for the next search, which reads them in about 3 ms. More are read in the background."""
 
 
 class Indexes:
     """The indexes of one node.
 
     Attributes:
-        epoch: changes when all indexes are dropped.
+        epoch: rises when all indexes are dropped, so that a running search can notice that.
         size_bytes: the approximate memory use.
     """
 
@@ -46,12 +49,15 @@ class Indexes:
         self.epoch = 0
         self.size_bytes = 0
         self._node = node
-        self._indexes: dict[str, MountIndex] = {}  # by the mount's id, as the next two
-        self._too_large_until_ns: dict[str, int] = {}
-        self._updating: set[str] = set()
+        self._indexes: dict[str, MountIndex] = {}  # by the mount's uuid
+        self._too_large_until_ns: dict[str, int] = {}  # by the mount's uuid
+        self._updating: set[str] = set()  # the uuids of the mounts for which `_update` is running
+        # The index for each folder, by the folder's id, with which the storage keys of its records start. Each `MountIndex`
+        # adds and removes its own folders.
         self._watchers: dict[bytes, MountIndex] = {}
+        # An index depends on its mount's record, and on the records that mark its namespace as unsealed. This maps the
+        # storage key of such a record to its indexes, each with a test of whether it may stay after a write of that key.
         self._guards: dict[bytes, dict[MountIndex, Callable[[], bool]]] = {}
-        """By the storage key of a mount or a seal: the indexes that depend on it, each with a test of whether it may stay."""
         self._unsubscribe: Callable[[], None] | None = None
 
     def clear(self) -> None:
@@ -82,12 +88,13 @@ class Indexes:
             index = MountIndex(mount, engine, view.mount_storage(mount.uuid), self._watchers)
             self._indexes[mount.uuid] = index
             self.size_bytes += index.size_bytes
-            self._guard(index, view)
-            self._unsubscribe = self._unsubscribe or self._node.store.overlay.subscribe(None, self._applied)
+            self._add_guards(index, view)
+            if self._unsubscribe is None:
+                self._unsubscribe = self._node.store.overlay.subscribe(prefix=None, callback=self._applied)
         return index
 
     def catch_up(self, index: MountIndex) -> Iterator[None]:
-        """Bring an index up to date, in steps. It, or another one, may be dropped on the way.
+        """Bring an index up to date, in steps. If the memory runs out, the largest index is dropped, which may be this one.
 
         Raises:
             StorageError: a record is corrupt.
@@ -98,30 +105,33 @@ class Indexes:
                 if self.size_bytes > INDEX_BYTES_MAX:
                     self._drop_largest()
                 yield
-        except Exception:  # The failed step has lost its change.
+        except (
+            Exception
+        ):  # The failed step has taken a change from the index's list, so the index would miss it for ever.
             self._drop(index)
             raise
 
     # -- the feed --
 
-    def _guard(self, index: MountIndex, view: StateView) -> None:
+    def _add_guards(self, index: MountIndex, view: StateView) -> None:
         def is_still_mounted() -> bool:
             try:
                 return _is_mounted(view, index.mount)
-            except StorageError:  # The feed must not be blocked; the next request reports it.
+            except StorageError:  # A callback of the feed must not raise. The next request reports the error.
                 return False
 
         mount_key = view.area(AREA_MOUNTS).directory.key_of(record_name(index.mount.path))
         self._guards.setdefault(mount_key, {})[index] = is_still_mounted
         unsealed = view.root.area(AREA_UNSEALED).directory
-        for seal_id in view.namespace.seal_ids:
+        for seal_id in view.namespace.seal_ids:  # those of this namespace and its ancestors that can be sealed
             self._guards.setdefault(unsealed.key_of(seal_id), {})[index] = partial(unsealed.exists, seal_id)
 
-    def _applied(self, _index: int, write_set: WriteSet) -> None:
+    def _applied(self, _log_index: int, write_set: WriteSet) -> None:
         for key in chain((key for key, _ in write_set.puts), write_set.deletes):
             index = self._watchers.get(key[:ID_BYTES])
             if index is not None:
-                if index.note(key) > CHANGES_MAX and index.mount.uuid not in self._updating:
+                waiting_changes = index.note(key)
+                if waiting_changes > CHANGES_MAX and index.mount.uuid not in self._updating:
                     self._updating.add(index.mount.uuid)
                     self._node.spawn(self._update(index))
             elif key in self._guards:
@@ -131,7 +141,7 @@ class Indexes:
     async def _update(self, index: MountIndex) -> None:
         try:
             await self._node.slices.run(self.catch_up(index))
-        except Sealed:  # This node lacks the new key of a namespace. The index is dropped.
+        except Sealed:  # This node lacks the new key of a namespace. `catch_up` has dropped the index.
             pass
         except StorageError as error:
             self._node.failure(error)
@@ -152,8 +162,11 @@ class Indexes:
         index.drop()
         del self._indexes[index.mount.uuid]
         self.size_bytes -= index.size_bytes
-        for key in [key for key, guarded in self._guards.items() if guarded.pop(index, None) and not guarded]:
-            del self._guards[key]
+        for key, guarded in list(self._guards.items()):
+            if index in guarded:
+                del guarded[index]
+                if not guarded:
+                    del self._guards[key]
         if not self._indexes and self._unsubscribe is not None:
             self._unsubscribe()
             self._unsubscribe = None

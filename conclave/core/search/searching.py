@@ -2,6 +2,12 @@
 
 A search sees every write that was acknowledged before it began. Like a long listing, it runs in steps, and may also see later
 ones. Secrets that the token may not see influence neither the results nor the cursor, which is the path of the last result.
+
+For each mount, its *index* (`indexes.py`) selects the secrets that contain all words. A `Visibility` (`visibility.py`) then
+tells how much of each secret the token could learn by listing and reading: nothing, its name, its metadata, or its keys, too.
+That is the secret's `Detail`, and the words must occur within those parts.
+
+The methods are generators. Each bare `yield` ends a step, after which other requests may run.
 """
 
 import re
@@ -49,12 +55,13 @@ class Query(Struct, frozen=True, dict=True):
 
     @cached_property
     def words(self) -> list[str]:
-        """The folded words. The longest comes first, because it tends to exclude the most."""
-        return sorted(dict.fromkeys(filter(None, map(clean_value, fold(self.text).split()))), key=len, reverse=True)
+        """The distinct words, in the case-folded form of the index. The longest comes first: it tends to exclude the most."""
+        cleaned = filter(None, map(clean_value, fold(self.text).split()))
+        return sorted(dict.fromkeys(cleaned), key=len, reverse=True)
 
     @cached_property
     def paths(self) -> list[str]:
-        """The words with a slash, and the whole text, because names may have spaces."""
+        """The paths that the client has typed: each word with a slash, and the whole text, because names may have spaces."""
         return [clean_value(each) for each in (self.text, *self.text.split()) if "/" in each]
 
 
@@ -65,7 +72,9 @@ class Result(Struct, frozen=True, omit_defaults=True):
     path: str
     version: int
     matches: Matches
-    deleted: bool = False  # its newest version, also if destroyed; only for a token that sees its metadata
+    deleted: bool = (
+        False  # whether its newest version is deleted or destroyed; False unless the token sees its metadata
+    )
 
 
 class Search:
@@ -100,28 +109,31 @@ class Search:
         """
         yield from self._search_mounts()
         typed = self._query
-        if not self.results:  # A folder may really have the name "data", so the literal reading comes first.
-            text = re.sub(r"\S+", lambda word: self._plain(word[0]), typed.text)
-            self._query = Query(text, self._plain(typed.prefix), typed.after, typed.limit)
+        # The client may have pasted a path of the API, "secret/data/app", for the secret "secret/app". But a folder may
+        # really have the name "data". So the other spelling is tried only if the literal one finds nothing.
+        if not self.results:
+            text = re.sub(r"\S+", lambda word: self._as_in_results(word[0]), typed.text)
+            self._query = Query(text, self._as_in_results(typed.prefix), typed.after, typed.limit)
             if self._query != typed:
                 yield from self._search_mounts()
-        if self.results and typed.paths:
+        if self.results and typed.paths:  # The client has named a path with success, so it is not asked for more names.
             self.unknown_folders = []
 
-    def _plain(self, typed: str) -> str:
+    def _as_in_results(self, typed: str) -> str:
         """Return a path from a policy, the API or a browser as results spell it, and any other text unchanged."""
         view = self._ctx.view
         address = _ADDRESS.match(typed)
         path = unquote(address[1]) if address else typed.lstrip("/").removesuffix("*")
         if "/" not in path:
             return typed
-        for reading in (path, path.removeprefix(view.namespace.path)):
-            mount = view.router.locate(reading).mount
+        for candidate in (path, path.removeprefix(view.namespace.path)):
+            mount = view.router.locate(candidate).mount
             engine = None if mount is None else self._searchable(mount)
             if mount is None or engine is None:
                 continue
             assert engine.searchable is not None, "`_searchable` has checked that"
-            rest = reading[len(mount.path) :]
+            rest = candidate[len(mount.path) :]
+            # An area is the part of an API path between the mount and the secret, such as "data/". Results omit it.
             areas = (each.area for each in engine.searchable.disclosures if rest.startswith(each.area))
             return mount.path + rest.removeprefix(next(areas, ""))
         return typed
@@ -139,8 +151,9 @@ class Search:
         query = self._query
         self.unknown_folders = []
         for mount in self._router.overlapping(query.prefix):
-            is_wanted = query.after[: len(mount.path)] <= mount.path
-            engine = self._searchable(mount) if is_wanted else None
+            # If the cursor is beyond all paths of a mount, earlier pages have covered that mount.
+            is_before_cursor = mount.path < query.after[: len(mount.path)]
+            engine = None if is_before_cursor else self._searchable(mount)
             if engine:
                 yield from self._search_mount(mount, engine)
             if self.next:
@@ -155,13 +168,15 @@ class Search:
         disclosures = engine.searchable.disclosures
         typed = [path.lstrip("/").removeprefix(mount.path) for path in self._query.paths]
         visibility = Visibility(self._acl, mount.path, disclosures, prefix, wrap_ttl_seconds, typed=typed)
-        yield from visibility.approach(prefix)
+        yield from visibility.approach(
+            prefix
+        )  # This judges the prefix's folders in steps, so that the next call is quick.
         for folder in visibility.unknown_folders(prefix):
-            if folder is None:
+            if folder is None:  # the end of a step
                 yield
             elif len(self.unknown_folders) < UNKNOWN_FOLDERS_MAX:
                 self.unknown_folders.append(mount.path + folder)
-        if visibility.is_blind:
+        if visibility.is_blind:  # The token can know no name in this mount.
             return
         if self._epoch != self._indexes.epoch:
             raise Unavailable(INTERRUPTED)
@@ -169,7 +184,7 @@ class Search:
         if index is not None:
             yield from self._indexes.catch_up(index)
             yield from self._scan(index, visibility, prefix, engine.searchable.version)
-        if self._indexes.is_too_large(mount):
+        if self._indexes.is_too_large(mount):  # The index may also have become too large during this search.
             warning = f"The mount {mount.path} was not searched: its index needs more memory than the limit allows."
             if warning not in ctx.warnings:
                 ctx.warn(warning)
@@ -180,12 +195,14 @@ class Search:
         query = self._query
         mount_path = index.mount.path
         after = query.after.removeprefix(mount_path) if query.after.startswith(mount_path) else ""
-        for candidates in index.entries.containing(query.words, after + "\0", prefix):
+        start = after + "\0"  # the smallest path after the cursor
+        for candidates in index.entries.containing(query.words, start, prefix):
             if index.is_dropped:
                 return
-            for access, run in visibility.runs(candidates):
+            for access, run in visibility.runs(candidates):  # A run is a series of entries with the same access.
                 for entry, detail in self._shown(run, access):
                     now_ns = self._ctx.now_ns
+                    # `keys_until_ns` is when the secret's current data becomes unreadable; 0 means never.
                     is_deleted = detail >= Detail.METADATA and 0 < entry.keys_until_ns <= now_ns
                     self._add(
                         Result(mount_path, entry.path, version, entry.matches(query.words, detail, now_ns), is_deleted)
@@ -210,6 +227,7 @@ class Search:
         """Yield the entries that match in the parts that the token may see, and how much it sees."""
         words = self._query.words
         now_ns = self._ctx.now_ns
+        # Of a secret that has only metadata, the token may see less than of one with data. Such an entry is matched again.
         for entry in showing(run, words, access.with_data, now_ns):
             if entry.has_data:
                 yield entry, access.with_data

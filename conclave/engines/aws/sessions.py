@@ -1,6 +1,9 @@
 """Temporary credentials from STS: assumed roles, federation tokens and session tokens.
 
-They expire by themselves and cannot be revoked, so their lease is only created with the response.
+STS is the Security Token Service of AWS. Its credentials, a *session*, expire by themselves and cannot be revoked. So their
+lease need not be stored before the call, as that of an account is. It is only created with the response.
+
+A `Role` is a role of this engine, and `kind` is one of its credential types. A role in AWS is always called an *IAM role*.
 """
 
 import time
@@ -27,10 +30,11 @@ _USED_BY: Final = {
     "ttl": (ASSUMED_ROLE, FEDERATION_TOKEN, SESSION_TOKEN),
     "mfa_code": (SESSION_TOKEN,),
 }
+"""For each field of `Issue`, the credential types to which it applies."""
 
 
 class Session(Struct, frozen=True, array_like=True, tag="session"):
-    """The data of a session's lease."""
+    """The data of a session's lease: only its tag, because there is nothing to revoke."""
 
 
 class Issue(Struct):
@@ -69,22 +73,24 @@ async def issue_session(ctx: MountContext, name: str, role: Role, kind: str, bod
         raise InvalidRequest(
             f"STS needs a ttl of at least {SECONDS_MIN} seconds; request, role and mount give {seconds}"
         )
-    seconds = ctx.within_grant(seconds)
+    seconds = ctx.within_grant(seconds)  # If the client's access is limited in time, the session must not outlive it.
     if seconds < SECONDS_MIN:
         raise InvalidRequest(f"STS needs a ttl of at least {SECONDS_MIN} seconds, but your grant ends in {seconds}")
     client = client_of(ctx)
-    action, fields = _call(ctx, name, role, kind, body)
+    action, fields = _action_and_fields(ctx, name, role, kind, body)
     policies = {} if kind == SESSION_TOKEN else await _session_policies(client, role)
     has_policies = any(policies.values())
     if kind == FEDERATION_TOKEN and not has_policies:
         raise InvalidRequest(f"must specify at least one of policy_arns or policy_document with {kind} credential_type")
-    # Only the node's credentials can be those of an IAM role; a configured key is a user's. With policies, a session
-    # has fewer rights than the mount, as a federation token has.
+    # A client must not get the mount's own rights by assuming the IAM role in which the mount acts. The mount acts in an IAM
+    # role only with the node's credentials: a configured key belongs to an IAM user. And a session with policies needs no
+    # check, because it has fewer rights than the mount, as a federation token has.
     if kind == ASSUMED_ROLE and not configured(ctx).access_key and not has_policies:
         await check_not_own_role(client, fields["RoleArn"])
     result = await client.sts(action, {**fields, **policies, "DurationSeconds": seconds})
     key = session_key(result)
-    ttl = min(seconds, int(result.time("Credentials/Expiration") - time.time()))  # by the clock that signed the call
+    # AWS returns a date. It is compared with this machine's wall clock, by which the call was signed.
+    ttl = min(seconds, int(result.time("Credentials/Expiration") - time.time()))
     if ttl <= 0:
         raise Unavailable(f"AWS responded to {action} with expired credentials")
     data = {"access_key": key.access_key, "secret_key": key.secret_key, "session_token": key.token, "ttl": ttl}
@@ -95,7 +101,7 @@ async def issue_session(ctx: MountContext, name: str, role: Role, kind: str, bod
     return lambda step: Response(data, lease=step.lease(Session(), ttl_seconds=ttl, is_renewable=False))
 
 
-def _call(ctx: Context, name: str, role: Role, kind: str, body: Issue) -> tuple[str, Fields]:
+def _action_and_fields(ctx: Context, name: str, role: Role, kind: str, body: Issue) -> tuple[str, Fields]:
     """Return the action of STS, and the fields that only this action has."""
     template = configured(ctx).username_template
     if kind == SESSION_TOKEN:
@@ -116,7 +122,10 @@ def _call(ctx: Context, name: str, role: Role, kind: str, body: Issue) -> tuple[
 
 
 async def _session_policies(client: AwsClient, role: Role) -> Fields:
-    """Return the policies of a role and of its IAM groups, as fields of STS. It takes only one inline policy."""
+    """Return the policies of a role and of its IAM groups, as fields of STS.
+
+    STS takes only one inline policy, so the statements of several documents are combined.
+    """
     arns = list(role.policy_arns or ())
     documents = []
     for group in role.iam_groups or ():
@@ -127,7 +136,7 @@ async def _session_policies(client: AwsClient, role: Role) -> Fields:
             policy = await client.iam("GetGroupPolicy", fields | {"PolicyName": each.text()})
             documents.append(unquote(policy.text("PolicyDocument")))
     document = _combined([*documents, role.policy_document]) if documents else role.policy_document
-    if role.iam_groups and not (document or arns):  # Without any, a session would have all rights of its IAM role.
+    if role.iam_groups and not (document or arns):  # A session without policies would have all rights of its IAM role.
         raise InvalidRequest("the role's iam_groups have no policies")
     return {"Policy": document, "PolicyArns": [{"arn": arn} for arn in dict.fromkeys(arns)]}
 

@@ -19,12 +19,14 @@ class Cubbyhole(SecretStore):
 
     type = "cubbyhole"
     importer = "conclave.engines.cubbyhole.importing:CubbyholeImporter"
-    preparable = frozenset({"write"})
-    transient_writes = ("*",)
+    preparable = frozenset({"write"})  # A worker or a standby may run this handler.
+    transient_writes = ("*",)  # No write here counts as a change that would stop an approved deletion of the mount.
 
     @override
     def exists(self, ctx: Context, path: str) -> bool | None:
         return bool(path) and not path.endswith("/") and ctx.storage.exists(_storage_path(ctx, path))
+
+    # With the next two methods, `SecretStore` recovers a secret: it reads it in a snapshot, and writes it to the live mount.
 
     @override
     def secret_at(self, ctx: Context, name: str) -> bytes | None:
@@ -66,6 +68,6 @@ class Cubbyhole(SecretStore):
 
 def _storage_path(ctx: Context, path: str) -> str:
     """Return the storage path of a record of the client's token."""
-    if ctx.token is None or not ctx.token.accessor:
+    if ctx.token is None or not ctx.token.accessor:  # A batch token has no accessor.
         raise InvalidRequest('cubbyhole operations are only supported by "service" type tokens')
     return f"{cubbyhole_of(ctx.token.accessor)}/{path}"

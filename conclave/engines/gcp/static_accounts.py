@@ -1,6 +1,8 @@
 """Static accounts: existing service accounts. The engine manages their bindings and its own keys, and never deletes them.
 
-A write that fails takes back only the roles that it may have added itself.
+*Bindings* are the IAM roles that a service account gets on resources. A write adds them at Google before it stores its
+record. So it first commits a *cleanup*: a task that takes these roles back if the write fails or the leader is lost
+(`cleanups.py`). The cleanup covers only the roles that the write may have added itself, not those that the account had.
 """
 
 from typing import Annotated
@@ -44,8 +46,9 @@ class StaticAccountOperations(AccountOperations):
             else:
                 found = await accounts.existing_account(google_of(ctx), body.service_account_email)
                 new = structs.replace(new, project=found.project_id, email=found.email, unique_id=found.unique_id)
-            await check_not_own(ctx, new.email)
-            async with locked(ctx, [new.email], cleanups.SUBJECT):  # No cleanup takes a role that it finds.
+            await check_not_own(ctx, new.email)  # The mount must not hand out the account as which it acts.
+            # Cleanups take this lock, too. Otherwise one could remove a role that `_apply` has just found to be present.
+            async with locked(ctx, [new.email], cleanups.SUBJECT):
                 tasks = await _apply(ctx, path, old, new)
         return Response(warnings=await self.finish_now(ctx, tasks))
 
@@ -70,7 +73,7 @@ class StaticAccountOperations(AccountOperations):
 
 
 async def _apply(ctx: MountContext, path: str, old: Account | None, wanted: Account) -> list[str]:
-    """Add the missing roles and key, and store the record; return the tasks of `accounts.replace`."""
+    """Add the missing roles and key, and store the record. Return the tasks that remove what only the old record had."""
     google = google_of(ctx)
     task = cleanups.new_task(ctx)
     added = without(wanted.bindings, await held_roles(google, wanted.email, wanted.bindings))
@@ -81,6 +84,7 @@ async def _apply(ctx: MountContext, path: str, old: Account | None, wanted: Acco
         await change.grant(added, is_new=old is None)
         new = wanted if old else await accounts.with_token_key(ctx, google, wanted)
     except RequestError:
+        # `change.sent` has the roles that Google has added, or may still add. Only those are taken back.
         await cleanups.roll_back(ctx, task, cleanups.Cleanup(wanted.email, among(added, change.sent)))
         raise
 

@@ -1,4 +1,11 @@
-"""entity: the users of the server. Entities are created, changed, listed, merged and removed, by id and by name."""
+"""entity: the users of the server. Entities are created, changed, listed, merged and removed, by id and by name.
+
+An *entity* is one person or application. Its *aliases* are its names at auth methods. `Records` in `records.py` has the logic
+that entities share with groups, and `core/identity/entities.py` stores them.
+
+A merge or a batch deletion has the effect of requests to `identity/entity/id/…`. So `check_guards` rejects it if a policy
+restricts one of those requests, as by a `deny` or a required approval.
+"""
 
 from collections.abc import Mapping
 from functools import cached_property
@@ -52,16 +59,17 @@ from conclave.sdk.formats import rfc3339
 from conclave.sdk.names import ROOT_NAME
 
 JUDGED_AT_ONCE: Final = 16
+"""Entities for which one step of a batch deletion checks the policies."""
 DELETED_AT_ONCE_MAX: Final = 10_000
 """Limit of entities deleted by one request, in steps."""
 MERGED_AT_ONCE_MAX: Final = 100
 """Limit of entities merged by one request, in a single step."""
 MERGED_MEMBERSHIPS_MAX: Final = 3000
-"""Limit of their memberships in groups: about 200 ms."""
+"""Limit of the merged entities' memberships in groups. Moving that many takes about 200 ms."""
 MEMBERSHIPS_AT_ONCE: Final = 500
-"""Entities and memberships per step; then other requests can run."""
+"""Entities and memberships that one step deletes; then other requests can run."""
 ANY_ENTITY: Final = "00000000-0000-0000-0000-000000000000"
-"""An id and a name that only a rule for all entities covers."""
+"""An invented id and name. If the client may write this entity, it has a rule for all entities."""
 OWN_MERGE: Final = "to merge your own entity, you need sudo on this path, or permission to give entities any policy"
 
 
@@ -133,7 +141,7 @@ class Entities(Records[Entity, WriteEntity]):
         def read(entity_id: str) -> Entity | None:  # Unlike `find`, this does not displace cached records.
             return storage.get(f"entity/{entity_id}", Entity) if is_id(entity_id) else None
 
-        return Listing(storage, ("entity", "entity_name", "alias"), read, self.store.names)
+        return Listing(storage, directories=("entity", "entity_name", "alias"), read=read, aliases=self.store.names)
 
     def save(self, before: Entity | None, body: WriteEntity) -> Response:
         """Create or change an entity; the response has the id of a new one, and is empty after a change, as in Vault."""
@@ -144,7 +152,9 @@ class Entities(Records[Entity, WriteEntity]):
             msgspec.structs.replace(entity, **changes(entity, body), is_disabled=disabled, external_id=external_id)
         )
         advise_of_namesakes(self.ctx, saved, is_new=before is None)
-        return Response({"aliases": None, "id": saved.id, "name": saved.name}) if before is None else Response()
+        if before is not None:
+            return Response()
+        return Response({"aliases": None, "id": saved.id, "name": saved.name})
 
     async def summary(self, record: Entity) -> dict[str, Any]:
         """Return an entity's name, and its aliases if it has any."""
@@ -157,11 +167,12 @@ class Entities(Records[Entity, WriteEntity]):
     async def list_displayed(self, page: EntityPage) -> Response:
         """List a page of ids, with the summary and the display name of each entity."""
         names = DisplayNames(self.ctx.view.area(AREA_IDENTITY), self.listing(), self.mounts)
-        info = {
-            entity.id: await self.summary(entity)
-            | {"display_name": names.of(entity), "sort_key": key, "disabled": entity.is_disabled}
-            async for key, entity in in_pieces((await names.page(page)).items())
-        }
+        by_sort_key = await names.page(page)
+        info: dict[str, dict[str, Any]] = {}
+        async for sort_key, entity in in_pieces(by_sort_key.items()):
+            summary = await self.summary(entity)
+            displayed = {"display_name": names.of(entity), "sort_key": sort_key, "disabled": entity.is_disabled}
+            info[entity.id] = summary | displayed
         return Response({"key_info": info, **list_keys(info, Page()).data})
 
     def described(self, record: Entity) -> Response:
@@ -194,7 +205,7 @@ class Entities(Records[Entity, WriteEntity]):
         """Remove an entity, its aliases and its memberships; in several steps if it has many."""
         if len(self.store.direct_group_ids(record.id)) > MEMBERSHIPS_AT_ONCE:
             return _delete_all(self.ctx, [record.id])
-        end_entity(self.ctx.view, record)
+        end_entity(self.ctx.view, record)  # This ends the entity's grants.
         self.store.delete_entity(record)
         return Response()
 
@@ -306,7 +317,11 @@ class EntityOperations(Engine):
 
 
 def _check_own_merge(ctx: RequestContext, merged: list[Entity]) -> None:
-    """Reject a merge of the client's or its creators' entity, unless it has `sudo`, or can give entities any policy."""
+    """Reject a merge of the client's own entity, unless the client has `sudo`, or can give entities any policy.
+
+    Otherwise the client could gain the rights of any entity by merging with it. The entities whose tokens have led to the
+    client's token, its *creators*, count as its own.
+    """
     if _own_entity_ids(ctx).isdisjoint(each.id for each in merged) or has_sudo(ctx):
         return
     policies = {name for each in merged for name in each.policies}
@@ -344,14 +359,15 @@ def _may_write(ctx: RequestContext, entity_id: str, name: str, fields: dict[str,
 
 async def _delete_all(ctx: RequestContext, waiting: list[str]) -> Response:
     while waiting:
-        await ctx.atomically(lambda inner: _delete_some(inner, waiting))  # type: ignore[arg-type]  # it is of our kind
+        # `inner` is declared as a `MountContext`, but is a `RequestContext` like `ctx`.
+        await ctx.atomically(lambda inner: _delete_some(inner, waiting))  # type: ignore[arg-type]  # see above
     return Response()
 
 
 def _delete_some(ctx: RequestContext, waiting: list[str]) -> None:
-    """Remove the last of these entities, as many as fit into one step, and remove them from the list.
+    """Delete as many entities as fit into one step, and take their ids from the end of `waiting`.
 
-    An entity in too many groups for one step is first disabled, then removed from some of them.
+    An entity in too many groups for the rest of the step stays in `waiting`. It is disabled, and leaves some of its groups.
     """
     store = identities(ctx)
     budget = MEMBERSHIPS_AT_ONCE
@@ -360,7 +376,7 @@ def _delete_some(ctx: RequestContext, waiting: list[str]) -> None:
         memberships = 0 if entity is None else len(store.direct_group_ids(entity.id))
         if entity is not None and memberships > budget:
             store.save_entity(msgspec.structs.replace(entity, is_disabled=True))
-            store.groups.replace_entity(entity.id, limit=budget)
+            store.groups.replace_entity(entity.id, limit=budget)  # Without a successor, this only removes memberships.
             break
         if entity is not None:
             end_entity(ctx.view, entity)

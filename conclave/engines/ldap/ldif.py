@@ -1,4 +1,4 @@
-"""LDIF: changes of entries as text (RFC 2849).
+r"""LDIF: changes of entries as text (RFC 2849).
 
     dn: cn=app,ou=people,dc=example
     changetype: add
@@ -8,8 +8,10 @@
 A record without `changetype` adds its entry. Lines can be folded, and values can be in Base64. Values from files and URLs are
 rejected, as are controls. Pure.
 
-Templates put names of accounts into LDIF. So it comes in two forms: with names as they are, and with names escaped
-for DNs. Lines that hold a DN are taken from the second.
+The LDIF of a role is a template, which puts the name of an account into several lines. In a *DN*, the distinguished name of
+an entry, a comma in that name must be escaped: `dn: cn=a\,b,dc=example`. Elsewhere it must not be: `cn: a,b`. So the caller
+renders the template twice, with plain and with escaped names. Lines that hold a DN are taken from the escaped text, and all
+others from the plain one.
 """
 
 import binascii
@@ -32,6 +34,7 @@ DN_ATTRIBUTES: Final = frozenset(
 _KINDS: Final[dict[str, Literal["add", "delete", "replace", "increment"]]] = {
     "add": "add", "delete": "delete", "replace": "replace", "increment": "increment",
 }  # fmt: skip
+"""The kinds of a modification. The lookup gives a parsed word the literal type that `ValueChange` needs."""
 
 
 class LdifError(ValueError):
@@ -51,6 +54,7 @@ class _Line(NamedTuple):
     value: bytes
 
     def fail(self, problem: str) -> LdifError:
+        """Return an error about this line, for the caller to raise."""
         return LdifError(f"line {self.number}: {problem}")
 
     @property
@@ -88,7 +92,7 @@ def parse_ldif(text: str, with_escaped_names: str = "") -> list[EntryChange]:
 def _blocks(text: str, escaped: str) -> Iterator[list[_Line]]:
     """Yield the lines of each record."""
     block: list[_Line] = []
-    is_first = True
+    is_first = True  # Only the first line of the text can be `version: 1`, which belongs to no record.
     for plain_line, escaped_line in zip_longest(_unfolded(text), _unfolded(escaped)):
         if plain_line is None or escaped_line is None or not _are_aligned(plain_line, escaped_line):
             raise LdifError("its lines depend on how a name is escaped")
@@ -138,7 +142,7 @@ def _line(number: int, text: str) -> _Line:
     name, separator, rest = text.partition(":")
     if not separator or not name or any(character.isspace() for character in name):
         raise LdifError(f"line {number}: expected a name, a colon and a value")
-    if rest.startswith(":"):
+    if rest.startswith(":"):  # A second colon marks a value in Base64.
         try:
             return _Line(number, name, b64decode(rest[1:].strip(), validate=True))
         except binascii.Error, ValueError:
@@ -188,6 +192,8 @@ def _values(first: _Line, lines: list[_Line]) -> list[ValueChange]:
 
 
 def _modifications(first: _Line, lines: list[_Line]) -> Iterator[ValueChange]:
+    # A modification is a line such as `replace: mail`, then a line `mail: …` for each value, and then the line `-`, which
+    # the last modification may omit. `first` is the record's line `dn`, for errors.
     if not lines:
         raise first.fail("nothing is modified")
     current: ValueChange | None = None

@@ -35,10 +35,13 @@ _PASSWORD_ATTRIBUTE: Final = re.compile("pass|pwd", re.IGNORECASE)
 
 
 class Claim(Struct, frozen=True, array_like=True):
-    """At one of `owner_paths`, the last lease that added an entry or value; at `undo_path`, an unfinished creation.
+    """A stored record with one of two uses.
+
+    At an owner path, it names the last lease that added an entry or value, and its lists are empty. At `undo_path`, it
+    stands for an unfinished creation, and its lists are the undoing.
 
     Attributes:
-        deletion: of an unfinished creation, the changes that replace its lease's deletion.
+        deletion: the changes that replace the lease's deletion.
         rollback: the changes that are tried before those.
     """
 
@@ -49,7 +52,7 @@ class Claim(Struct, frozen=True, array_like=True):
 
 
 def undo_path(seed: bytes) -> str:
-    """Return a path for the request with this random seed. It is needed before its lease has an id."""
+    """Return the path for the undoing of the request with this random seed. The path is needed before the lease has an id."""
     return f"{CLAIMS}undo/{sha256(seed).hexdigest()}"
 
 
@@ -75,8 +78,9 @@ def _owner_path(dn: str, attribute: str = "", value: bytes = b"") -> str:
 
 
 def single_changes(changes: Iterable[EntryChange], spared: Container[str] = ()) -> Iterator[EntryChange]:
-    """Split changes that the directory would reject as a whole if a part is done already.
+    """Split each modification into one change for each part, and a deletion of values into one for each value.
 
+    The directory rejects a whole modification if one part of it is done already, such as the deletion of a missing value.
     Entries and values whose owner paths are `spared` are left out.
     """
     for change in changes:
@@ -188,7 +192,10 @@ async def _exists(session: Session, dn: str, filter_text: str) -> bool | None:
 
 
 def limited_to(done: Sequence[EntryChange], undoing: Iterable[EntryChange]) -> list[EntryChange]:
-    """Return the part of a rollback or deletion that concerns the changes that were `done`. Adding an entry harms none."""
+    """Return the part of a rollback or deletion that concerns the changes that were `done`.
+
+    If anything was done, each addition of an entry is kept, too, because it cannot harm a foreign entry.
+    """
     if not done:
         return []
     created = _created(done)

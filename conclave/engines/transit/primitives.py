@@ -2,6 +2,10 @@
 
 A symmetric key consists of its bytes; a private key is PKCS #8 in DER. Sources: NIST SP 800-38D (AES-GCM), RFC 8439
 (ChaCha20-Poly1305), draft-irtf-cfrg-xchacha, RFC 8017 (RSA), RFC 5869 (HKDF).
+
+* `kept` is a key in that stored form.
+* A *derived* key is computed from a stored key and a *context*, which the client sends with each request.
+* With *convergent* encryption, equal plaintexts give equal ciphertexts, because the nonce is computed instead of random.
 """
 
 import base64
@@ -53,13 +57,15 @@ HASHES: Final[dict[str, hashes.HashAlgorithm]] = {
 
 
 class KeyType(Struct, frozen=True):
+    """What the keys of one type can do, and what that costs."""
+
     name: str
     label: str  # the name in its versions' descriptions: "P-256"
-    key_bytes: int = 0  # length of a symmetric key
+    key_bytes: int = 0  # length of a symmetric key; 0 for the type hmac, whose keys vary in length
     encrypts: bool = False
     derives: bool = False
     signs: bool = False
-    generate: Callable[[], PrivateKey] | None = None
+    generate: Callable[[], PrivateKey] | None = None  # None for a symmetric type
     is_slow: bool = False  # generating one takes too long for a handler
     private_microseconds: int = 15  # estimated time for signing or decrypting, or for a symmetric key
     public_microseconds: int = 15  # the same for verifying or encrypting
@@ -115,10 +121,11 @@ def _signing(
 KEY_TYPES: Final = {
     kind.name: kind
     for kind in (
-        KeyType("aes256-gcm96", "aes256-gcm96", 32, encrypts=True, derives=True),
-        KeyType("aes128-gcm96", "aes128-gcm96", 16, encrypts=True, derives=True),
-        KeyType("chacha20-poly1305", "chacha20-poly1305", 32, encrypts=True, derives=True),
-        KeyType("xchacha20-poly1305", "xchacha20-poly1305", 32, encrypts=True, derives=True, nonce_bytes=24),
+        KeyType("aes256-gcm96", "aes256-gcm96", key_bytes=32, encrypts=True, derives=True),
+        KeyType("aes128-gcm96", "aes128-gcm96", key_bytes=16, encrypts=True, derives=True),
+        KeyType("chacha20-poly1305", "chacha20-poly1305", key_bytes=32, encrypts=True, derives=True),
+        KeyType("xchacha20-poly1305", "xchacha20-poly1305", key_bytes=32, encrypts=True, derives=True, nonce_bytes=24),
+        # The last two numbers of each row are `private_microseconds` and `public_microseconds`.
         _signing("ed25519", "ed25519", ed25519.Ed25519PrivateKey.generate, 100, 150, derives=True),
         _signing("ecdsa-p256", "P-256", _ec(ec.SECP256R1()), 50, 100),
         _signing("ecdsa-p384", "P-384", _ec(ec.SECP384R1()), 300, 600),
@@ -134,7 +141,7 @@ KEY_TYPES: Final = {
 }
 """The types of keys that this server holds, by their names in the API."""
 EXTERNAL: Final = KeyType("external-key", "external-key", encrypts=True, signs=True)
-"""Its holder decides what each version can do."""
+"""A key that another system holds and uses for this server (`external.py`). That system decides what each version can do."""
 ALL_TYPES: Final = {**KEY_TYPES, EXTERNAL.name: EXTERNAL}
 
 
@@ -200,7 +207,8 @@ def type_of(key: PublicKey) -> str:
         return f"rsa-{key.key_size}"
     if isinstance(key, ec.EllipticCurvePublicKey):
         return _CURVES.get(key.curve.name, key.curve.name)
-    return _RAW_PUBLIC_KEYS[len(key.public_bytes_raw())][0]
+    name, _parse = _RAW_PUBLIC_KEYS[len(key.public_bytes_raw())]
+    return name
 
 
 def public_text(key: PublicKey) -> str:
@@ -250,11 +258,15 @@ def derive(key: bytes, context: bytes, length: int) -> bytes:
 
 def derive_by_counter(key: bytes, context: bytes) -> bytes:
     """Return 32 bytes for a context as Vault's oldest keys do: NIST SP 800-108 in counter mode, but counting from 0."""
+    # The message is the counter 0, the context, and the length of the result in bits.
     return hmac.digest(key, bytes(4) + context + (256).to_bytes(4), "sha256")
 
 
 def derive_ed25519(parent: PrivateKey, context: bytes, *, is_like_vault: bool) -> ed25519.Ed25519PrivateKey:
-    """Return the signing key for a context. Vault derives it from seed and public key, release 0.1.0 from the seed."""
+    """Return the signing key for a context.
+
+    Vault derives it from the parent's seed and public key. Keys of release 0.1.0, without `is_like_vault`, use only the seed.
+    """
     assert isinstance(parent, ed25519.Ed25519PrivateKey), "only Ed25519 signing keys are derived"
     material = seed_and_public(parent) if is_like_vault else parent.private_bytes_raw()
     return ed25519.Ed25519PrivateKey.from_private_bytes(derive(material, context, 32))
@@ -272,7 +284,8 @@ def convergent_nonce(nonce_key: bytes, plaintext: bytes, associated: bytes, leng
     """Return a nonce that depends only on the plaintext and the associated data: the start of an HMAC of both.
 
     Without associated data it is Vault's nonce. Two messages with the same nonce would reveal the authentication key (NIST
-    SP 800-38D, section 8), so associated data must be included. A separate HMAC key keeps the two cases apart.
+    SP 800-38D, section 8), so associated data must be included. That case has its own HMAC key. Otherwise a plaintext that
+    starts with the hash of some associated data would get the nonce of another message.
     """
     if not associated:
         return hmac.digest(nonce_key, plaintext, "sha256")[:length]

@@ -1,4 +1,9 @@
-"""The policies of teams and users, at `map/teams/` and `map/users/`. Case is ignored; `default` applies to everybody."""
+"""The policies of GitHub's teams and users, at `map/teams/` and `map/users/`.
+
+A login gets the policies of its user and of all the user's teams. In this file, `kind` is "teams" or "users", and a *key* is
+the name of a user or the *slug* of a team, which is the team's name in URLs. Case is ignored. The key `default` applies to
+everybody.
+"""
 
 import re
 from typing import Annotated, Final, override
@@ -32,8 +37,8 @@ _KEY: Final = re.compile(r"[-\w]{1,255}", re.ASCII)
 class Mapped(Struct, frozen=True, array_like=True):
     """A stored team or user. New fields come last, with defaults."""
 
-    key: str  # both as they were written
-    value: str
+    key: str  # in the case in which it was written
+    value: str  # the policies, separated by commas, as they were written
 
 
 class WriteMapped(Struct):
@@ -93,7 +98,8 @@ class MapOperations(Engine):
     @operation("map/users/{key}", delete=Deletion)
     def delete_user(self, ctx: MountContext, key: str, body: Deletion) -> Response:
         """Delete the policies of a user, and revoke their tokens. They can still log in."""
-        delete_with_tokens(ctx, body, _path("users", key), "username", key)
+        # This revokes the tokens of the logins whose "username" is this user.
+        delete_with_tokens(ctx, body, _path("users", key), key="username", name=key)
         ctx.advise(STILL_LOGS_IN)
         return Response()
 
@@ -113,7 +119,7 @@ def mapped_policies(storage: Storage, member: Member) -> set[str]:
 
 def store(storage: Storage, kind: str, key: str, value: str) -> None:
     """Store the policies of one of the "teams" or "users", or raise `InvalidRequest`."""
-    policy_names(value.split(","))
+    policy_names(value.split(","))  # only for its checks: it rejects `root`, and too many policies
     storage.put(_path(kind, key), Mapped(key, value))
 
 

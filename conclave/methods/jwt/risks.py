@@ -1,4 +1,8 @@
-"""The unsafe settings of a role, for `conclave report`."""
+"""The unsafe settings of a role, for `conclave report`.
+
+A `Risk` has the problem in words, and the fields of a write to the role that mends it. A value in capitals is a placeholder,
+which the operator must fill in.
+"""
 
 from collections.abc import Iterator
 
@@ -16,8 +20,11 @@ def risks_of_role(ctx: MountContext, name: str) -> Iterator[Risk]:
     role = ctx.storage.get(role_path(name), Role)
     if role is None:
         return
-    kept = {"role_type": role.type, "bound_claims_type": role.bound_claims_type}  # A write resets them.
+    # A write that omits these two fields resets them. So each mending write repeats their present values.
+    kept = {"role_type": role.type, "bound_claims_type": role.bound_claims_type}
+    # This is a public issuer, where anybody can get an account, if the role admits all its accounts; otherwise it is empty.
     issuer = open_issuer(ctx.storage.get("config", Config), role)
+    # `allows_strangers` is None in an older or imported role, which admits them like True.
     if issuer and role.allows_strangers is not False:
         problem = f"it admits anybody with an account at {issuer}, because it binds no subject and no claim of yours"
         yield Risk(problem, kept | {"bound_subject": "SUBJECT"})

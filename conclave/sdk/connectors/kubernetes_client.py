@@ -1,5 +1,8 @@
 """Access to the API server of a Kubernetes cluster, for the engine, the auth method, service registration and the injector.
 
+`ApiServer` calls any cluster, with a client and a token that the caller has configured. `OwnCluster` calls the cluster in
+whose pod this process runs, with the credentials that Kubernetes puts into each pod.
+
 Source: the API reference of Kubernetes 1.24 and later; its page "Accessing the Kubernetes API from a Pod".
 """
 
@@ -23,8 +26,10 @@ HOST_VARIABLES: Final = ("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT_HTT
 """Environment variables in each pod."""
 POD_DIRECTORY: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 USER_AGENT: Final = f"conclave/{conclave.__version__}"
-"""The API server names the manager of changed fields after it."""
-_BUSY: Final = frozenset({408, 429})
+"""The API server records who has changed each field of an object, and takes that name from the user agent."""
+_BUSY: Final = frozenset({408, 429})  # Request Timeout, Too Many Requests
+_ALREADY_EXISTS: Final = 409
+_INVALID_OBJECT: Final = frozenset({400, 422})
 
 
 class Metadata(Struct, frozen=True, rename="camel"):
@@ -118,7 +123,8 @@ class ApiServer:
             Unavailable: the server cannot be reached, or is busy.
         """
         headers = {"User-Agent": USER_AGENT}
-        if token := bearer_token(self._token, "the token for the API server"):  # older versions stored any string
+        # The token is checked at each call, because older releases stored any string as a token.
+        if token := bearer_token(self._token, "the token for the API server"):
             headers["Authorization"] = f"Bearer {token}"
         if method == "PATCH":
             headers["Content-Type"] = "application/json-patch+json"
@@ -173,7 +179,7 @@ class OwnCluster:
     """
 
     def __init__(self) -> None:
-        self._settings = HttpSettings("")
+        self._settings = HttpSettings("")  # `_call` replaces these settings and the client by those of the pod.
         self._client = HttpClient(self._settings)
 
     async def read[T](self, path: str, as_type: type[T]) -> T:
@@ -182,7 +188,7 @@ class OwnCluster:
 
     async def create_if_missing(self, path: str, value: Mapping[str, object]) -> None:
         """Add an object to a collection, unless that has one of this name."""
-        await self._call("POST", path, value, tolerated=409)
+        await self._call("POST", path, value, tolerated_status=_ALREADY_EXISTS)
 
     async def patch(self, path: str, values: Mapping[str, object], *, unchanged: Metadata | None = None) -> None:
         """Set fields of an object.
@@ -192,15 +198,18 @@ class OwnCluster:
             values: by JSON pointer; bytes are sent in base64.
             unchanged: reject the patch if the object has changed since this was read.
         """
-        if unchanged is not None:
+        if unchanged is not None:  # The API server rejects a patch that sets another version than the object's.
             values = {**values, "/metadata/resourceVersion": unchanged.resource_version}
+        # In a JSON patch, "add" also replaces a field that exists.
         await self._call("PATCH", path, [{"op": "add", "path": key, "value": value} for key, value in values.items()])
 
     async def aclose(self) -> None:
         """Close the connections."""
         await self._client.aclose()
 
-    async def _call(self, method: str, path: str, value: object = None, *, tolerated: int = 0) -> Reply:
+    async def _call(
+        self, method: str, path: str, value: object = None, *, tolerated_status: int | None = None
+    ) -> Reply:
         credentials = await asyncio.to_thread(pod_credentials)
         settings = HttpSettings(pod_address(), credentials.authorities_pem)
         if settings != self._settings:
@@ -208,8 +217,8 @@ class OwnCluster:
             self._client = HttpClient(settings)
             self._settings = settings
         reply = await ApiServer(self._client, credentials.token).call(method, path, value)
-        if not reply.is_success and reply.status != tolerated:
-            # The messages for an invalid object can quote it, and it may be a Secret.
-            shown = Reply(reply.status, reply.reason, b"") if reply.status in {400, 422} else reply
+        if not reply.is_success and reply.status != tolerated_status:
+            # The response to an invalid object can quote that object, which may be a Secret. So the error omits the body.
+            shown = Reply(reply.status, reply.reason, b"") if reply.status in _INVALID_OBJECT else reply
             raise rejected(shown, f"{method} {path}")
         return reply

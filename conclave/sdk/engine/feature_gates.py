@@ -1,4 +1,10 @@
-"""The checks that make a feature wait for the cluster version; `cluster/features.py` has the table."""
+"""The checks that make a new feature wait until an upgrade is finished.
+
+During a rolling upgrade, a node with the older program would misread the data of a new feature. So each program has a
+protocol version, `PROTOCOL`, and each `Feature` names the first protocol that has it (`cluster/features.py`). When an upgrade
+is finished, the leader records its protocol as the *cluster version*. A feature waits until the cluster version has reached
+the feature's protocol.
+"""
 
 from abc import ABC, abstractmethod
 
@@ -7,7 +13,7 @@ from conclave.sdk.errors import Unavailable
 
 
 class FeatureGates(ABC):
-    """The part of every context that checks features; `engine.Context` describes it."""
+    """Implements these checks for the contexts that handlers get as `ctx`. Engines see them as part of `Context`."""
 
     __slots__ = ()
 

@@ -1,4 +1,4 @@
-"""Checks that the packages of the key `plugins` are installed, and that each of their plugins can be imported."""
+"""A check of `operator diagnose`: the packages in the configuration's `plugins` are installed, and their plugins import."""
 
 import logging
 from collections.abc import Iterator
@@ -10,10 +10,13 @@ from conclave.server.diagnose.results import Result, Status
 
 
 def imports(config: ServerConfig, name: str) -> Iterator[Result]:
-    """Import each plugin, which a node does only when it needs one."""
+    """Import each plugin now; a node would do that only when it needs the plugin. `name` is this check's title."""
     if not config.plugins:
         yield Result(name, Status.SKIPPED, "the configuration names no plugins")
-    logging.getLogger(Registry.__module__).addHandler(logging.NullHandler())  # The report has the reasons.
-    for point in plugins.find(config.plugins):
-        problem = plugins.problem_of(point)
-        yield Result(name, Status.FAIL, problem) if problem else Result(name, Status.OK, f"{point} can be imported")
+    # The registry logs each failed import, and without any handler, Python prints that line. The results have the reasons.
+    logging.getLogger(Registry.__module__).addHandler(logging.NullHandler())
+    for entry_point in plugins.find(config.plugins):  # `find` raises `PluginError` if a package is not installed.
+        if problem := plugins.problem_of(entry_point):
+            yield Result(name, Status.FAIL, problem)
+        else:
+            yield Result(name, Status.OK, f"{entry_point} can be imported")

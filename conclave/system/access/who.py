@@ -1,4 +1,14 @@
-"""The response of `sys/access/who`: everybody who can read, change or delete an object, and through which policies."""
+"""The response of `sys/access/who`: everybody who can read, change or delete an object, and through which policies.
+
+* A *holder* has policies that apply together: a user with its entity and groups, a role, or a token (`holders.py`).
+* Several requests, the object's *routes*, can have the effect in question (`objects/routes.py`). A segment `ANY` in a route
+  is *open*: the question does not determine it.
+* A `Judge` decides one request for any holder (`decisions.py`).
+* A `Reader` reads one namespace with the client's permissions, and collects notes and caveats for the response (`reader.py`).
+
+Each holder in the object's namespace and in those above it is judged for the routes. Unless all routes are denied, the holder
+gets a row, for the route with its widest access.
+"""
 
 from collections.abc import AsyncIterator, Iterable, Iterator
 from heapq import heappop, heappush
@@ -18,9 +28,10 @@ from conclave.system.access.policies.explain import Explanation
 from conclave.system.access.reader import PIECE, Reader
 
 _ORDER: Final = ("user", "role", "token", "entity", "token role", "auth method", "directory group", "group")
+"""The order of the rows, by the kind of their holders."""
 _SORTED_AT_ONCE: Final = 1024
 NAMES_MAX: Final = 32
-"""For one open segment of a route, such as the issuer of a certificate. Each is judged for each holder."""
+"""Limit of the names that are tried for an open segment, such as a certificate's issuer. Each is judged for each holder."""
 QUICK_MAX: Final = 300
 """Entities or tokens of a namespace that are judged in about a tenth of a second."""
 
@@ -33,7 +44,10 @@ class _Access(NamedTuple):
 
 
 class _EncodedRows:
-    """The rows of a response. Sorting or encoding all of them at the end would block the event loop."""
+    """The rows of a response, each encoded and put into a heap when it is added.
+
+    Sorting or encoding all of them at the end would block the event loop.
+    """
 
     def __init__(self) -> None:
         self._heap: list[tuple[str, int, bytes]] = []  # The number keeps rows with equal keys in their order.
@@ -51,7 +65,7 @@ class _EncodedRows:
 
 
 async def is_quick(reader: Reader, asked: Object) -> bool:
-    """Tell whether so few people and tokens exist that a page can show the answer without being asked."""
+    """Tell whether so few entities and tokens exist that a web page can include the response before anybody asks for it."""
     async for there in (await reader.at(asked.request.view)).upwards():
         for records in (there.ids("entity", "entities"), there.tokens()):
             count = 0
@@ -63,7 +77,7 @@ async def is_quick(reader: Reader, asked: Object) -> bool:
 
 
 async def who_can(reader: Reader, asked: Object, limit: int) -> Raw:
-    """Return the data of the response; a limit of 0 is none."""
+    """Return the data of the response, as JSON. `limit` is the most rows; 0 for no limit."""
     request = asked.request
     routes = asked.routes or [request]
     is_named = False  # whether a deciding rule spells out the object's name
@@ -74,7 +88,7 @@ async def who_can(reader: Reader, asked: Object, limit: int) -> Raw:
                 is_named = True
             sort_key = f"{_ORDER.index(holder.kind)}{holder.name}\0{there.view.namespace.path}\0{holder.path}"
             rows.add(sort_key, _row(holder, found) | {"request": _spelt(route)})
-    if asked.exists is None and asked.routes and not is_named:
+    if asked.exists is None and asked.routes and not is_named:  # A misspelt name would match the same wildcards.
         reader.note(f"No rule names {request.path!r}, and it is not checked that it exists. Check its spelling.")
     count = min(limit or len(rows), len(rows))
     if count < len(rows):
@@ -82,17 +96,21 @@ async def who_can(reader: Reader, asked: Object, limit: int) -> Raw:
     text = await _start_of_response(rows.take_first(count))
     checked = judged_routes(request, routes)
     others = {**reader.remarks, "checked": checked, "path": request.path, "operation": request.operation.value}
-    text += b"," + json_text(others).removeprefix(b"{")
+    text += b"," + json_text(others).removeprefix(b"{")  # These fields continue and close the open object.
     return Raw(text)
 
 
 async def _with_access(reader: Reader, there: Reader, routes: list[Resolved]) -> AsyncIterator[tuple[Holder, _Access]]:
-    """Yield each holder in the namespace of `there` that is not denied, with its widest request. `reader` gets caveats."""
+    """Yield each holder in the namespace of `there` that is not denied, with the request that has its widest access.
+
+    A holder's caveat goes to `reader`, if one of the holder's rules could allow a request.
+    """
     judges = [(each, Judge(there, each)) async for each in _requests(there, routes)]
     async for holder in holders(there):
         hopeful = [(route, judge) for route, judge in judges if _may_grant(judge, holder, route)]
         if holder.caveat and hopeful:
             reader.caveat(holder.caveat)
+        # If no rule could allow any request, the first one is still judged: the policy `root` allows without rules.
         access = _widest(hopeful or judges[:1], holder)
         if result_of(access.explanation) != "deny":
             yield holder, access
@@ -119,7 +137,9 @@ def judged_routes(request: Resolved, routes: list[Resolved]) -> list[str]:
 
 
 async def _requests(reader: Reader, routes: list[Resolved]) -> AsyncIterator[Resolved]:
-    """Yield the routes, and where one is open for any name, also the names that rules have there."""
+    """Yield the routes, and for a route with an open segment, also a request for each name that a rule has there."""
+    # For example, a rule for `pki/issuer/web/issue/*` does not cover all of the route `pki/issuer/+/issue/app`. So the
+    # request `pki/issuer/web/issue/app` is judged, too. The first route is the request as it was asked, and stays as it is.
     for route in routes:
         yield route
         path = route.whole_path.removeprefix(reader.view.namespace.path)
@@ -131,7 +151,9 @@ async def _requests(reader: Reader, routes: list[Resolved]) -> AsyncIterator[Res
         namespace_length = len(route.whole_path) - len(route.path)
         for named_path in named_paths[:NAMES_MAX]:
             whole_path = reader.view.namespace.path + named_path
-            if whole_path not in route.besides:
+            if (
+                whole_path not in route.besides
+            ):  # Those paths have routes of their own, like `keys/import` for `keys/+`.
                 yield structs.replace(route, path=whole_path[namespace_length:], whole_path=whole_path)
 
 
@@ -161,14 +183,15 @@ def _spelt(request: Resolved) -> str:
 
 
 def _may_grant(judge: Judge, holder: Holder, request: Resolved) -> bool:
-    """Whether one of its rules could allow the request, with other values for templates or without other policies."""
+    """Whether a rule of the holder could allow the request, if its template had other values or no other rule overrode it."""
     rules = (rule for policy in judge.policies_of(holder) for rule in judge.narrowed(policy).all_rules)
     return not holder.is_disabled and any(request.operation.value in rule.capabilities for rule in rules)
 
 
 def _row(holder: Holder, found: Explanation) -> dict[str, Any]:
     login = holder.login
-    grant_words = {rule.policy: rule.grant for rule in found.deciding}  # empty for a written policy
+    # For each deciding policy, the description of the grant that it stands for; empty for an ordinary policy.
+    grant_words = {rule.policy: rule.grant for rule in found.deciding}
     deciding = {name: sources for name, sources in holder.policies.items() if name in grant_words or name == ROOT}
     return {
         "name": holder.name,

@@ -13,12 +13,12 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.system.events.filters import parse_filter
 
 PATTERNS_MAX: Final = 256
-"""Of each kind."""
+"""Limit of the patterns for types, for paths and for namespaces, each counted on their own."""
 PATTERN_CHARACTERS_MAX: Final = 1024
 
 
 class Selection:
-    """Valid patterns. An event must match one of each kind.
+    """Checked patterns. An event is selected if it matches a type, a path and a namespace, and satisfies the expression.
 
     Args:
         types: at least one.
@@ -70,6 +70,7 @@ class Selection:
         )
 
     def has_namespace(self, namespace_below: str) -> bool:
+        """Whether a namespace is selected, by its path below the subscriber's. The empty path is the subscriber's own."""
         return not namespace_below or any(matches_glob(each, namespace_below.rstrip("/")) for each in self.namespaces)
 
     def _has_path(self, path: str) -> bool:
@@ -90,12 +91,15 @@ def _has_plus_after_star(pattern: str) -> bool:
 
 
 def _matches_path(pattern: str, path: str) -> bool:
+    # `matches_glob` knows only `*`. So while a `+` is left, this loop takes one segment from the front of both texts, and
+    # compares the two. For "kv/+/app*" and "kv/data/app/db", it takes two segments, which leaves "app*" and "app/db".
     while "+" in pattern:
         wanted, slash, pattern_rest = pattern.partition("/")
         if "*" in wanted:
             break
         segment, path_slash, path = path.partition("/")
-        if wanted not in ("+", segment) or slash != path_slash:
+        only_one_goes_on = slash != path_slash
+        if wanted not in ("+", segment) or only_one_goes_on:
             return False
         pattern = pattern_rest
     return matches_glob(pattern, path)

@@ -2,7 +2,16 @@
 
     open the token ▸ find the archive's end and its keyring ▸ save diverged writes (`failback.py`) ▸ reload
 
-The role, the pairing and the position change with the swap of the reload. So a failed attempt can be repeated with its token.
+A secondary follows its primary through the primary's *archive*, a bucket with snapshots and numbered *segments* of log
+entries. The last segment is the *head*. The secondary first generates a key pair (`generate_key`). The primary then makes a
+*token* for that public key, with the archive's settings and the keyring (`pairing.py`). The secondary's stored record of that
+token is the *pairing*.
+
+*Diverged writes* are those that this cluster has, and its new primary lacks. The *reload* discards them: it builds a new
+state from the archive, and *swaps* it for the old one in a single step (`loading.py`).
+
+The role, the pairing and the position in the archive change only with that swap. So a failed attempt can be repeated with
+the same token.
 """
 
 import contextlib
@@ -51,7 +60,7 @@ from conclave.system.replication.service import NOT_A_SECONDARY, Replication
 from conclave.system.replication.settings import ADOPTED_KEY, different_fields
 
 NEW_PRIVATE_KEY: Final = replication_key("new private key")
-"""For the next token. The present pairing keeps its own copy."""
+"""The record with the private key that opens the next token. The present pairing keeps its own copy of its key."""
 
 NO_KEY: Final = "this cluster has no key for a token; begin with sys/replication/dr/secondary/generate-public-key"
 WRONG_MODE: Final = {
@@ -74,14 +83,17 @@ def generate_key(vault: Vault, view: StateView, *, may_reuse: bool) -> str:
     private_key = os.urandom(KEY_BYTES)
     upstream = read_upstream(view) if may_reuse else None
     if upstream and not read_progress(view).is_revoked:
-        with contextlib.suppress(WrongKey):
+        with contextlib.suppress(WrongKey):  # If the present root key does not open it, the new key is used.
             private_key = unwrap_private_key(root_key, upstream.wrapped_key)
     store_fixed(view, NEW_PRIVATE_KEY, wrap_private_key(root_key, private_key))
     return public_key_text(private_key)
 
 
 async def activate(replication: Replication, text: str, mode: Mode) -> Discarded:
-    """Follow the primary that has made a token, if this cluster is in the given mode; raises like `reload`."""
+    """Follow the primary that has made the token `text`, and return a summary of the discarded writes; raises like `reload`.
+
+    `mode` is the one that this cluster must be in: `DISABLED` for `enable`, and `SECONDARY` for `update-primary`.
+    """
     vault = replication.vault
     snapshots = replication.snapshots
     token, private_key = _accept(vault, text, mode)
@@ -89,6 +101,8 @@ async def activate(replication: Replication, text: str, mode: Mode) -> Discarded
 
     async with replication.paused():
         head, keyring = await _find_end(archive, token, private_key)
+        # The head's MAC must come from keys at least as new as the token's. Otherwise the holder of replaced keys, such as a
+        # revoked secondary, could have forged it (`storage/archive/epochs.py`).
         if not is_authentic_since(head, keyring, epoch_of(token.keyring)):
             raise Corrupt(f"segment {head.header.number} has a wrong tag: it was changed, or written with other keys")
         view = vault.reading()
@@ -96,16 +110,21 @@ async def activate(replication: Replication, text: str, mode: Mode) -> Discarded
         local_settings = read_archives(view).get(vault.role.archive, token.settings)
         discarded = Discarded()
         if mode is Mode.SECONDARY:
-            followed_owner = local_settings.owner
+            followed_owner = local_settings.owner  # the id of the cluster whose writes this one has followed so far
             progress = read_progress(view)
+            # Writes may have diverged, unless the archive proves that the new primary has had this cluster's state.
             if not await has_replayed(archive, head, progress, followed_owner):
+                # An archive's generation rises each time that a cluster takes it over.
                 is_same = (head.header.owner, head.header.generation) == (followed_owner, progress.generation)
                 discarded = await save_diverged(vault, snapshots, archive, head, keyring, is_same_primary=is_same)
 
         def finish(view: StateView) -> None:
+            # `reload` calls this to change the local records, which it then copies into the new state.
             _require_mode(view, mode)
             _store_pairing(view, token, wrap_private_key(vault.serving_keys().root_key, private_key))
             store_fixed(view, PROGRESS_KEY, Progress.after(head))
+            # `ENDED_KEY` lists revoked keys of batch tokens. A new secondary gets the primary's keys, so its own list is
+            # void. But discarded writes may include such a revocation, which must outlast them.
             if mode is Mode.DISABLED:
                 store_fixed(view, ENDED_KEY, None)
             if discarded.count:
@@ -125,7 +144,7 @@ def _accept(vault: Vault, text: str, mode: Mode) -> tuple[PairingToken, bytes]:
     _require_mode(view, mode)
     try:
         private_key = unwrap_private_key(keys.root_key, read_fixed(view, NEW_PRIVATE_KEY, bytes) or b"")
-    except WrongKey:  # also after a change of the root key
+    except WrongKey:  # No key was generated, or the root key has changed since.
         raise InvalidRequest(NO_KEY) from None
     token = PairingToken.decrypt(text, private_key)
     if token.version > vault.membership.cluster_version():
@@ -134,6 +153,7 @@ def _accept(vault: Vault, text: str, mode: Mode) -> tuple[PairingToken, bytes]:
         raise InvalidRequest(FROM_ITSELF)
     if mode is Mode.DISABLED:
         require_alone(vault, NOT_ALONE)
+    # A primary and all its secondaries share the key that hashes the names of records.
     elif token.keyring.name_key != keys.barrier.keyring.name_key:
         raise InvalidRequest(UNRELATED)
     return token, private_key
@@ -149,8 +169,11 @@ async def _find_end(archive: Archive, token: PairingToken, private_key: bytes) -
     head = await archive.head()
     if head is None or head.header.number < token.segment:
         raise InvalidRequest(NOT_THE_ARCHIVE.format(url=archive.store.url()))
+    # A claim is a segment by which a cluster took the archive over. The last claim must still be that of the token's primary.
     if head.header.claims[-1:] != (token.claim,) or head.header.owner != token.settings.owner:
         raise InvalidRequest(OUTDATED)
+    # A segment after the token's may have a newer keyring for each secondary, so they are searched from the newest one back.
+    # If the newest keyrings include none for this pairing, it was revoked.
     async with contextlib.aclosing(download(archive, range(head.header.number, token.segment, -1))) as segments:
         async for segment in segments:
             if segment.header.keyrings is not None:
@@ -166,9 +189,10 @@ def _store_pairing(view: StateView, token: PairingToken, wrapped_key: bytes) -> 
     place = token.settings.location
     others = {name: it for name, it in read_archives(view).items() if name != previous and it.location != place}
     store_archives(view, others | {token.archive: token.settings})
+    # All other local records of replication belong to the previous role.
     kept_keys = {NEW_PRIVATE_KEY, CONSENSUS_KEY, DISCARDED_KEY, ENDED_KEY, OPERATION_TOKENS_KEY, TRIAL_KEY}
     for key in set(view.transaction.keys(REPLICATION_DIRECTORY)) - kept_keys:
         view.transaction.delete(key)
     store_fixed(view, ADOPTED_KEY, token.settings)
     store_role(view, Role(Mode.SECONDARY, token.archive, token.cluster_id))
-    store_fixed(view, UPSTREAM_KEY, Upstream(token.id, wrapped_key, token.secret, token.segment))
+    store_fixed(view, UPSTREAM_KEY, Upstream(token.id, wrapped_key, token.secret, token.segment))  # the pairing

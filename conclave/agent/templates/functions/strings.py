@@ -1,6 +1,10 @@
 """Template functions on strings and paths.
 
-`OWN` has those of consul-template, and `SPRIG` those of the Go library Sprig. A piped value is the last argument.
+`OWN` has those of consul-template, and `SPRIG` those of the Go library Sprig. A piped value is the last argument:
+`{{ "a,b" | split "," }}` calls `_split(",", "a,b")`. `of_text` and `of_two_strings` declare the parameter types of a function
+that has no annotations. `of_two_strings` also swaps the arguments, so that the piped text comes first, as for `str.strip`.
+
+`bounded` and `reserve` raise an error before a function builds too large a result. As in Go, positions in a text count bytes.
 """
 
 import posixpath
@@ -88,11 +92,14 @@ def _repeat(count: int, text: str) -> str:
 
 
 def _substring(start: int, end: int, text: str) -> str:
-    return text_of(bytes_of(text)[max(start, 0) : None if end < 0 else end])
+    stop = None if end < 0 else end  # A negative end means the end of the text.
+    return text_of(bytes_of(text)[max(start, 0) : stop])
 
 
 def _truncate(length: int, text: str) -> str:
-    return text_of(bytes_of(text)[length:] if length < 0 else bytes_of(text)[:length])
+    if length < 0:  # A negative length keeps that many bytes at the end.
+        return text_of(bytes_of(text)[length:])
+    return text_of(bytes_of(text)[:length])
 
 
 def _abbreviate(width: int, text: str) -> str:
@@ -161,7 +168,8 @@ OWN: Final[Table] = {
     "indent": _indent_filled_lines,
     "join": _join,
     "replaceAll": replace,
-    "spew_dump": lambda *_: "",  # Vault's agent prints these two, which puts secrets into its log.
+    # The next two do nothing. In Vault's agent they print their arguments, which puts secrets into its log.
+    "spew_dump": lambda *_: "",
     "spew_printf": lambda *_: "",
     "spew_sdump": lambda *values: sprintf("%v\n" * len(values), values),
     "spew_sprintf": lambda template, *values: sprintf(template, values),

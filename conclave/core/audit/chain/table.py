@@ -1,5 +1,9 @@
 """The checkpoints in the replicated state: the latest one of each run. They outlast their device.
 
+Chained audit records show a change within a file, but not that its end was cut off. So the state keeps a *checkpoint*: the
+number and the MAC of the last confirmed record of a run. A *run* is an uninterrupted series of one node's records under one
+key, and a *log* is an audit device with its destination. `links.py` has the formats.
+
 Area `audit-chain`: `<log>-<node>-<run>`.
 """
 
@@ -29,7 +33,7 @@ class CheckpointTable:
         """Return the checkpoint of a node's last run."""
         start = f"{log}-{node_tag(node_id)}-"
         names = [name for name in self._records.list() if name.startswith(start)]
-        return self._records.get(max(names), Checkpoint) if names else None
+        return self._records.get(max(names), Checkpoint) if names else None  # The ids of a node's runs ascend.
 
     def advance(self, checkpoint: Checkpoint) -> None:
         """Store a checkpoint, unless its run has a later one."""
@@ -42,7 +46,8 @@ class CheckpointTable:
 
     def merge(self, checkpoints: list[Checkpoint]) -> None:
         """Store many checkpoints like `advance`, in one pass."""
-        latest = {_name(each): each for each in sorted([*self.all(), *checkpoints], key=lambda each: each.progress)}
+        by_progress = sorted([*self.all(), *checkpoints], key=lambda each: each.progress)
+        latest = {_name(each): each for each in by_progress}  # A run's later checkpoint replaces its earlier one.
         names = sorted(latest, key=lambda name: latest[name].time_ns)
         for name in names[:-RUNS_MAX]:
             self._records.delete(name)
@@ -51,8 +56,11 @@ class CheckpointTable:
 
 
 def keep_checkpoints(live: StateView, restored: StateView) -> None:
-    """Add the live checkpoints to a state that is being restored. Without them, a replaced key could rewrite their runs."""
-    with suppress(Corrupt):  # A restore is the way out of a damaged state.
+    """Add the live checkpoints to a state that is being restored.
+
+    Without its checkpoint, a run could be rewritten by somebody who has its key, even after that key was replaced.
+    """
+    with suppress(Corrupt):  # A restore is the way out of a damaged state, so damaged checkpoints must not stop it.
         CheckpointTable(restored).merge(CheckpointTable(live).all())
 
 

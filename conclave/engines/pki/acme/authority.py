@@ -1,7 +1,11 @@
 """How ACME uses the roles and issuers of its mount. Rejections are `InvalidRequest`, as in the rest of the engine.
 
+In ACME (RFC 8555), a client orders a certificate for some *identifiers*, host names or IP addresses, and proves that it
+controls each of them. It starts at a *directory*, a URL that selects the role and the issuer (`directory.py`). A directory
+without a role accepts any name; the settings call that `sign-verbatim`.
+
 A certificate gets the proven names and the key of the signing request, and nothing else from the client. This also holds for
-the policy `sign-verbatim`: an organization or an extension in a request is not proven.
+`sign-verbatim`: an organization or an extension in a request is not proven.
 """
 
 from collections.abc import Sequence
@@ -37,14 +41,16 @@ class IssuancePolicy(NamedTuple):
     role: Role
     issuer: Issuer
     max_ttl_seconds: int
-    keeps_usages: bool  # those of the role, instead of only ServerAuth
+    keeps_usages: bool  # whether certificates get the role's extended key usages, instead of only ServerAuth
     role_name: str = ""
 
 
 def mount_url(ctx: Context) -> str:
     """Return the URL at which clients reach the mount, with a final slash."""
     url = cluster_of(ctx.storage).path
-    if not url:  # Terraform writes both configurations at the same time, and repeats a request after the status 500.
+    if not url:
+        # `InvalidReference` has the status 500, after which Terraform repeats a request. Terraform needs that, because it
+        # writes `config/acme` and `config/cluster` at the same time.
         raise InvalidReference(
             "ACME feature requires local cluster 'path' field configuration to be set: see config/cluster"
         )
@@ -78,7 +84,7 @@ def check_names(ctx: MountContext, policy: IssuancePolicy, identifiers: Sequence
 def draft(
     ctx: MountContext, policy: IssuancePolicy, identifiers: Sequence[Identifier], request: SigningRequest
 ) -> Draft:
-    """Return the draft of a certificate, for a request that names exactly these identifiers."""
+    """Return a certificate's content before it is signed, for a signing request that names exactly these identifiers."""
     role = policy.role if policy.keeps_usages else _for_servers(policy.role)
     check_key(role, request.kind)
     rules = NameRules(ctx, policy.role)
@@ -97,7 +103,9 @@ def draft(
 
 
 def _validity(ctx: Context, policy: IssuancePolicy) -> tuple[int, int]:
-    # A client cannot request a shorter lifetime, so an issuer that expires soon shortens it instead of rejecting.
+    # Returns the start and the end, in seconds since 1970.
+    # With "err", an issuer rejects a certificate that would outlive it. But an ACME client cannot request a shorter lifetime,
+    # so the certificate is shortened instead. An empty `behavior` keeps the issuer's own setting.
     behavior = "truncate" if policy.issuer.settings.leaf_not_after_behavior == "err" else ""
     role = structs.replace(
         policy.role, ttl=min(policy.role.ttl or ctx.mount.default_lease_ttl_seconds, policy.max_ttl_seconds)

@@ -1,5 +1,9 @@
 """The response of `sys/access/grants`. Its cost follows the grants near the path, or those of the subject.
 
+A *grant* gives its *subject*, which is an entity, a group or a role, a *level* of access such as "read" to the object at a
+path (`core/grants/records.py`). A `Held` is a grant that is in force. A `Reader` reads records with the client's permissions,
+and collects remarks on what the response leaves out (`system/access/reader.py`).
+
 A *former* grant is one that release 0.6.0 has stored as a policy. A role assigns it, or a group called its *carrier*
 (`core/grants/former.py`).
 """
@@ -28,14 +32,21 @@ _ROWS_AT_ONCE: Final = 8
 
 
 async def listed(reader: Reader, path: str, name: str, group: str, limit: int) -> dict[str, Any]:
-    """Return all grants; or those at a path, above it and below it; or those of one subject. A limit of 0 is none."""
+    """Return the data of the response: all grants, unless arguments narrow them.
+
+    Args:
+        path: only the grants at this path, above it and below it.
+        name, group: only the grants of the subject that one of these names.
+        limit: the most rows; 0 for no limit.
+    """
     path = checked_path(path) if path.strip() else ""
     if name.strip() or group.strip():
         found = held_by(reader.view, (await find_grantee(reader, name, group)).subjects(reader.ctx))
     else:
         found = [each async for each in _stored(reader, path)]
-    # Grants at the path come first, and then those that it inherits. A name starts with that of its subject.
     near = [each for each in found if _is_near(each.path, path)]
+    # This order decides which grants fit into the limit: first those at the path, then those that it inherits from above, and
+    # last those below. A grant's name starts with that of its subject.
     near.sort(key=lambda each: (each.path != path, each.path, each.grant.name))
     rows: list[dict[str, Any]] = []
     has_more = False
@@ -46,12 +57,12 @@ async def listed(reader: Reader, path: str, name: str, group: str, limit: int) -
                 break
             rows.append(row)
     rows.sort(key=lambda row: (row["path"], row["kind"], row["name"], row["level"]))
-    levels = await _levels(reader, path, is_doubtful=not rows)
+    levels = await _levels(reader, path, has_grants=bool(rows))
     return {**reader.remarks, "grants": rows, "levels": levels, "truncated": has_more}
 
 
-async def _levels(reader: Reader, path: str, *, is_doubtful: bool) -> list[str]:
-    """Return the levels of the object at a path, and note if the path may be a mistake."""
+async def _levels(reader: Reader, path: str, *, has_grants: bool) -> list[str]:
+    """Return the levels that can be granted at a path, and note if the path may be a mistake."""
     levels: list[str] = []
     try:
         if path:
@@ -60,7 +71,8 @@ async def _levels(reader: Reader, path: str, *, is_doubtful: bool) -> list[str]:
             if doubt := await doubt_about(reader, found):
                 reader.caveat(doubt)
     except InvalidRequest as error:
-        if is_doubtful:
+        # The path names nothing that can be granted. That is worth a note only if it explains an empty list.
+        if not has_grants:
             text = " ".join(error.messages)
             reader.note(text if text.endswith((".", "?")) else f"{text}.")
     return levels
@@ -74,8 +86,9 @@ def _is_near(granted: str, asked: str) -> bool:
 
 
 async def _stored(reader: Reader, path: str) -> AsyncIterator[Held]:
+    # Yields the grants that may be near a path, in both stored forms. For a path outside any mount, all records are read.
     grants = reader.grants
-    location = located(reader.view, path)[1]
+    _, location = located(reader.view, path)
     records: Iterable[Grant | None]
     if location.mount:
         records = grants.near(location.mount.uuid, location.relative_path)
@@ -94,7 +107,8 @@ async def _stored(reader: Reader, path: str) -> AsyncIterator[Held]:
 async def _former_subjects(view: StateView, path: str) -> list[tuple[str, Subject | None]]:
     """Return the name of each former grant near a path, with its subject.
 
-    The subject is the role that the grant's header names, or the subject of a group that carries the grant.
+    The *header* of such a policy describes the grant. The subject is the role that the header names, or the subject of a
+    group that carries the grant.
     """
     headers = {name: each for name, each in former.headers(view).items() if _is_near(each.path, path)}
     if not headers:
@@ -114,6 +128,7 @@ async def _row(reader: Reader, held: Held) -> dict[str, Any] | None:
     about = await _about(reader, grant.subject)
     if about is None:
         return None
+    # A grant that `only_binds` has ended: it gives no access, but its demand for an approval still applies.
     if grant.only_binds and _is_deleted(reader, grant.subject, about):
         return None
     if held.is_former and _has_left_role(reader, grant.subject, grant.name):
@@ -153,23 +168,29 @@ def _has_left_role(reader: Reader, subject: Subject, name: str) -> bool:
 
 
 def _is_deleted(reader: Reader, subject: Subject, about: dict[str, Any]) -> bool:
-    if subject.kind is SubjectKind.ROLE:
+    if subject.kind is SubjectKind.ROLE:  # After a role's deletion, its name has another id.
         return subject.id != reader.grants.role_id(subject.mount_uuid, subject.role_name)
-    return subject.kind is SubjectKind.ENTITY and not about["login"]
+    return (
+        subject.kind is SubjectKind.ENTITY and not about["login"]
+    )  # An entity without a usable login counts as deleted.
 
 
 async def _about(reader: Reader, subject: Subject) -> dict[str, Any] | None:
-    """Return the fields that name a subject. `subject` is what `sys/access/remove` takes for it."""
+    """Return the fields of a row that name a subject; None if the subject is missing, or hidden from the client.
+
+    The field "subject" is the text by which `sys/access/remove` finds the subject.
+    """
     match subject.kind:
         case SubjectKind.GROUP:
             group = reader.identities.groups.head(subject.id)
             if group and reader.may("groups", f"identity/group/id/{group.id}"):
-                return _fields("group", group.name, group.name)
+                return _fields("group", name=group.name, subject=group.name)
         case SubjectKind.ROLE:
             if mount := reader.view.router.by_uuid.get(subject.mount_uuid):
                 path = mount.path + ROLE_DIRECTORIES[mount.type] + subject.role_name
                 if reader.may("users and roles", path):
-                    return _fields("role", subject.role_name, path, mount.table_path + subject.role_name)
+                    login = mount.table_path + subject.role_name
+                    return _fields("role", name=subject.role_name, subject=path, login=login)
         case SubjectKind.ENTITY:
             if entity := reader.entity(subject.id):
                 return await _about_entity(reader, entity)
@@ -186,7 +207,7 @@ async def _about_entity(reader: Reader, entity: Entity) -> dict[str, Any]:
         remark = "disabled"
     elif not usable:
         remark = "has no login; its tokens keep this"
-    return _fields(kind, person.name, entity.id, usable, remark)
+    return _fields(kind, name=person.name, subject=entity.id, login=usable, remark=remark)
 
 
 def _fields(kind: str, name: str, subject: str, login: str = "", remark: str = "") -> dict[str, Any]:

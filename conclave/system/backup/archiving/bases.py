@@ -1,14 +1,18 @@
 """The bases of one archive: saving and verifying them.
 
-A *base* is a snapshot in the archive. A *regular* base follows from the previous base and the segments since, so replaying
-those must give the same records. The base of a *reset* does not follow from them, as after a restore (`writer.py`).
+An *archive* is a continuous backup (`writer.py`). It has *bases*, which are snapshots, and numbered *segments* with the log
+entries that follow. Each segment's header names the newest base. A *replay* applies the entries of segments to a base.
 
-* A regular base is read back, and compared with the replay of the previous one, before a segment names it. So each leader
-  knows that it is verified.
+A *regular* base follows from the previous base and the segments since, so their replay must give the same records. The base
+of a *reset* does not follow from them, as after a restore.
+
+* A regular base is read back, and compared with the replay of the previous one, before a segment names it. So a later leader
+  knows that every named regular base is verified.
 * The base of a reset has nothing to be compared with. It is only read back.
-* The node that has made a reset may have lacked a record, while no member could tell. So the replay of that base is compared
-  with a state that a member has matched.
-* A base that fails is deleted. Where that is not possible, only a few may fail in each interval.
+* A snapshot is *matched* if another member has confirmed that it has the same records. If the base of a reset is not matched,
+  its node may have lacked a record. So the writer later compares the replay of that base with a matched state (`compare`).
+* A base that fails is deleted. Where that is not possible, as in an append-only archive, only a few may fail in each of the
+  archive's intervals between two bases.
 """
 
 import asyncio
@@ -39,7 +43,7 @@ log = logging.getLogger(__name__)
 
 FAILURES_MAX: Final = 3
 FAILURE_SECONDS_MAX: Final = 3600
-"""A failure counts for one interval, but no longer than this."""
+"""A failure counts for the archive's interval between two bases, but no longer than this."""
 
 
 class Failures:
@@ -55,6 +59,7 @@ class Failures:
 
     @property
     def are_too_many(self) -> bool:
+        """Whether even the oldest of the last `FAILURES_MAX` failures still counts."""
         return len(self._expiries) == FAILURES_MAX and self._now_seconds() < self._expiries[0]
 
 
@@ -84,7 +89,7 @@ class Bases:
             )
 
     async def upload(self, saved: SavedFile, after: Header | None) -> Base:
-        """Upload a state that was saved after a segment was stored."""
+        """Upload a snapshot as a base. `after` is the last segment that was stored before it was saved; None without any."""
         status = self._status
         wall_ns = self._vault.store.wall_ns
         began_ns = status.saving_since_ns = wall_ns()
@@ -104,11 +109,11 @@ class Bases:
         return base
 
     async def verify_new(self, base: Base, head: Header | None = None) -> None:
-        """Verify a base that no segment names yet, and discard it if that fails."""
+        """Verify a base that no segment names yet, and discard it if that fails. `head` is as for `verify`."""
         try:
             while not await self._try_verify(base, head):  # noqa: ASYNC110  (a pause between attempts)
                 await asyncio.sleep(RETRY_SECONDS)
-        except Exception as error:  # The retry uploads another base, whatever has failed.
+        except Exception as error:  # Whatever has failed, the writer's next attempt uploads another base.
             if not await self._delete(base):
                 self._failures.add()
                 self._last_failure = str(error) if isinstance(error, StorageError) else "the log has the reason"
@@ -117,7 +122,10 @@ class Bases:
             self._status.faults["reading"] = ""
 
     async def _try_verify(self, base: Base, head: Header | None) -> bool:
-        """Return False if the same base deserves another attempt, because it cannot be deleted."""
+        """Verify a base. Return False if reading has failed, and the same base should be tried again.
+
+        That is so in an append-only archive that still lists the base: it cannot be deleted, so new ones would pile up.
+        """
         try:
             await self.verify(base, head)
         except ObjectStoreError as error:
@@ -137,7 +145,11 @@ class Bases:
         return False
 
     async def verify(self, base: Base, head: Header | None = None) -> None:
-        """Read a base back. With a segment that has reached its index, also compare it with the replay of that one's base.
+        """Read a base back, and compare it with a replay if there is a `head`.
+
+        Args:
+            head: the header of a segment that has reached the index of `base`. The replay starts at the earlier base that
+                this header names.
 
         Raises:
             Corrupt, SnapshotMismatch, WrongKey: the archive is damaged.
@@ -147,7 +159,9 @@ class Bases:
             try:
                 await self.compare(head, base.index, digest)
             except ReadDenied as error:
-                await self._archive.store.check_readable(base.name)  # In an outage, a reset would not help.
+                # An object of the replay is denied. `Corrupt` makes the writer start again with a reset. That helps only if
+                # new objects can be read, so this call raises if the new base is denied, too, as in an outage.
+                await self._archive.store.check_readable(base.name)
                 raise Corrupt(str(error)) from error
         self.verified_name = base.name
         self._status.verified_ns = self._vault.store.wall_ns()

@@ -1,4 +1,8 @@
-"""The settings of reports, which apply to the whole cluster: the record `reports` in the area `settings`."""
+"""The settings of reports, which apply to the whole cluster: the record `reports` in the area `settings`.
+
+A *report* lists *findings*: objects that need attention, such as an expired secret or an unused role. To know what is unused,
+the nodes must *record* reads: each notes them in memory, and sends its notes to the leader at intervals (`recording.py`).
+"""
 
 from enum import StrEnum
 from typing import Final
@@ -14,7 +18,7 @@ _RECORD: Final = "reports"
 class Kind(StrEnum):
     """A kind of finding. The findings of one object have this order."""
 
-    EXPIRED_SECRET = "expired-secret"  # noqa: S105  (this and the next: names)
+    EXPIRED_SECRET = "expired-secret"  # noqa: S105  (here and below: a name, not a password)
     EXPIRING_SECRET = "expiring-secret"  # noqa: S105
     OVERDUE_SECRET = "overdue-secret"  # noqa: S105
     UNUSED_SECRET = "unused-secret"  # noqa: S105
@@ -26,18 +30,18 @@ class Kind(StrEnum):
 
 
 UNUSED_KINDS: Final = frozenset({Kind.UNUSED_SECRET, Kind.UNUSED_ROLE})
-"""These need recorded reads."""
+"""These kinds can be found only while reads are recorded."""
 
 
 class ReportSettings(Struct, array_like=True, frozen=True):
-    """New fields go last, with defaults."""
+    """The stored settings. New fields go last, with defaults."""
 
-    recording_since_ns: int = 0  # 0: reads are not recorded
-    resolution_seconds: int = 3600
-    flush_interval_seconds: int = 60
-    metrics_interval_seconds: int = 0  # 0: findings are not counted
-    unused_for_seconds: int = 90 * DAY_SECONDS
-    expires_within_seconds: int = 30 * DAY_SECONDS
+    recording_since_ns: int = 0  # when the recording of reads was switched on; 0: it is off
+    resolution_seconds: int = 3600  # A use this soon after the stored one causes no write.
+    flush_interval_seconds: int = 60  # how often a node sends its notes to the leader
+    metrics_interval_seconds: int = 0  # how often the findings are counted for metrics; 0: never
+    unused_for_seconds: int = 90 * DAY_SECONDS  # An object without a use for this long is unused.
+    expires_within_seconds: int = 30 * DAY_SECONDS  # An object that expires this soon is expiring.
 
     def knowable(self, kinds: frozenset[Kind]) -> frozenset[Kind]:
         """Return those of some kinds that can be found with these settings."""

@@ -1,7 +1,15 @@
 """sys/generate-root-token, sys/generate-root and DR operation tokens, and the parts that they share with rekeying.
 
-Each ceremony has two families of paths. OpenBao's respond with the envelope. Vault's respond without it, and are the
-ones that the leader's configuration can open to clients without a token (`UnsafeOptions`).
+A *ceremony* needs the key shares of several people (`unseal/ceremonies.py`). One request starts it, and gets a *nonce* that
+names this attempt. Each further request enters one share. The share that reaches the threshold creates the token, which is
+returned encrypted with a one-time password (*otp*) or a PGP key. A ceremony exists only in the leader's memory. So even the
+reads of its progress declare `writes=True`, which makes them run on the leader.
+
+Where nobody can log in, as on a DR secondary, the same ceremony creates a *DR operation token* instead of a root token.
+
+Each ceremony has two families of paths. OpenBao's respond with the *envelope*, the usual JSON object around `data`. Vault's
+responses are *bare*, without it. Only Vault's paths can be opened to clients without a token, by the leader's configuration
+(`UnsafeOptions`). `sdk/engine/works.py` explains the flags of `works`.
 """
 
 from collections.abc import Callable, Coroutine
@@ -29,7 +37,7 @@ from conclave.system.lifecycle.unseal.pgp_keys import encrypt_token
 from conclave.system.lifecycle.unseal.recovery_keys import NO_RECOVERY_KEYS
 
 type Started = Response | Coroutine[Any, Any, Response | Step]
-"""The response to the start of a ceremony; it waits if there are PGP keys."""
+"""The result of a handler that starts a ceremony. With PGP keys it is a coroutine, because it waits for the encryption."""
 
 
 class GiveShare(Struct):
@@ -60,6 +68,7 @@ class QuorumOperations:
 
     @property
     def _required(self) -> int:
+        # The number of shares that complete a ceremony. It is 0 with an automatic seal that has no recovery keys.
         return self._seal_config.secret_threshold
 
     def _require_shares(self) -> None:
@@ -77,7 +86,7 @@ class QuorumOperations:
 class CeremonyOperations(QuorumOperations):
     """The generation of root tokens in `sys/`."""
 
-    unlisted = ("generate-root",)
+    unlisted = ("generate-root",)  # The web interface does not offer these paths.
 
     # -- OpenBao's paths --
 
@@ -85,7 +94,7 @@ class CeremonyOperations(QuorumOperations):
     def read_root_token_attempt(self, ctx: RequestContext) -> Response:
         """Show the progress of generating a root token."""
         del ctx
-        return Response(self._generation_status(""))
+        return Response(self._generation_status(otp=""))
 
     @operation("generate-root-token/attempt", update=StartGeneration)
     def start_root_token_attempt(self, ctx: RequestContext, body: StartGeneration) -> Started:
@@ -102,8 +111,8 @@ class CeremonyOperations(QuorumOperations):
     @operation("generate-root-token/update", update=GiveShare)
     def update_root_token_attempt(self, ctx: RequestContext, body: GiveShare) -> Response:
         """Enter one key share."""
-        fingerprint = self._generation.fingerprint
-        encoded = self._give_for_root(ctx, body)
+        fingerprint = self._generation.fingerprint  # first, because the last share ends the ceremony and clears this
+        encoded = self._enter_share(ctx, body)
         is_complete = bool(encoded)
         data = {
             "complete": is_complete,
@@ -144,8 +153,9 @@ class CeremonyOperations(QuorumOperations):
     @operation("generate-root/update", update=GiveShare, works=Works.OPEN_FOR_ROOT | Works.REJECTING_HEADER)
     def update_root_generation(self, ctx: RequestContext, body: GiveShare) -> Response:
         """Enter one key share."""
-        fingerprint = self._generation.fingerprint
-        data = self._bare_generation_status(nonce=body.nonce, encoded=self._give_for_root(ctx, body))
+        fingerprint = self._generation.fingerprint  # first, because the last share ends the ceremony and clears this
+        encoded = self._enter_share(ctx, body)
+        data = self._bare_generation_status(nonce=body.nonce, encoded=encoded)
         return Response(data | {"pgp_fingerprint": fingerprint, "otp_length": 0}, is_bare=True)
 
     # -- a secondary's paths: the same ceremony, which a change of role cancels --
@@ -201,6 +211,7 @@ class CeremonyOperations(QuorumOperations):
         return Response()
 
     def _require_operation_tokens(self, ctx: RequestContext) -> None:
+        # Both must agree: the committed state, and the request's view, which also has the uncommitted writes.
         if not (has_operation_tokens(self.lifecycle.vault.reading()) and has_operation_tokens(ctx.view)):
             raise InvalidRequest("only a DR secondary has DR operation tokens, or a cluster that is behind its archive")
 
@@ -213,9 +224,9 @@ class CeremonyOperations(QuorumOperations):
     def _start_generation(
         self, ctx: RequestContext, body: StartGeneration, respond: Callable[[str], Response]
     ) -> Started:
-        """Start, and return the `response` for the generated one-time password."""
+        """Start the ceremony. `respond` makes the response from the generated one-time password, which may be empty."""
         self._require_shares()
-        self._generation.check()
+        self._generation.check()  # It raises if a generation is in progress already.
         otp = clean_value(body.otp)
         if not body.pgp_key:
             return respond(self._generation.start(otp, ctx.random))
@@ -228,15 +239,15 @@ class CeremonyOperations(QuorumOperations):
         token = NewToken.for_pgp(text, await encrypt_token("pgp_key", key, text))
 
         def start(step: MountContext) -> Response:
-            if _is_for_operation_token(ctx):
+            if _is_for_operation_token(ctx):  # The cluster's role may have changed during the encryption.
                 self._require_operation_tokens(core_context(step))
             self._generation.start_for(token, ctx.random)
             return respond("")
 
         return start
 
-    def _give_for_root(self, ctx: RequestContext, body: GiveShare) -> str:
-        """Return the encrypted root token after the last share; empty before."""
+    def _enter_share(self, ctx: RequestContext, body: GiveShare) -> str:
+        """Enter a share. After the last one, store the new token, and return it encrypted; before that, return ""."""
         nonce = self._check_share(body)
         token = self._generation.give(body.key, nonce, self._required, self.lifecycle.seal_manager.verify)
         if token is None:
@@ -277,4 +288,5 @@ class CeremonyOperations(QuorumOperations):
 
 
 def _is_for_operation_token(ctx: RequestContext) -> bool:
+    # The handlers of a secondary's paths call those for root tokens. Only the flag of the request's route tells them apart.
     return ctx.plan.declaration is not None and Works.OPEN_ON_SECONDARY in ctx.plan.declaration.works

@@ -1,4 +1,9 @@
-"""An entity with its aliases and groups: disable it, or merge another one into it."""
+"""The page of an entity with its aliases and groups: add an alias, disable the entity, or merge another one into it.
+
+`identities.py` has what this page shares with that of a group. Its decorators register each handler both at
+`identity/entity/id/{key}` and at `identity/entity/name/{key}`. So `key` is an id or a name, and `ctx.path` is the entity's
+path in the API.
+"""
 
 from typing import Final
 
@@ -26,15 +31,16 @@ async def show_entity(ctx: PageContext, key: str) -> Response:
     alias_form = await AliasForm.fetch(ctx)
     if ctx.is_post and (added := await alias_form.add(ctx, entity)):
         return added
-    groups, next_after = related.page_of(ctx, (GROUP.list_path + each for each in entity["group_ids"]))
-    permissions = await ctx.api.permissions([_MERGE, PERSON, *groups, *identities.paths_of(ctx, entity)])
+    group_paths, next_after = related.page_of(ctx, (GROUP.list_path + each for each in entity["group_ids"]))
+    # `PERSON` is the path of the page that shows all access of one person, to which this page links.
+    permissions = await ctx.api.permissions([_MERGE, PERSON, *group_paths, *identities.paths_of(ctx, entity)])
     return await identities.render(
         ctx,
         entity,
         permissions,
         status=alias_form.status,
         alias_form=alias_form,
-        groups=await identities.links(ctx, permissions, groups),
+        groups=await identities.links(ctx, permissions, group_paths),
         inherited={GROUP.list_path + each for each in entity["inherited_group_ids"]},
         next_after=next_after,
         person_address=answers.person_address(ctx, permissions, entity["id"]),
@@ -45,7 +51,9 @@ async def show_entity(ctx: PageContext, key: str) -> Response:
 @identities.record_action("disable", ENTITY)
 @identities.record_action("enable", ENTITY)
 async def switch(ctx: PageContext, key: str) -> Response:
-    entity = await identities.read(ctx, key)  # a write to an unknown name would create it
+    entity = await identities.read(
+        ctx, key
+    )  # This raises for an unknown name, for which the write would create an entity.
     is_disabled = ctx.form["action"] == "disable"
     await ctx.api.write(ctx.path, {"disabled": is_disabled})
     return ctx.redirect(ctx.url(ctx.path), f"{'Disabled' if is_disabled else 'Enabled'} {filters.known_as(entity)}.")
@@ -60,7 +68,7 @@ async def preview_merge(ctx: PageContext, key: str) -> Response:
     error = ""
     if name:
         try:
-            other = await _other(ctx, name)
+            other = await _find_entity(ctx, name)
         except InvalidRequest as rejection:
             error = filters.message(rejection)
         if not other and not error:
@@ -68,7 +76,8 @@ async def preview_merge(ctx: PageContext, key: str) -> Response:
     if other.get("id") == entity["id"]:
         other = {}
         error = "Choose another entity than this one."
-    # One option beyond the limit shows `search_address` that the list goes on.
+    # The options are the entities that the input field suggests. One more than the limit is fetched, so that `search_address`
+    # can tell whether the list is incomplete, and the field needs a search.
     options = await references.options_of(ctx, ctx.path, ENTITIES, references.OPTIONS_MAX + 1) or []
     return ctx.render(
         "access/merge.html",
@@ -97,7 +106,8 @@ def _conflicting_aliases(
     ]
 
 
-async def _other(ctx: PageContext, text: str) -> related.Details:
+async def _find_entity(ctx: PageContext, text: str) -> related.Details:
+    # The typed text may be an entity's id, its name, or one of its aliases. The result is empty if there is no such entity.
     options = await references.options_for(ctx, ctx.path, ENTITIES, [text])
     found = references.Index(options or ()).find(text)
     return await identities.find(ctx, ENTITY, found.name if found else text)
@@ -109,6 +119,7 @@ async def merge(ctx: PageContext, key: str) -> Response:
     body = {
         "to_entity_id": entity["id"],
         "from_entity_ids": [ctx.form.get("other", "")],
+        # For each conflict, the form has a field `keep.<mount accessor>` with the id of the chosen alias.
         "conflicting_alias_ids_to_keep": [value for name, value in ctx.form.items() if name.startswith("keep.")],
         "force": "force" in ctx.form,
     }

@@ -1,4 +1,8 @@
-"""The users of a userpass method: list, create, set the password, unlock and delete. `declared` edits them."""
+"""The pages for the users of a userpass method: list, create, set the password, unlock and delete.
+
+A user's other settings are edited on a generic page, which `ui/pages/declared/` builds from the engine's declarations. A user
+is *locked* after too many failed logins, and *disabled* if its entity is.
+"""
 
 from typing import Final
 
@@ -20,7 +24,7 @@ _ENGINE: Final = "auth/userpass"
 _LOCKED: Final = "sys/locked-users"
 _PASSWORD: Final = Field("password", description=f"At most {PASSWORD_BYTES_MAX} bytes.", is_required=True)
 _NOT_OFFERED: Final = ("password_hash", "policies", "ttl", "max_ttl", "period", "bound_cidrs")
-"""A hash is for migrations by script; the others are older names."""
+"""Fields that the form omits. A hash is for migrations by script; the others are older names of `token_…` fields."""
 
 
 @page("users", engine=_ENGINE)
@@ -28,14 +32,15 @@ async def list_users(ctx: PageContext) -> Response:
     users = f"{ctx.mount.path}users/"
     listing = await ctx.api.listing(users, ctx.query.get("after", ""), related.ROWS_MAX)
     paths = [users + name for name in listing.names]
-    permissions = await ctx.api.permissions([_LOCKED, f"{users}new", *paths])
+    any_user = f"{users}new"  # "new" stands for the name of a user who does not exist yet.
+    permissions = await ctx.api.permissions([_LOCKED, any_user, *paths])
     return ctx.render(
         "access/users.html",
         listing=listing,
         users=await related.read_all(ctx, permissions, paths),
         disabled=await owners.disabled_users(ctx, [User(ctx.mount, name) for name in listing.names]),
         locked=await _locked_names(ctx, permissions),
-        can_create=permissions.allows(f"{users}new", "create"),
+        can_create=permissions.allows(any_user, "create"),
     )
 
 
@@ -45,6 +50,7 @@ async def create_user(ctx: PageContext) -> Response:
     users = f"{ctx.mount.path}users/"
     username = Field("username", description="Stored in lower case.", is_required=True)
     first = ("username", "password", "token_policies")
+    # The form has the declared fields of the route `users/{name}`, which any name selects.
     form = Form.of(ctx.mount, "users/new", extra=(username, _PASSWORD), without=_NOT_OFFERED, first=first)
     await form.load(ctx)
     list_address = await _list_address(ctx)
@@ -69,7 +75,7 @@ async def _address_after_creation(ctx: PageContext, path: str, list_address: str
 
 
 async def _is_free(ctx: PageContext, form: Form, path: str) -> bool:
-    """Check that a write would not replace somebody's password; if it may, the form says so."""
+    """Tell whether a write would create a user. If it might replace somebody's password, add an error to the form."""
     try:
         await ctx.api.read(path)
         form.reject(InvalidRequest("a user with this name exists"), "username")
@@ -78,7 +84,8 @@ async def _is_free(ctx: PageContext, form: Form, path: str) -> bool:
     except PermissionDenied:
         # It is unknown whether the user exists. That is harmless without `update`, which a replacement would need.
         may_replace = (await ctx.api.permissions([path])).allows(path, "update")
-        return form.is_unused("username", "user", exists=None if may_replace else False)
+        # With `exists=None`, the form makes the person accept the risk first.
+        return form.is_unused("username", noun="user", exists=None if may_replace else False)
     return False
 
 
@@ -96,6 +103,7 @@ async def show_user(ctx: PageContext, name: str) -> Response:
     has_password_rule = permissions.allows(password_path, "update")
     form = Form([_PASSWORD])
     if ctx.is_post:
+        # Both paths can set the password, and the token may have access to only one of them.
         reply = await form.submit(ctx, password_path if has_password_rule else path)
         if reply:
             return ctx.redirect(ctx.url(path), "Changed the password.", reply.warnings)
@@ -132,6 +140,7 @@ async def delete_user(ctx: PageContext, name: str) -> Response:
 
 
 async def _list_address(ctx: PageContext) -> str:
+    # Returns the address of the list of users; empty if the token may not open it.
     users = f"{ctx.mount.path}users/"
     return ctx.url(users) if (await ctx.api.permissions([users])).allows(users, "list") else ""
 

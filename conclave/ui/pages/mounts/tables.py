@@ -1,4 +1,8 @@
-"""The two mount tables, `sys/mounts` and `sys/auth`: list, enable, tune, move and disable."""
+"""The pages for the two mount tables, `sys/mounts` and `sys/auth`: list, enable, tune, move and disable.
+
+One set of handlers serves both tables. A page has the same path as the API request that it shows, so `ctx.path` tells the
+table (`_table`). An *address* is the URL of a page. It is empty if the token may not open that page, which then gets no link.
+"""
 
 import asyncio
 from collections.abc import Mapping
@@ -33,7 +37,7 @@ _LOCKOUT: Final = {
     "lockout_counter_reset": "user_lockout_counter_reset_duration",
     "lockout_disable": "user_lockout_disable",
 }
-"""The fields of `user_lockout_config`, and their names in a read."""
+"""The fields that a write has within `user_lockout_config`, each with the name under which a read of `tune` shows it."""
 _CHOICES: Final = {
     "listing_visibility": ("hidden", "unauth"),
     "token_type": ("default-service", "default-batch", "service", "batch"),
@@ -57,7 +61,7 @@ class Table(NamedTuple):
     prefix: str  # of its mounts' paths
     title: str
     noun: str
-    command: str
+    command: str  # of the command line: `conclave secrets`, `conclave auth`
     registry: Registry[Engine]
 
     @property
@@ -69,8 +73,11 @@ class Table(NamedTuple):
         return f"{self.path}/{mount.path.removeprefix(self.prefix).rstrip('/')}"
 
     async def enable(self, ctx: PageContext, form: Form, path: str, body: Mapping[str, Any]) -> Reply | None:
-        """Enable a mount at a typed path; None if the form has errors. A method for people is listed by default."""
-        if not path or path.endswith("/tune"):  # that request would tune another mount
+        """Enable a mount at a typed path; return None if the form has errors.
+
+        An auth method with which people sign in, such as userpass, is shown on the sign-in page by default.
+        """
+        if not path or path.endswith("/tune"):  # A write to `sys/mounts/a/tune` would tune the mount `a/`.
             form.reject(InvalidRequest("a path cannot be empty, or end in /tune"), "path")
             return None
         if self.is_auth and body["type"] in METHODS_FOR_PEOPLE:
@@ -84,23 +91,33 @@ class Table(NamedTuple):
         return permissions.allows(path, capability)
 
 
-ENGINES: Final = Table("sys/mounts", "", "Secrets engines", "secrets engine", "secrets", engines.REGISTRY)
-METHODS: Final = Table("sys/auth", AUTH_PREFIX, "Auth methods", "auth method", "auth", methods.REGISTRY)
+ENGINES: Final = Table(
+    "sys/mounts",
+    prefix="",
+    title="Secrets engines",
+    noun="secrets engine",
+    command="secrets",
+    registry=engines.REGISTRY,
+)
+METHODS: Final = Table(
+    "sys/auth", prefix=AUTH_PREFIX, title="Auth methods", noun="auth method", command="auth", registry=methods.REGISTRY
+)
 
 
 @page("sys/auth")
 @page("sys/mounts")
 async def list_mounts(ctx: PageContext) -> Response:
-    ctx.follow()
+    ctx.follow()  # The open page is updated when a mount changes.
     table = _table(ctx)
     after = ctx.query.get("after", "")
     # One mount beyond the page shows that another page follows.
     described = await ctx.api.read(table.path, after=after.removeprefix(table.prefix), limit=PAGE_NAMES + 1)
     mounts = [mount for mount in _mounts(table, described) if mount.path > after]
+    # The table has all mounts. `ctx.mounts` has only those that the token can use, and only they get a link.
     accessible = await ctx.mounts.page("auth" if table.is_auth else "secret", after, PAGE_NAMES)
     accessible_paths = {mount.path for mount in accessible}
     tuning_paths = {mount: f"{table.path_of(mount)}/tune" for mount in mounts[:PAGE_NAMES]}
-    any_mount = f"{table.path}/new"
+    any_mount = f"{table.path}/new"  # "new" stands for the path of a mount that does not exist yet.
     permissions = await ctx.api.permissions([any_mount, *tuning_paths.values()])
     rows = [
         {
@@ -221,7 +238,10 @@ def _table(ctx: PageContext) -> Table:
 
 
 def _mounts(table: Table, described: Mapping[str, Any]) -> list[Mount]:
-    return mounts_of({"auth": {}, "secret": {}} | {"auth" if table.is_auth else "secret": described})
+    # `described` is the API's response for one table, but `mounts_of` takes both.
+    if table.is_auth:
+        return mounts_of({"auth": described, "secret": {}})
+    return mounts_of({"auth": {}, "secret": described})
 
 
 async def _address(ctx: PageContext, path: str) -> str:
@@ -243,7 +263,7 @@ def _settings(*, is_auth: bool) -> list[Field]:
 
 
 async def _tuning(ctx: PageContext, path: str) -> tuple[Mount, Form]:
-    """Return a mount, and the form of its settings. Its kind is empty if the token may only read the settings."""
+    """Return a mount, and the form of its settings. `Mount.kind` is empty if the token may read only these settings."""
     table = _table(ctx)
     full_path = f"{table.prefix}{path}/"
     try:
@@ -252,24 +272,29 @@ async def _tuning(ctx: PageContext, path: str) -> tuple[Mount, Form]:
         raise NotFound(f"nothing is mounted at {full_path}") from None
     mount = await ctx.mounts.at(full_path)
     if mount is None:
-        # The dot sorts just before the slash, so the first mount after this text is the one at `path/`.
+        # The token cannot use the mount, but may be allowed to read the table. This fetches only the entry for `path/`: the
+        # dot sorts just before the slash, and U+10FFFF is the last character, so `path/` is the first path after this text.
         described = await ctx.api.try_read(table.path, after=f"{path}.\U0010ffff", limit=1) or {}
         mount = mount_at(_mounts(table, described), full_path) or Mount(full_path, "")
     fields = [_DESCRIPTION, *_settings(is_auth=mount.is_auth)]
-    if mount.path in FIXED_PATHS:
+    if mount.path in FIXED_PATHS:  # Some settings of the built-in mounts, such as `sys/`, cannot be changed.
         fixed = {"token_type", "trim_request_trailing_slashes"}
         if not mount.is_auth:
             fixed |= {"description", *_LIFETIMES}
         fields = [field for field in fields if field.name not in fixed]
     if mount.is_auth and mount.engine and mount.engine.has_lockout:
         fields += [field for field in fields_of(LockoutFields) if field.name in _LOCKOUT]
+    # The form needs the saved values as people type them, and under the names of a write. For a lockout, 0 means not set.
     saved |= {name: filters.typed_duration(saved[name]) for name in _LIFETIMES}
     saved |= {name: saved.get(shown) or None for name, shown in _LOCKOUT.items()}
     return mount, Form(fields, first=("description", *_LIFETIMES, "listing_visibility"), saved=saved)
 
 
 def _changes(form: Form, values: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the request for the changed fields. A read shows the system's lifetimes, which must not become the mount's."""
+    """Return the body of a request with only the changed fields.
+
+    If a mount has no lifetimes of its own, the form shows those of the system. Sent back, they would become the mount's own.
+    """
     changes = {name: value for name, value in values.items() if value != form.controls[name].saved}
     for name in _LIFETIMES:
         if changes.get(name) == "":  # An emptied lifetime returns to the system's default.

@@ -3,6 +3,9 @@
 * At the limit, the connections that have been idle longest make room for new ones.
 * If none is idle, a few surplus connections are accepted, for one request each: a health check, for example.
 * Further clients wait in the kernel, where they take no descriptor.
+
+So there are two numbers: `_regular_max` is the limit, and `_total_max` also includes the places for surplus connections.
+A *sweep* is the check that runs once a second.
 """
 
 import asyncio
@@ -65,18 +68,18 @@ class Capacity:
         occupants: for each connection, the object that handles it now: first the acceptor's, then the connection itself.
             A connection adds itself, and calls `release` at its end.
         deferred: the intakes that have left a connection to another process.
-        worker_shortages: returns those of the node's other processes.
+        worker_shortages: returns the `Shortage` of each of the node's other processes.
     """
 
     def __init__(self, listener_count: int = 1, health: Health | None = None) -> None:
         self.occupants: dict[object, Occupant] = {}
-        self.balance = Balance(bytearray(TABLE_BYTES), MAIN, 1)
+        self.balance = Balance(bytearray(TABLE_BYTES), number=MAIN, process_count=1)  # that of a node without workers
         self.deferred: set[Intake] = set()
         self.descriptors = Descriptors()
-        self.worker_shortages: Callable[[], Iterable[Shortage]] = tuple
+        self.worker_shortages: Callable[[], Iterable[Shortage]] = lambda: ()
         self._listener_count = listener_count
         self._health = health
-        self._full_sweeps = 0
+        self._full_sweeps = 0  # counts down from `FULL_SWEEPS`; this process counts as full until it is 0
         self._next_search_seconds = 0.0
         self._set_limits()
 
@@ -121,7 +124,8 @@ class Capacity:
         if now >= self._next_search_seconds:
             self._next_search_seconds = now + RETRY_SECONDS
             excess = max(0, len(self.occupants) - self._regular_max)
-            self._close(excess + self._total_max - self._regular_max, now - IDLE_SECONDS_MIN)
+            surplus_max = self._total_max - self._regular_max
+            self._close(excess + surplus_max, idle_since_max=now - IDLE_SECONDS_MIN)
 
     def _close(self, count: int, idle_since_max: float) -> None:
         idle = [each for each in self.occupants.values() if each.idle_since() <= idle_since_max]
@@ -136,7 +140,7 @@ class Capacity:
         is_lowered = self._total_max < previous_max
         if is_lowered and count > self._total_max:
             # The log needs descriptors more than clients do, so even connections in use are closed.
-            self._close(count - self._regular_max, math.inf)
+            self._close(count - self._regular_max, idle_since_max=math.inf)
         if count >= self._regular_max:
             self._full_sweeps = FULL_SWEEPS
         elif self._full_sweeps and count < self._regular_max * 3 // 4:
@@ -162,7 +166,7 @@ class Intake:
     client to another process (`balance.py`).
 
     Args:
-        take: takes one; raises `BlockingIOError` if none waits.
+        take: accepts one connection; raises `BlockingIOError` if none waits.
     """
 
     def __init__(self, capacity: Capacity, source: socket.socket, take: Callable[[], None]) -> None:
@@ -190,7 +194,9 @@ class Intake:
             for taken in range(ACCEPTS_MAX):
                 capacity.show_load()
                 if not capacity.balance.take_turn():
-                    if not taken:  # Otherwise no further client may be waiting.
+                    # Only the first attempt knows that a client waits. After a later one, a pause may be needless: if
+                    # another client does wait, the event loop calls this method again.
+                    if taken == 0:
                         self._wait(DEFERRAL_SECONDS)
                         capacity.deferred.add(self)
                     return
@@ -203,7 +209,7 @@ class Intake:
         except OSError as error:  # There is no descriptor, or no memory. The socket stays readable.
             log.debug("cannot accept a connection", extra={"reason": str(error)})
             capacity.balance.show(0, is_able=False)
-            capacity.descriptors.release()
+            capacity.descriptors.release()  # This frees the spare descriptors, for health checks.
             capacity.close_idle()
             self._wait(RETRY_SECONDS)
 

@@ -2,6 +2,10 @@
 
 The new node has already proved to the leader that it holds the unseal key (`system/lifecycle/join/`), so this module only
 checks identities. Each rejection says what to do, and changes nothing.
+
+An admitted node gets a *join ticket*: the response with its identity as a member. If that response is lost, the cluster lists
+the node as a member, but the node asks again. Its *incarnation*, a random id of its data directory (`records.py`), tells it
+from another node with the same name.
 """
 
 from enum import Enum
@@ -34,9 +38,9 @@ def decide_join(
         node_id: the name chosen by the new node.
         cluster_address: where peers reach the new node, "host:port".
         incarnation: of its data directory.
-        protocol: of its program.
-        has_taken_part: whether the member of that name has ever acknowledged an entry. Then it had received its ticket, and a
-            directory without it is an older copy, which must not use the old identity.
+        protocol: the protocol version of its program (`cluster/features.py`).
+        has_taken_part: whether the member of that name has ever acknowledged an entry. Then that member has received its
+            ticket. So a node that asks again runs on an older copy of the data directory, and must not get the same identity.
 
     Returns:
         the action, and for REISSUE the member.

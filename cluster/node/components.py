@@ -6,6 +6,19 @@
 
 This module builds the components, passes events between them, and stops every task that it started.
 Each component has its own file; `node.py` is the interface for other packages.
+
+    transport      the connections to the peers
+    links          dispatches received frames, and chooses the connection for each sent one
+    driver         the loop around Raft; this class is its `Observer`
+    writer         the thread that writes the log, and this node's `Identity`
+    roster         the members, and their latest *announcements*: the status that each node sends once a second
+    rpcs           requests to other nodes, which wait for a response
+    snapshots      `sender` and `receiver` copy a whole state from one member to another
+    repair         replaces a corrupt state by that of another member
+    members        performs membership changes on the leader
+    housekeeping   the periodic work
+    discovery      exchanges addresses with nodes that this one has lost
+    renewal        renews this node's certificate, which the cluster's own certificate *authority* signs
 """
 
 import asyncio
@@ -115,17 +128,21 @@ class Components(Observer):
         self._install_task: asyncio.Task[None] | None = None
         self._repair_task: asyncio.Task[None] | None = None
         self._replacing = asyncio.Lock()  # one snapshot at a time
-        self._closing: asyncio.Task[None] | None = None
-        self._seed = decode_record(identity.seed)
+        self._closing: asyncio.Task[None] | None = None  # closes the transport after this node's removal
+        self._seed = decode_record(identity.seed)  # the members at the time when this node joined
         self.roster = Roster(identity.raft_id, rules)
         self.sender = SnapshotSender(
             state, machine, run_in_thread, self._clock, runtime.random_bytes, lambda: is_in_doubt(health.conditions)
         )
         self.receiver = SnapshotReceiver(state, self._request_chunk, run_in_thread)
         source = random.Random(runtime.random_bytes(16))
+        # Both values are announced. A new session tells the peers that this node has restarted. If its log then began with
+        # fewer entries than it had applied before, they know that it runs on an older copy of its disk (`roster.py`).
         self._session = source.randrange(1, 2**63)
         self._began_with_index = log.last_index
-        self.rpcs = Rpcs(lambda peer, frame: transport.send(peer, Channel.BULK, frame), source.randrange(2**62))
+        self.rpcs = Rpcs(
+            send=lambda peer, frame: transport.send(peer, Channel.BULK, frame), first_id=source.randrange(2**62)
+        )
         self.driver = Driver(
             raft_id=identity.raft_id,
             timing=timing,
@@ -270,12 +287,15 @@ class Components(Observer):
     @override
     def leader_changed(self, leader: int) -> None:
         self.housekeeping.wake()
-        if leader:
+        if leader:  # 0 means that no leader is known.
             self.rpcs.superseded(leader)
 
     @override
     def change_received(self, change: ConfChangeV2) -> None:
         """Make older programs reject this directory before its log has entries that they would misread.
+
+        The change that finishes an upgrade has a higher protocol version. That version is stored in the identity's `seed`,
+        which every release checks before it takes part (`membership/records.py`).
 
         Raises:
             UnsupportedFormat: this program is such an older one. The driver halts, and stores nothing.
@@ -292,7 +312,7 @@ class Components(Observer):
         self.links.set_members(self._effective(record))
 
     def _effective(self, record: MembershipRecord) -> MembershipRecord:
-        """Return the members to connect to. Until the log contains this node's admission, its join ticket has them."""
+        """Return the members to connect to. Until the log contains this node's admission, those of the seed count."""
         is_known = record.member(self.identity.raft_id) is not None or self.identity.raft_id in record.removed
         return record if is_known else self._seed
 
@@ -391,7 +411,7 @@ class Components(Observer):
             raise
         await self._machine.prepare_replacement()
         await swap_state(self._state, self._machine, self.sender.close)
-        self.driver.applied.skip()
+        self.driver.applied.skip()  # Raft continues after the last entry of the new state.
         self.membership_changed(self.driver.record)
 
     async def _fetch(self, source: int, snapshot: Snapshot) -> None:

@@ -36,7 +36,15 @@ _LISTING: Final = {"list": "true"}
 
 
 class Refused(ServerError):
-    """The server rejected a request for one path; requests for others may succeed."""
+    """The server rejected a request for one path; requests for others may succeed.
+
+    Args:
+        sent: the request's fields. The server's message may quote their values, so those are removed from it.
+
+    Attributes:
+        body: that of a response with status 404; otherwise empty.
+        is_absent: whether the response means that nothing is stored at the path.
+    """
 
     def __init__(self, method: str, path: str, error: Rejected, sent: Any = None) -> None:
         warnings = _warnings_of(error)
@@ -55,7 +63,7 @@ class Refused(ServerError):
 
     @property
     def is_unsupported(self) -> bool:
-        """Whether the server does not have this operation, as other products and editions do."""
+        """Whether the server lacks this operation. Products and editions differ in their operations."""
         return self.status == HTTPStatus.METHOD_NOT_ALLOWED
 
     def remedy(self, otherwise: str) -> str:
@@ -80,7 +88,7 @@ class Remote:
         self._sender: Sender = sender or self._client
         self.namespace = settings.namespace
         self._is_read_only = is_read_only
-        self._has_responded = False
+        self._has_responded = False  # True once the server itself has responded, so the address is right
         self._is_stopping = threading.Event()
 
     def close(self) -> None:
@@ -93,10 +101,12 @@ class Remote:
     def read[T](
         self, path: str, as_type: type[T], params: Mapping[str, str] | None = None, *, with_deleted: bool = False
     ) -> T | None:
-        """Return the `data` of a path; None if it does not exist. A deleted version has some, which `with_deleted` returns.
+        """Return the `data` of a path; None if it does not exist.
+
+        A deleted version of a secret has status 404, but its response has `data`, too. `with_deleted` returns that.
 
         Raises:
-            Refused, ServerError: see above; the same holds for all methods here.
+            Refused, ServerError: see the module's docstring; the same holds for all methods here.
         """
         try:
             reply = self._send("GET", path, params, None)
@@ -154,7 +164,7 @@ class Remote:
     def delete(
         self, path: str, params: Mapping[str, str] | None = None, is_needed: Callable[[], bool] | None = None
     ) -> None:
-        """Delete a path. `is_needed` is asked right before each attempt."""
+        """Delete a path. `is_needed` is asked right before each attempt; if it returns False, nothing more is sent."""
         self._send("DELETE", path, params, None, is_needed)
 
     def _send(
@@ -174,10 +184,13 @@ class Remote:
                 reply = self._sender.request(method, path, params=params, body=body)
                 break
             except (Rejected, NoResponse) as error:
-                self._has_responded |= not isinstance(error, NoResponse | Intercepted)
+                if not isinstance(error, NoResponse | Intercepted):  # `Intercepted` is the response of a proxy.
+                    self._has_responded = True
                 pause_seconds = backoff_seconds(attempt + 1, FIRST_PAUSE_SECONDS, PAUSE_SECONDS_MAX)
-                if attempt < self._retries_after(error) and not self._is_stopping.wait(pause_seconds):
-                    continue
+                if attempt < self._retries_after(error):
+                    is_stopping = self._is_stopping.wait(pause_seconds)  # This is the pause before the next attempt.
+                    if not is_stopping:
+                        continue
                 if isinstance(error, Rejected) and _concerns_one_path(error):
                     raise Refused(method, path, error, fields) from None
                 raise

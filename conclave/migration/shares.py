@@ -1,4 +1,8 @@
-"""The old key shares: read from a file as people save them, and combined into a seal."""
+"""Reads the key shares of the Vault or OpenBao that is imported, and combines them into the seal that opens its snapshot.
+
+People save shares in many forms, so `read_shares` accepts several. No message may quote a share. So each share has a *place*,
+such as "line 3" or "entry 2", by which messages name it.
+"""
 
 import json
 import re
@@ -23,6 +27,7 @@ _UNSEAL_FIELDS: Final = ("unseal_keys_b64", "unseal_keys_hex", "keys_base64", "k
 _RECOVERY_FIELDS: Final = ("recovery_keys_b64", "recovery_keys_hex", "recovery_keys_base64", "recovery_keys")
 _RECOVERY_KEYS: Final = "these are recovery keys, which open no snapshot; pass the old seal block with -seal-config"
 _PGP_BYTES_MIN: Final = 100
+"""A value of this length or more is probably a share that is encrypted with PGP."""
 
 
 class ShareSeal(Seal):
@@ -75,20 +80,22 @@ def share_of(text: str, source: str, place: str) -> bytes:
     """Decode one share.
 
     Raises:
-        TextError: it is none.
+        TextError: the text is not a share.
     """
     try:
         share = parse_share(text)
     except InvalidRequest:
-        share = b""
+        share = b""  # The check of the length below rejects it.
     if len(share) >= _PGP_BYTES_MIN and len(text.split()) == 1:
         raise TextError(source, f"{place} is too long for a key share; if it is encrypted with PGP, decrypt it first")
+    # A share is one byte longer than the key, for its x coordinate. But the only share of a seal is the key itself.
     if len(share) not in (KEY_BYTES, KEY_BYTES + 1):
         raise TextError(source, f"{place} is not one key share (44 characters of base64, or 66 of hex)")
     return share
 
 
 def _of_lines(text: str, source: str) -> dict[str, str]:
+    """Return the texts of the shares by place: the lines with a label, or else all lines but blank ones and comments."""
     lines = {f"line {number}": clean_value(line) for number, line in enumerate(text.split("\n"), 1)}
     labelled = {}
     for place, line in lines.items():
@@ -105,6 +112,7 @@ def _of_lines(text: str, source: str) -> dict[str, str]:
 
 
 def _of_json(text: str, source: str) -> dict[str, str]:
+    """Return the texts of the shares by place, from a JSON list, or from an object that has one."""
     try:
         found: Any = json.loads(without_last_commas(clean_value(text)))
     except ValueError, RecursionError:

@@ -1,9 +1,13 @@
 """The seal: its configuration, the wrapped root key, and the records that a sealed node can read.
 
-A sealed node must know how many shares it needs, and must be able to check the unseal key that they restore. These
-records have fixed keys in a directory of their own, and are replicated like all others. The configuration is in clear; the
-other two are wrapped keys. They reveal only that this is a Conclave node and how many shares it has. With an automatic
-seal, the configuration also holds the unseal key, encrypted by a key service.
+Key shares restore the *unseal key*, which unwraps the *root key*, which unwraps the keyring (`keyring.py`). To
+*wrap* a key is to encrypt it with another one.
+
+A sealed node must know how many shares it needs, and must be able to check the unseal key that they restore. So three *clear
+records* are not encrypted by the keyring: the seal's configuration, the wrapped root key, and the wrapped keyring. They have
+fixed storage keys in a directory of their own, and are replicated like all others. They reveal only that this is a Conclave
+node and how many shares it has. With an automatic seal, the configuration also holds the unseal key, encrypted by a key
+service.
 
 The root key is wrapped in one of two ways. A new unseal key wraps it directly. When only the root key is replaced, the
 unseal key is not available; then the *unseal public key* wraps it. That is the public half of an X25519 key pair (RFC
@@ -76,7 +80,8 @@ class SealConfig(msgspec.Struct, frozen=True, array_like=True):
         stored_key: only for automatic seals.
         recovery_hash: only for automatic seals; see `system/lifecycle/unseal/recovery_keys.py`.
         retired_key: the `StoredKey.service_key` that another configuration has last replaced.
-        restored_tag: of the bundle that has brought these keys; see `storage/archive/epochs.py`.
+        restored_tag: set if a node without keys has restored this state from an archive. It holds the MAC of the
+            last restored segment, which the node checks when it is unsealed; see `storage/archive/epochs.py`.
     """
 
     secret_shares: int
@@ -127,6 +132,7 @@ class SealConfig(msgspec.Struct, frozen=True, array_like=True):
 
     def encode(self) -> bytes:
         """Return a version byte and a msgpack array, without the last fields if they are unused."""
+        # The first 4 fields end with `nonce`, and the first 7 with `retired_key`.
         fields = msgspec.structs.astuple(self)
         return bytes([VERSION]) + msgspec.msgpack.encode(
             fields if self.restored_tag else fields[: 7 if self.is_automatic else 4]
@@ -161,6 +167,7 @@ def check_clear_records(records: Mapping[bytes, bytes]) -> None:
         raise Corrupt(f"a state cannot be unsealed: {error}") from error
     if seal_config.is_automatic and seal_config.stored_key is None:
         raise Corrupt(f"a seal of type {seal_config.type!r} is not known, or lacks its stored key")
+    # The first byte of a wrapped key is its version. This has the length of a wrapped root key for each version.
     root_key_bytes = {WRAP_VERSION: KEY_BYTES + WRAP_OVERHEAD_BYTES, PUBLIC_KEY_VERSION: _PUBLIC_KEY_WRAPPED_BYTES}
     if not root_key or root_key[0] not in root_key_bytes or keyring[:1] != bytes([WRAP_VERSION]):
         raise Corrupt("a wrapped key is missing, or of a version that is not known")
@@ -178,7 +185,12 @@ def authenticate(barrier: Barrier, records: Iterable[tuple[bytes, bytes]]) -> No
 def authenticate_earlier(
     barrier: Barrier, records: Iterable[tuple[bytes, bytes]], get_current: Callable[[bytes], bytes | None]
 ) -> None:
-    """Like `authenticate`, for an earlier state. A record that has been replaced since may have a key term that has ended."""
+    """Like `authenticate`, for the records of an earlier state. `get_current` returns a record of the newest state.
+
+    After a full rotation has encrypted all records again, the old key terms *end*, and the barrier rejects their records. An
+    earlier state may still have such a record. It is accepted if it has been replaced since, and its old key term
+    decrypts it.
+    """
     replaced = []
     for key, encrypted in records:
         try:

@@ -1,6 +1,9 @@
 """Keeps the inputs of templates current: renews them, fetches them again, and retries after failures.
 
-A failure never removes a result, so files keep their last good content. An event only moves the next fetch forward.
+A *query* is one input, such as the read of a secret, and its *result* is the last response (`queries.py`). The query's
+*subject* is the set of paths whose events on the server concern it (`agent/mounts.py`).
+
+A failure never removes a result, so files keep their last good content. An event only makes the next fetch due earlier.
 Only the templates' thread changes the results. The events' thread only marks their subjects as outdated.
 """
 
@@ -37,13 +40,15 @@ class Unavailable(Exception):
 
 
 class _Entry(Struct):
-    result: Result | None = None
-    token: str = ""
-    due_at: float = 0.0
-    failures: int = 0
-    fault: str = ""
-    fetched_at: float = 0.0
-    subject: Subject | None = None
+    """The state of one query. Its times are those of `time.time`."""
+
+    result: Result | None = None  # of the last successful fetch
+    token: str = ""  # the agent's token at the last fetch, successful or not
+    due_at: float = 0.0  # when to renew or fetch next
+    failures: int = 0  # failed fetches since the last successful one
+    fault: str = ""  # the error of the last failed fetch
+    fetched_at: float = 0.0  # when the last fetch began
+    subject: Subject | None = None  # None if no events are watched for it
 
 
 class Sources:
@@ -105,7 +110,10 @@ class Sources:
             old = entry.result
             if not self._has_old_token(query, entry):
                 is_due = time.time() >= entry.due_at
-                if not is_due or self._renew(entry):
+                if not is_due:
+                    continue
+                is_renewed = self._renew(entry)
+                if is_renewed:
                     continue
             self._fetch(query, entry)
             if entry.result and (old is None or entry.result.response != old.response):
@@ -143,17 +151,17 @@ class Sources:
             if result.lease and result.lease.ends_at > time.time():
                 # A renewal at once reveals a lease that was revoked meanwhile.
                 due_at = 0 if result.lease.is_renewable else result.due_at
-                self._entries[query] = _Entry(result, self._auth.token, due_at)
+                self._entries[query] = _Entry(result, token=self._auth.token, due_at=due_at)
 
     def _follow_event(self, change: Change) -> None:
-        self._note(lambda subject: subject.covers(change.name))
+        self._mark_outdated(lambda subject: subject.covers(change.name))
 
     def _follow_gap(self, missed: Collection[Subject]) -> None:
         """Mark the subjects whose events may have been missed."""
-        self._note(lambda subject: any(each.includes(subject) for each in missed))
+        self._mark_outdated(lambda subject: any(each.includes(subject) for each in missed))
 
-    def _note(self, test: Callable[[Subject], bool]) -> None:
-        """Mark subjects as outdated; from any thread."""
+    def _mark_outdated(self, test: Callable[[Subject], bool]) -> None:
+        """Mark the subjects that pass a test, for the next `refresh`; from any thread."""
         subjects = {entry.subject for entry in self._entries.copy().values() if entry.subject and test(entry.subject)}
         with self._lock:
             self._outdated |= subjects
@@ -162,6 +170,7 @@ class Sources:
                 follower()
 
     def _renew(self, entry: _Entry) -> bool:
+        """Try to renew the lease of a result; return False if the query must be fetched instead."""
         if entry.failures or not entry.result or not entry.result.lease:
             return False
         lease = renewed(entry.result.lease, self._upstream)
@@ -172,7 +181,8 @@ class Sources:
 
     def _fetch(self, query: Query, entry: _Entry) -> None:
         def on_subject(subject: Subject | None) -> None:
-            entry.subject = subject or entry.subject  # a disabled mount may come back
+            # A disabled mount gives no subject. It may come back, so the earlier subject is still watched.
+            entry.subject = subject or entry.subject
 
         token = self._auth.token
         entry.fetched_at = time.time()

@@ -25,6 +25,7 @@ class Probe:
     """One token's view of a server. All requests can raise `CommandError`."""
 
     def __init__(self, settings: Settings) -> None:
+        # The flags of the user's own request do not apply here. `show` would print a request instead of sending it.
         plain = settings._replace(show="", wrap_ttl="", mfa=(), retries_max=0, timeout_seconds=TIMEOUT_SECONDS)
         self.client = Client(plain).without_approvals()
 
@@ -53,7 +54,9 @@ class Probe:
         """Whether further requests cost the token nothing; None if unknown. Only Conclave tells that."""
         if not self.mounts:
             return None
-        data = self.client.fetch("GET", f"{_MOUNTS}/{min(self.mounts)}", params={"uses": "true"}).get("data") or {}
+        # A lookup of the token would spend a use. So Conclave adds the answer to the description of any visible mount.
+        any_mount = min(self.mounts)
+        data = self.client.fetch("GET", f"{_MOUNTS}/{any_mount}", params={"uses": "true"}).get("data") or {}
         is_unlimited: bool | None = data.get("conclave_unlimited_uses")
         return is_unlimited
 
@@ -67,7 +70,8 @@ class Probe:
     def password_path(self) -> str:
         """Return the path at which the token's user can change their password; "" if none is known."""
         with suppress(CommandError):
-            if self.has_unlimited_uses is not None:  # Other servers would count a use.
+            # Only Conclave gives True or False here. On another server, the next request would spend a use.
+            if self.has_unlimited_uses is not None:
                 return str(self.client.fetch("GET", "sys/internal/ui/token")["data"].get("password_path", ""))
         return ""
 

@@ -1,8 +1,11 @@
-"""Sets up an invited node. Its key is stored before the invitation is sent, so a repeat can send the invitation again.
+"""Sets up a node that joins an existing cluster with an invitation. An interrupted setup can be run again.
 
 An *invitation* is the text from `conclave operator invite`. The node sends it to a member together with its public key, and
 gets an *admission*: the cluster's addresses, CA and seal settings, and a certificate if the cluster issues them. `Progress`
-keeps the admission, and the invitation's digest, by which a later run recognizes an invitation that was already accepted.
+is the file in which setup keeps its state between runs. It has the admission, and the invitation's digest, by which a later
+run recognizes an invitation that was already accepted.
+
+Sending an invitation binds it to the node's key. So the key is stored first, and a later run can send the invitation again.
 """
 
 from contextlib import suppress
@@ -27,22 +30,23 @@ from conclave.setup.progress import digest
 
 
 def join(node: Node) -> None:
-    """Start a node that has found its cluster, and only needs to be unsealed."""
+    """Get an admission, install the node, and wait until it has found its cluster. It then only needs to be unsealed."""
     call = node.call
     machine = node.machine
     progress = node.progress
     files = answers.take_files(call, machine, progress)
     text = take_invitation(node)
-    if text:
-        abandon(node)
-        node.clear()
+    if text:  # a new invitation
+        abandon(node)  # An interrupted run may have founded a cluster here. If so, this sets its data aside.
+        node.clear()  # This stops the server of an earlier run.
         own_ca = next((certificates(file.content, "-ca-cert") for file in files if file.path.name == "ca.pem"), "")
         _accept(node, text, own_ca)
     admission = progress.admission
     assert admission is not None, "it was accepted now, or by an earlier run"
     if progress.is_tls_managed and not admission.certificate_pem:
         raise UsageError("This cluster issues no certificates. Repeat the command with -tls-cert and -tls-key.")
-    if call.flags.text("tls-cert") and admission.ca_pem:  # The members may have another CA than this node.
+    if call.flags.text("tls-cert") and admission.ca_pem:
+        # The members may have another CA than this node's own certificate. So the node gets one file with both CAs.
         own = b"".join(file.content for file in files if str(file.path) == progress.ca_file)
         progress.ca_file = str(machine.config / "cluster-ca.pem")
         files.append(File(Path(progress.ca_file), admission.ca_pem.encode() + own))
@@ -91,6 +95,7 @@ def is_in_other_cluster(node: Node, invitation_file: str) -> bool:
             fingerprint = invitation.fingerprint
     if found := set(cluster_ids(members, fingerprint, admission.ca_pem)):
         return status.get("cluster_id") not in found
+    # Without a cluster id from a member, only the names can be compared.
     node.call.warn("Warning: no inviting member responds, so it is not checked that this node is in their cluster.")
     return status.get("cluster_name") != admission.cluster_name
 

@@ -1,7 +1,8 @@
 """Reads the input of `kv import` completely, before anything is written: an export, a `.env` file or Kubernetes manifests.
 
-The first secrets then wait in memory, and the others in a temporary file without a name, encrypted with a key that is only in
-memory. So a pipe is validated like a file, and memory is bounded.
+`read_secrets` parses the input, and a `Spool` keeps its secrets until all of them are validated. The first secrets wait in
+memory, and the others in a temporary file without a name, encrypted with a key that is only in memory. So a pipe,
+which can be read only once, is validated like a file, and memory is bounded.
 """
 
 import hashlib
@@ -26,7 +27,7 @@ TEXT_CHARACTERS_MAX: Final = 32 << 20
 """Of manifests, which are in memory at once; an export has no limit."""
 PIECE_BYTES: Final = 1 << 18
 MEMORY_BYTES_MAX: Final = 32 << 20
-"""An import of up to this size needs no cipher, which the client in one file lacks."""
+"""An import of up to this size needs no cipher. So it also works with `conclave.pyz`, which lacks `cryptography`."""
 _LENGTH_BYTES: Final = 4
 _NONCE_BYTES: Final = 12
 _EXPORT_START: Final = re.compile(rf'\s*\{{\s*"(?:{"|".join(export_file.KEYS)})"')
@@ -50,7 +51,7 @@ def read_secrets(
         TextError: the file is invalid.
     """
     rest = decode_pieces(iter(lambda: file.read(PIECE_BYTES), b""), source)
-    head = list(islice(rest, 2))
+    head = list(islice(rest, 2))  # If there is no second piece, `head` is known to be the whole file.
     pieces = chain(head, rest)
     kind = kind or _kind_of("".join(head), source, may_go_on=len(head) > 1)
     if by_namespace and kind != "kubernetes":
@@ -60,9 +61,9 @@ def read_secrets(
         return
     text = _whole(pieces, source)
     manifests = Manifests(source, report, by_namespace=by_namespace)
-    for line, path, values in (
-        manifests.read(text) if kind == "kubernetes" else [(1, "", _variables(text, source, report))]
-    ):
+    # A .env file is a single secret, which starts in line 1 and has no path of its own.
+    found = manifests.read(text) if kind == "kubernetes" else [(1, "", _variables(text, source, report))]
+    for line, path, values in found:
         for key, value in values.items():
             for warning in warnings_about(key, value):
                 report.note(path or source, warning, CHECK_VALUE)
@@ -85,7 +86,7 @@ def _kind_of(head: str, source: str, *, may_go_on: bool) -> str:
     `may_go_on`: the file may be longer than `head`, so the key that confirms the guess may still follow.
     """
     start = next((found.start() for found in _FIRST_STATEMENT.finditer(head) if not found[0].startswith("#")), None)
-    if start is None:
+    if start is None:  # There are only comments and blank lines.
         return "env"
     if _ENCRYPTED_START.match(head, start):
         raise TextError(source, "it is encrypted; decrypt it first")
@@ -94,7 +95,7 @@ def _kind_of(head: str, source: str, *, may_go_on: bool) -> str:
     if _MANIFEST_START.match(head, start):
         if may_go_on or _KIND_KEY.search(head):
             return "kubernetes"
-    elif _ASSIGNMENT.search(head, start) and head[start] != "<":
+    elif _ASSIGNMENT.search(head, start) and head[start] != "<":  # The attributes of XML look like assignments.
         return "env"
     raise TextError(source, _UNKNOWN_TYPE)
 

@@ -1,6 +1,6 @@
 """Checks every record of the state in turn, so that disk corruption is detected before a client needs the data.
 
-LMDB has no checksums. So a round checks that
+LMDB has no checksums. So a *round* goes through the whole state, in short *steps* with pauses between them. It checks that
 
 * the records for unsealing are valid;
 * the keys are in order, and as many as the table says;
@@ -8,6 +8,9 @@ LMDB has no checksums. So a round checks that
 
 A damaged key makes its record look absent, which no request can notice. So the round after unsealing runs without pauses, and
 the node does not serve from its state meanwhile (`core/state/gate.py`). See docs/reference/health.md.
+
+A restore *swaps* the state: at once in memory, but on disk only with the next flush (`storage/state/overlay.py`).
+A round reads the disk, so it does not begin in between (`is_swapping`).
 """
 
 import asyncio
@@ -35,7 +38,7 @@ COUNT_STEP_SECONDS: Final = 0.01
 AT_ONCE_STEPS: Final = 64
 """So much of the first round is part of unsealing: 8,000 records, in about 40 ms."""
 HOLD_SECONDS_MAX: Final = 8.0
-"""A leader serves this long after unsealing, even if its first round is not over. Forwarded requests wait longer."""
+"""After this time, a leader serves even if its first round is not over. Forwarded requests can wait longer than that."""
 REST_SECONDS_MIN: Final = 48.0
 REST_SECONDS_PER_RECORD: Final = 0.004
 """The pause between two rounds: half as long as a round."""
@@ -56,12 +59,13 @@ class Scrubber:
         self.completed_seconds = 0.0
         self._node = node
         self._steps = self._round()
-        self._key_count = 0
+        self._key_count = 0  # as last counted; it sets the pause between two rounds
 
     def start(self, scope: Scope) -> None:
         """Start with the first record. During the first round, the node does not serve from its state.
 
-        A repaired state needs that round, too, because a sealed sender cannot check records.
+        A state that a repair has copied from another member needs that round, too. That member may be sealed, and then
+        cannot have checked the records.
         """
         scope.defer(self._drop_round)
         self.rounds = 0
@@ -100,7 +104,10 @@ class Scrubber:
         return pause_seconds
 
     def is_authentic(self, index: int, records: Iterable[tuple[bytes, bytes]]) -> bool:
-        """Open records of the state at an index; return False if one is corrupt, or this node cannot know."""
+        """Decrypt records of the state at a log index; return False if one is corrupt, or this node cannot know.
+
+        This is no part of a round. The cluster's code, which has no keys, gets this method from `system/assembly.py`.
+        """
         node = self._node
         if node.keys is None or node.store.gate.fault or node.store.overlay.swapped_at > index:
             return False
@@ -114,6 +121,7 @@ class Scrubber:
     async def _run(self, *, is_urgent: bool) -> None:
         if is_urgent:
             await self._hurry()
+        # After a complete first round, begin with the pause between two rounds. Without one, take a step at once.
         pause_seconds = ROUND_OVER if self.rounds else self._try_step()
         while True:
             if pause_seconds == ROUND_OVER:
@@ -139,7 +147,7 @@ class Scrubber:
             return ROUND_OVER
         try:
             return self.step()
-        except Exception as error:  # noqa: BLE001  # the loop's edge: what it cannot look at now it looks at later
+        except Exception as error:  # noqa: BLE001  # the loop's edge: the next round tries again
             self._node.failure(error)
             return ROUND_OVER
 
@@ -178,12 +186,13 @@ class Scrubber:
             check_count(reader, self._key_count)
 
     def _check_records(self, after: bytes) -> bytes:
-        """Check the records behind a key; return the last one's key, or nothing at the end of the state."""
+        """Check one step's records after a key, which is empty at the start; return the last key, or b"" at the end."""
         assert self._node.keys is not None, "only an unsealed node can open records"
         with contextlib.closing(self._node.store.overlay.open_reader()) as reader:
             records, is_cut = first_records(reader.pairs(after), after, STEP_RECORDS, STEP_BYTES)
             for key, value in records:
                 if reader.get(key) != value:
                     raise Corrupt("a lookup does not find a record")
+        # The disk lags behind the newest state, so some of these records may have been replaced since.
         authenticate_earlier(self._node.keys.barrier, records, self._node.store.reading().get)
         return records[-1][0] if is_cut else b""

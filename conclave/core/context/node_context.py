@@ -11,7 +11,12 @@ from conclave.sdk.engine.reports import Stored
 
 
 class NodeContext(FeatureGates, Context):
-    """The part of a context that needs no keys."""
+    """The part of a context that needs no keys. A handler that uses another part has a bug, and gets an `AssertionError`.
+
+    Attributes:
+        now_ns: the cluster's time.
+        ahead_ns: the cluster's time minus the wall clock.
+    """
 
     __slots__ = ("ahead_ns", "now_ns", "request")  # These replace the read-only properties of the protocol.
     request: Request
@@ -55,7 +60,7 @@ class NodeContext(FeatureGates, Context):
 
     @override
     def within_grant(self, seconds: int) -> int:
-        return seconds
+        return seconds  # Without a token, there is no grant whose end could shorten a lifetime.
 
     @override
     def emit(self, event_type: str, path: str, /, **metadata: str | int) -> None:

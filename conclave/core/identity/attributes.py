@@ -21,7 +21,7 @@ class Alias(Struct, array_like=True, frozen=True):
     id: str
     name: str
     mount_accessor: str
-    entity_id: str  # or the group's
+    entity_id: str  # for the alias of a group, the group's id
     created_ns: int
     updated_ns: int
     metadata: dict[str, str] | None = None  # from the last login
@@ -49,11 +49,13 @@ class Attributes(Protocol):
 
 def name_key(name: str) -> str:
     """Return the record name for finding a name, case-insensitive."""
-    return quote(name[: NAME_BYTES_MAX + 1].lower(), safe="")  # longer names are not allowed
+    # No record's name is longer than `NAME_BYTES_MAX`. The cut bounds the work for a huge name, and leaves it too long to
+    # match any record.
+    return quote(name[: NAME_BYTES_MAX + 1].lower(), safe="")
 
 
 def check_attributes(after: Attributes, before: Attributes | None) -> None:
-    """Check the changed fields; unchanged ones may exceed limits of later versions.
+    """Check only the changed fields, because an unchanged one may have been stored before its limit existed.
 
     Raises:
         InvalidRequest: a field exceeds its limit.

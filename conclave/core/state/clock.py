@@ -1,6 +1,7 @@
 """The cluster's time, by which tokens and leases expire. Pure.
 
-It never goes back, so a step forward ends lifetimes permanently and on all nodes. Therefore:
+Wall clocks can be wrong, and can jump. The cluster's time never goes back, so if it followed a wrong jump forward, lifetimes
+would end permanently and on all nodes. Therefore:
 
 * After the start of a node, the wall clock gives only an estimate, which a correction replaces. The time *settles* when the
   node learns it from a settled member, or leads with a wall clock that neither the members nor the log contradict.
@@ -21,7 +22,14 @@ Only another cluster's state can bring an earlier time, together with all lifeti
 * A *gap* is a long period without entries. It may come from clocks that were ahead at a start, so `cautious_wall_ns` leaves
   it out for `GAP_WAIT_NS`.
 
-`system/lifecycle/clocks/timekeeper.py` feeds it. See docs/internals/adr/0037-clocks.md.
+A step is *unconfirmed* until the next reset, and a *correction*, which sets the wall clocks back, removes it. A step is
+*unaccepted* until a reset with `revokes`, and revokes no lease until then. A reset without `revokes` only confirms it.
+
+A DR secondary holds lifetimes that began on its primary, so it needs the primary's steps (`align_steps`). It cannot tell
+whether the primary's unconfirmed steps were pauses or wrong clocks. So it stores a list of steps for each case, until an
+operator decides (`decide_pause`). Tokens are rejected by `_Offset.steps`, and leases are revoked by `_Offset.lenient_steps`.
+
+`system/lifecycle/clocks/timekeeper.py` steers the `ClusterClock`. See docs/internals/adr/0037-clocks.md.
 """
 
 from collections.abc import Callable
@@ -54,7 +62,7 @@ UNMARKED_NS_MAX: Final = MARK_NS + 2 * 10**9
 ACCEPTED: Final = "clock-accepted"
 """The offset when an operator last declared the wall clocks right. A restore keeps it, like the cluster's time."""
 NOTIFIED: Final = "clock-notified"
-"""The offset when the engines' clock tasks were last scheduled."""
+"""The offset when the engines' clock tasks, which repair stored dates, were last scheduled (`background/clock_tasks.py`)."""
 RESTORED: Final = "restored"
 GAPS: Final = "clock-gaps"
 """Recent periods without entries. Each was a stop of the cluster, or a start with clocks that were ahead."""
@@ -74,12 +82,13 @@ class _Offset(Struct, array_like=True, frozen=True):
     """The cluster's time minus the wall clock. New fields go last, with defaults."""
 
     ahead_ns: int = 0
-    steps: Steps = ()  # only in `ACCEPTED`, like the following
-    unconfirmed_ns: int = 0  # the newest part of the steps: since the last reset, so a correction undoes it
-    unaccepted_ns: int = 0  # the newest part of the steps that revokes nothing
-    knows_steps: bool = False  # only in `NOTIFIED`: its writer records steps
-    received_ns: int = 0  # earlier lifetimes come from a primary; only with the following
-    if_paused: Steps = ()  # replaces the steps until then, if that primary's unconfirmed steps were pauses
+    # The record `NOTIFIED` uses only `ahead_ns` and `knows_steps`. The other fields belong to the record `ACCEPTED`.
+    steps: Steps = ()
+    unconfirmed_ns: int = 0  # the total length of the unconfirmed steps, which are the newest ones
+    unaccepted_ns: int = 0  # the same for the unaccepted steps
+    knows_steps: bool = False  # False if the record is from a release that records no steps
+    received_ns: int = 0  # lifetimes that began before this time come from a primary; 0 without `if_paused`
+    if_paused: Steps = ()  # replaces the steps up to `received_ns`, if that primary's unconfirmed steps were pauses
 
     @property
     def recorded_ahead_ns(self) -> int:
@@ -93,7 +102,7 @@ class _Offset(Struct, array_like=True, frozen=True):
 
     @property
     def lenient_steps(self) -> Steps:
-        """The steps with `if_paused` in place."""
+        """The steps if the primary has paused: `if_paused`, then those after `received_ns`. The total is that of `steps`."""
         if not self.if_paused:
             return self.steps
         later = tuple((at_ns, length_ns) for at_ns, length_ns in self.steps if at_ns > self.received_ns)
@@ -102,14 +111,14 @@ class _Offset(Struct, array_like=True, frozen=True):
 
 
 def _total_ns(steps: Steps) -> int:
-    return length_since_ns(steps, -1)  # not 0, because that is the time of an inherited step
+    return length_since_ns(steps, -1)  # -1 includes a step at the time 0; see `_is_inherited`
 
 
 class _Gaps(Struct, array_like=True, frozen=True):
     """The record `GAPS`. New fields go last, with defaults."""
 
     ended_ns: int = 0  # of the last gap
-    waiting: tuple[tuple[int, int], ...] = ()  # each length, with the time from which it counts
+    waiting: tuple[tuple[int, int], ...] = ()  # each gap's length, and the time until which `cautious_wall_ns` omits it
 
 
 class Restore(Struct, array_like=True, frozen=True):
@@ -138,10 +147,11 @@ def _gaps(view: StateView) -> _Gaps:
 
 
 def note_gap(view: StateView, reached_ns: int) -> None:
-    """Store the period since the log's time if it is a new gap. It does not shorten the wait of earlier ones."""
+    """Store the period since `reached_ns`, the time of the log's last entry, if it is a new gap."""
     gaps = _gaps(view)
     began_ns = max(reached_ns, gaps.ended_ns)
     if (gap_ns := view.now_ns - began_ns) >= GAP_NS_MIN:
+        # Only the time in which the cluster runs counts as waiting. So the new gap postpones the end of each earlier wait.
         earlier = [(length_ns, due_ns + gap_ns) for length_ns, due_ns in gaps.waiting if due_ns > began_ns]
         view.root.area(AREA_CLUSTER).put(GAPS, _Gaps(view.now_ns, (*earlier, (gap_ns, view.now_ns + GAP_WAIT_NS))))
 
@@ -194,14 +204,14 @@ def _store_steps(view: StateView, steps: Steps, **fields: int | Steps) -> None:
     """Change the record `ACCEPTED`."""
     old = _accepted(view)
     new = structs.replace(old, steps=steps, **fields)
-    if not steps or new.lenient_steps == steps:
+    if not steps or new.lenient_steps == steps:  # Both lists are the same, so an operator has nothing to decide.
         new = structs.replace(new, received_ns=0, if_paused=())
     if new != old or not steps:  # A reset always leaves a record.
         view.root.area(AREA_CLUSTER).put(ACCEPTED, new)
 
 
 def missed_ns(view: StateView, since_ns: int) -> int:
-    """Return how much longer ago a cluster's time is by the wall clock."""
+    """Return how much the cluster's time has missed since `since_ns`: the total length of the later steps."""
     if not view.ahead_ns:
         return 0
     return length_since_ns(stored_steps(view), since_ns)
@@ -239,7 +249,13 @@ def unconfirmed_ns(view: StateView) -> int:
 
 
 def unrecorded_ns(ahead_ns: int, accepted_ns: int, recorded_ns: int) -> int:
-    """Return by how much `unconfirmed_ns` must grow or shrink to match the wall clock."""
+    """Return by how much `unconfirmed_ns` must grow or shrink to match the wall clock.
+
+    Args:
+        ahead_ns: the present offset.
+        accepted_ns: the offset at the last reset.
+        recorded_ns: the stored `unconfirmed_ns`.
+    """
     stepped_ns = accepted_ns - ahead_ns  # how far the wall clock has moved forward since the last reset
     if stepped_ns < STEP_NS_MIN:
         return -recorded_ns
@@ -261,12 +277,18 @@ def note_step(view: StateView) -> None:
     _store_steps(
         view, steps, unconfirmed_ns=old.unconfirmed_ns + change_ns, unaccepted_ns=old.unaccepted_ns + change_ns
     )
-    if _accepted(view) == _Offset():  # A restore takes the snapshot's record only if there is none.
+    # A correction can leave a record with only defaults. It is deleted, because a restore takes the snapshot's record only
+    # if the live state has none.
+    if _accepted(view) == _Offset():
         view.root.area(AREA_CLUSTER).delete(ACCEPTED)
 
 
 def _is_inherited(view: StateView, step_ns: int) -> bool:
-    """Tell whether an older release has served after a step. Its time is unknown then, so it shortens no lifetime."""
+    """Tell whether a step happened under a release that records no steps, and that release has served since.
+
+    The sign is that the older release has already stored the present offset in `NOTIFIED`. The time of the step is unknown
+    then. So the step is recorded at the time 0, where it shortens no lifetime.
+    """
     known = view.root.area(AREA_CLUSTER).get(NOTIFIED, _Offset)
     if known is None or known.knows_steps:
         return False
@@ -274,7 +296,10 @@ def _is_inherited(view: StateView, step_ns: int) -> bool:
 
 
 def accept_clocks(view: StateView, *, revokes: bool = False) -> None:
-    """Declare the wall clocks right. The steps stay, except as far as the clocks have gone back."""
+    """Declare the wall clocks right. The steps stay, except as far as the clocks have gone back.
+
+    With `revokes`, the steps are also accepted, so that the leases that they have ended are revoked.
+    """
     note_step(view)
     old = _accepted(view)
     back_ns = max(0, shift_ns(view))
@@ -286,7 +311,10 @@ def accept_clocks(view: StateView, *, revokes: bool = False) -> None:
 
 
 def adopt_offset(view: StateView, record: bytes | None, time_ns: int) -> bool:
-    """Take the record `ACCEPTED` of a state with this time, if its cluster's time is far behind; return whether it is."""
+    """Take a primary's record `ACCEPTED` if its cluster's time is far behind this one's; return whether it is.
+
+    `time_ns` is the time of the primary's last known entry.
+    """
     theirs = _decoded(record)
     is_behind = view.now_ns - _resumed_ns(theirs, time_ns, view.wall_ns) > SLEWED_NS_MAX
     if is_behind:
@@ -299,23 +327,33 @@ def align_steps(view: StateView, record: bytes | None, received_ns: int, age_ns:
     """Move the steps to those of a primary, from which all lifetimes before `received_ns` come. Their total length stays.
 
     A step of this cluster shortens all those lifetimes, except as far as the primary has a confirmed one. No record tells
-    whether its other steps were pauses or wrong clocks. So they count only against revocation, until `decide_pause`.
+    whether the primary's unconfirmed steps were pauses or wrong clocks. So until `decide_pause`, they count only in
+    `if_paused`: they keep leases from being revoked, but not tokens from being rejected.
+
+    For example, both clusters are paused for an hour, the primary then issues a token, and the secondary records its own step
+    still later. That step would shorten the token. Once the primary has confirmed its step, the secondary's step moves to the
+    time of the primary's, and the token keeps its whole lifetime.
 
     Args:
         record: the primary's `ACCEPTED`.
-        age_ns: how far its time is behind at most. If its confirmed steps contradict that, they count as unconfirmed.
+        age_ns: how far the primary's time is behind this cluster's at most. If the primary's confirmed steps contradict
+            that, they count as unconfirmed.
     """
     own = _accepted(view)
     if not own.steps:
         return
     theirs = _decoded(record)
     total_ns = _total_ns(own.steps)
-    # The primary may have started ahead, too, without a reset that has recorded it.
-    behind_ns = theirs.ahead_ns - own.recorded_ahead_ns + max(0, own.started_ahead_ns - theirs.started_ahead_ns)
-    if -behind_ns > age_ns + SLEWED_NS_MAX:
+    # If this cluster has started ahead of its wall clock, the primary may have, too, without a reset that has recorded it.
+    unrecorded_start_ns = max(0, own.started_ahead_ns - theirs.started_ahead_ns)
+    # How far this cluster's time is behind the primary's, if only the primary's confirmed steps count.
+    behind_ns = theirs.ahead_ns - own.recorded_ahead_ns + unrecorded_start_ns
+    if -behind_ns > age_ns + SLEWED_NS_MAX:  # The primary cannot be that far behind.
         behind_ns = total_ns
+    # The same if all of the primary's steps count: the time that only this cluster has missed.
     only_own_ns = min(total_ns, theirs.recorded_ahead_ns - own.recorded_ahead_ns)
     their_confirmed = shortened(theirs.steps, theirs.unconfirmed_ns)
+    # Each list has the primary's steps, then the difference as a step at `received_ns`, and is cut to the former total.
     _store_steps(
         view,
         newest(resized(their_confirmed, behind_ns, received_ns), total_ns),
@@ -340,7 +378,10 @@ def _decoded(record: bytes | None) -> _Offset:
 
 
 def has_other_pause(copy: StateView, time_ns: int) -> bool:
-    """Tell whether a state with this time has missed a period that this cluster's time has not."""
+    """Tell whether a snapshot's cluster time has missed a period that this cluster's time has not.
+
+    `copy` shows the snapshot's records at today's time, and `time_ns` is the time of the snapshot's last entry.
+    """
     return min(copy.now_ns, copy.wall_ns) - _resumed_ns(_accepted(copy), time_ns, copy.wall_ns) > SLEWED_NS_MAX
 
 
@@ -390,6 +431,7 @@ class ClusterClock:
     Args:
         steady_ns: nanoseconds since any moment; never jumps, and includes the time that the machine is suspended.
         reached_ns: the time reached by the log; if it goes back, `rewind` must follow.
+        applied_index: the index of the last applied entry.
 
     Attributes:
         served_ns: the time up to which this node may have served before its start; not authenticated.
@@ -405,7 +447,7 @@ class ClusterClock:
         self._counted_ns = steady_ns()  # the last reading of the steady clock
         self._base_ns = self._goal_ns = self._estimate_ns = reached_ns() - self._counted_ns
         self._is_settled = self._is_active = self._has_served = False
-        self._rewound_index = 0
+        self._rewound_index = 0  # the applied index at the last `rewind`
         self.served_ns = 0
         self.was_unsealed = False
 
@@ -454,11 +496,11 @@ class ClusterClock:
 
         Args:
             expected_ns: the cluster's time according to the wall clock.
-            guide: see `Clocks.guide`.
+            guide: the last reading from the member with the most reliable time (`Clocks.guide`); None if there is none.
             is_agreed: whether most known members have that wall clock.
             is_active: whether this node leads and is unsealed.
         """
-        self.now_ns()
+        self.now_ns()  # This brings `_counted_ns` and `_base_ns` up to date.
         self._is_active = is_active
         self._estimate_ns = expected_ns - self._counted_ns
         if guide is not None and self._yields_to(guide):
@@ -471,7 +513,8 @@ class ClusterClock:
 
     def _yields_to(self, guide: Sample) -> bool:
         other = guide.reading.progress
-        # A restart forgets the index of a rewind. But only a rewind gives a later entry an earlier time.
+        # A restart forgets `_rewound_index`. But if this node has applied more entries than the other member, and its log
+        # has still reached an earlier time, one of those entries was a rewind.
         has_gone_back = other.applied_index < self._applied_index() and other.reached_ns > self._reached_ns()
         if has_gone_back or other.applied_index < self._rewound_index:
             return False  # That member has not applied the rewind yet.
@@ -495,9 +538,13 @@ class ClusterClock:
         self._has_served = True
 
     def _unmarked_ns(self) -> int:
-        """Return how far the time may be beyond the log after a start: batch tokens expire without an entry."""
+        """Return how far the time may have got beyond the log's last entry before this node started.
+
+        Batch tokens expire without an entry. Starting again at the log's time could revive one that has expired since.
+        """
         if self._has_served:
             return 0
-        if self._estimate_ns < self._base_ns - TOLERANCE_NS:
+        if self._estimate_ns < self._base_ns - TOLERANCE_NS:  # The wall clock is behind the log, so assume the most.
             return UNMARKED_NS_MAX
-        return min(max(0, self.served_ns - self._counted_ns - self._base_ns), UNMARKED_NS_MAX)
+        served_beyond_ns = self.served_ns - self._counted_ns - self._base_ns
+        return min(max(0, served_beyond_ns), UNMARKED_NS_MAX)

@@ -54,13 +54,13 @@ class HttpRules:
     Attributes:
         cors: None where requests of web pages are treated like any other.
         audited_headers: names in lower case; whether their values are hashed.
-        passed_headers: names in lower case of those that some mount passes to its engine.
+        passed_headers: names in lower case of the request headers that some mount passes to its engine.
         ui_headers: of responses below `/ui/`, with their values.
         wants_certificates: whether a mounted auth method reads client certificates.
         cookie_keys: encrypt the cookies of the web interface; the same on all nodes, and None while this one is sealed.
         listeners: each returns its requests in flight; listeners add themselves.
-        waiting_reads: the queue of the reader of this process.
-        poll_workers: updates the requests of worker processes among these; None without workers.
+        waiting_reads: the reads that are queued in this process (`core/request/reading.py`).
+        poll_workers: asks each worker for a new report, so that `in_flight` has its current requests; None without workers.
     """
 
     __slots__ = (

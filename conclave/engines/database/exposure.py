@@ -1,7 +1,7 @@
-"""The safe defaults of connections and roles, and the stored ones that lack them.
+"""Gives database connections and roles safe defaults, and reports the stored ones that lack them.
 
 * Verified TLS to other hosts: see `sdk/connectors/default_tls.py`. Each plugin applies `Settings.defaults_to_tls`.
-* PostgreSQL gets SCRAM verifiers, because it logs statements with their passwords.
+* PostgreSQL gets a SCRAM *verifier*, a salted hash, instead of each password, because it logs statements with their values.
 * A new role gets no rights that its statements do not name.
 
 A connection is *exposed* if it reaches another host without verified TLS. Imported connections and those of earlier releases
@@ -30,7 +30,10 @@ SCRAM: Final = "scram-sha-256"
 
 
 def with_safe_defaults(ctx: Context, before: Connection | None, written: Connection) -> Connection:
-    """Return a written connection with the defaults that it gets. One that needs them off keeps them off."""
+    """Return a connection that a client writes, with the defaults that it gets. `before` is the stored one, if any.
+
+    A new connection gets both defaults. A stored one that lacks a default gets it only if that should not break it.
+    """
     if before is None or not _keeps_old_tls(ctx, before, written):
         written = structs.replace(written, defaults_to_tls=True)
     if before is None or before.plugin != written.plugin or _uses_scram(before):
@@ -39,12 +42,17 @@ def with_safe_defaults(ctx: Context, before: Connection | None, written: Connect
 
 
 def _keeps_old_tls(ctx: Context, before: Connection, written: Connection) -> bool:
-    """Tell whether a connection was exposed without the default, gets no new host, and loses no written opt-out."""
+    """Tell whether a write leaves the default of TLS off.
+
+    That holds for an exposed connection without the default, unless the write adds a host or removes an opt-out.
+    """
     if before.defaults_to_tls or not _securing_fields(ctx, before):
         return False
+    # A connection has an opt-out if it would be exposed even with the default.
     had_opt_out = bool(_securing_fields(ctx, structs.replace(before, defaults_to_tls=True)))
     has_opt_out = bool(_securing_fields(ctx, structs.replace(written, defaults_to_tls=True)))
-    return remote_hosts(written) <= remote_hosts(before) and (has_opt_out or not had_opt_out)
+    loses_opt_out = had_opt_out and not has_opt_out
+    return remote_hosts(written) <= remote_hosts(before) and not loses_opt_out
 
 
 async def check_switch_to_scram(ctx: Context, name: str, before: Connection | None, written: Connection) -> None:
@@ -99,13 +107,14 @@ def risks_of_role(ctx: Context, name: str) -> Iterator[Risk]:
     role = ROLES.get(ctx, name)
     if role is None:
         return
+    # These are Vault's default statements if they give too many rights, as those for Redis do. Otherwise there are none.
     unsafe = plugin_or_base(CONNECTIONS.get(ctx, role.db_name)).unsafe_creation
     if unsafe and expanded(_unwritten_statements(ctx, name) or role.creation_statements) == expanded(unsafe):
         yield Risk("its accounts can read every key", {"creation_statements": '["~PREFIX*", "+@read"]'})
 
 
 def recovered_role(ctx: Context, name: str, shown: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields that give a recovered role the rights that it had."""
+    """Return the fields that give a role from a snapshot the rights that it had; `shown` is what a read of it shows."""
     if statements := _unwritten_statements(ctx, name):
         return shown | {"creation_statements": statements}
     return shown
@@ -128,7 +137,7 @@ def _securing_fields(ctx: Context, connection: Connection) -> Mapping[str, str]:
         connection.plugin,
         connection.details,
         connection.username,
-        ("password",),
+        passwords=("password",),  # a placeholder, because no connection is opened
         is_confined=bool(ctx.request.namespace),
         defaults_to_tls=connection.defaults_to_tls,
     )
@@ -139,6 +148,7 @@ def _securing_fields(ctx: Context, connection: Connection) -> Mapping[str, str]:
 
 
 def _sends_text(connection: Connection) -> bool:
+    """Tell whether a connection sends passwords as text, although its plugin could send verifiers."""
     return AUTHENTICATION in (plugin_or_base(connection).connection_fields or ()) and not _uses_scram(connection)
 
 

@@ -1,9 +1,13 @@
-"""The resources that bindings can name, and the APIs that have their IAM policies. Pure.
+"""Finds the API that has the IAM policy of a resource of Google Cloud. Pure.
+
+A *binding* grants IAM roles on a resource, so the engine must read and write that resource's policy. The services differ in
+their paths, versions and methods for that. A binding names its resource in one of three spellings:
 
     //pubsub.googleapis.com/projects/p/topics/t                          a full resource name
     https://www.googleapis.com/compute/v1/projects/p/zones/z/disks/d     a self-link
     projects/p/topics/t                                                  a relative name, if only one service has its type
 
+The *type* of a resource is its name without the ids, such as `projects/topics`.
 A name only selects a row of `SERVICES`, so it cannot send the mount's token to another host.
 
 Source: the methods `getIamPolicy` and `setIamPolicy` in each service's API description; AIP-122 (resource names).
@@ -69,7 +73,7 @@ SERVICES: Final = {
     "dns": Api(Style.POST, "dns/v1"),
     "storage": Api(Style.STORAGE, "storage/v1"),
 }
-"""The APIs, by the service's key in `custom_endpoint`."""
+"""The APIs, by the service's key in the mount's setting `custom_endpoint`. "crm" stands for cloudresourcemanager."""
 
 _OTHER_STYLES: Final = (
     ("bigquery", r"projects/datasets", Style.DATASET),
@@ -184,12 +188,15 @@ def _other_version(resource: Resource) -> str:
 
 def _segments(name: str) -> list[str]:
     """Split a name. That of an object or a folder in a bucket is one segment, whatever slashes it has."""
-    return name.split("/", 3 if name.startswith("b/") else -1)
+    if name.startswith("b/"):
+        return name.split("/", maxsplit=3)  # "b/x/o/y/z" gives "b", "x", "o" and "y/z".
+    return name.split("/")
 
 
 def _type_of(name: str) -> str:
     """Return a name without its ids, which are every second segment: `projects/topics` for `projects/p/topics/t`."""
     segments = _segments(name)
-    if len(segments) % 2 and "global" in segments[::2]:  # In Compute Engine, it has no id.
+    # In Compute Engine, no id follows "global": `projects/p/global/images/i`. A placeholder restores the pairs.
+    if len(segments) % 2 and "global" in segments[::2]:
         segments.insert(segments.index("global") + 1, "-")
     return "/".join(segments[::2])

@@ -1,5 +1,8 @@
 """mfa/method: TOTP methods, and the authenticators of entities.
 
+A *method* has the settings for one-time codes. An *authenticator* is one entity's secret for one method, and an *enforcement*
+names the logins that need a code (`core/identity/mfa.py`).
+
 An authenticator keeps the algorithm, digits and period that it was set up with. Its secret is shown once.
 Source: Vault's API page "Identity: MFA, TOTP"; JSON measured on a real server.
 """
@@ -77,7 +80,7 @@ class WriteTotp(WriteMethod):
     ] = False
 
     def settings(self) -> WriteMethod:
-        """Return the stored ones of these fields.
+        """Return the fields that a method stores: all but `enable_self_enrollment`.
 
         Raises:
             InvalidRequest: self-enrollment is requested, which Vault's community edition rejects, too.
@@ -128,6 +131,7 @@ class MfaMethodOperations(Engine):
     def create_method(self, ctx: RequestContext, body: WriteTotp) -> Response:
         """Create a TOTP method, or change the one with this name."""
         if method := method_named(ctx, body.name):
+            # This changes an existing method. So a policy's restrictions of that method's own path, such as a `deny`, apply.
             check_guards(ctx, f"identity/mfa/method/totp/{method.id}", Operation.UPDATE)
         method = method or Method(new_uuid(ctx.random))
         _save(ctx, updated(method, body.settings()))
@@ -194,14 +198,15 @@ def _save(ctx: RequestContext, method: Method) -> None:
         raise InvalidRequest(f"qr_size must be between 0 and {QR_PIXELS_MAX}")
     if ":" in method.name or "," in method.name:
         raise InvalidRequest("method_name cannot contain ':' or ',', which are separators in X-Vault-MFA")
-    if (method_named(ctx, method.name) or method).id != method.id:
+    namesake = method_named(ctx, method.name)
+    if namesake is not None and namesake.id != method.id:
         raise InvalidRequest("method_name is already in use")
     identities(ctx).mfa.set_method(method.id, method)
 
 
 def _described(ctx: RequestContext, method: Method) -> dict[str, Any]:
     fields = shown(method, WriteMethod)
-    fields["name"] = fields.pop("method_name")
+    fields["name"] = fields.pop("method_name")  # Requests and responses have different names for this field.
     return fields | namespace_fields(ctx) | {"id": method.id, "type": TOTP}
 
 
@@ -213,6 +218,7 @@ def _method_for(ctx: RequestContext, body: EntitySecret) -> Method:
 
 
 async def _generate(ctx: RequestContext, body: EntitySecret) -> Step:
+    """Make a secret and its QR code, and return the atomic step that stores the secret."""
     method = _method_for(ctx, body)
     key = CodeKey(ctx.random(method.key_size), method.algorithm, method.digits, method.period_seconds)
     url = key.url(method.issuer, body.entity_id)
@@ -221,6 +227,7 @@ async def _generate(ctx: RequestContext, body: EntitySecret) -> Step:
     def keep(step: MountContext) -> Response:
         inner = core_context(step)
         records = identities(inner).mfa
+        # Other requests may have run while the image was drawn, so the entity and the method are looked up again.
         if _method_for(inner, body).id in records.authenticators(body.entity_id):
             return Response(warnings=[f'Entity already has a secret for MFA method "{method.name}"'])
         records.set_authenticator(body.entity_id, method.id, Authenticator(key))

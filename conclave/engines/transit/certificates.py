@@ -1,4 +1,8 @@
-"""Certificates for signing keys: a signing request (RFC 2986) goes to an authority, and its chain is stored with the key."""
+"""Certificates for signing keys: a signing request (RFC 2986) goes to an authority, and its chain is stored with the key.
+
+The client takes the request to the authority, and brings the chain back. It may send a *template*: another signing request,
+whose subject and extensions are copied.
+"""
 
 from typing import Annotated, Any, Final
 
@@ -51,9 +55,9 @@ class CertificateOperations(Engine):
         """Return a certificate signing request for a key."""
         key = _certifiable(ctx, name)
         private = key.private_key(key.version_for(body.version, "signing"))
-        algorithm: Any = (
-            HASHES[_HASH_NAMES.get(key.type, "sha2-256")] if key.type.startswith(("rsa-", "ecdsa-")) else None
-        )
+        algorithm: Any = None  # Ed25519 and ML-DSA take no hash algorithm.
+        if key.type.startswith(("rsa-", "ecdsa-")):
+            algorithm = HASHES[_HASH_NAMES.get(key.type, "sha2-256")]
 
         def signed() -> dict[str, Any]:
             try:
@@ -62,13 +66,14 @@ class CertificateOperations(Engine):
                 raise InvalidRequest(f"could not create the csr: {error}") from None
             return {"csr": request.public_bytes(Encoding.PEM).decode(), "name": name, "type": key.type}
 
+        # By the estimated time, `run_one` signs either at once or in a thread.
         return batches.run_one(ctx, signed, microseconds=TEMPLATE_MICROSECONDS + key.kind.private_microseconds)
 
     @operation("keys/{name}/set-certificate", update=Chain)
     async def set_certificate(self, ctx: Context, name: str, body: Chain) -> Step:
         """Store the certificate chain of a key's version."""
-        _certifiable(ctx, name)
-        chain, certified = await ctx.in_thread(lambda: _checked_chain(body.certificate_chain))
+        _certifiable(ctx, name)  # This fails early. `store` reads the key again, because it may change meanwhile.
+        chain, certified_key = await ctx.in_thread(lambda: _checked_chain(body.certificate_chain))
 
         def store(step: MountContext) -> Response:
             key = _certifiable(step, name)
@@ -76,7 +81,7 @@ class CertificateOperations(Engine):
             version = key.versions.get(number)
             if version is None:
                 raise InvalidRequest("no such key version")
-            if version.public != certified:
+            if version.public != certified_key:
                 raise InvalidRequest("leaf certificate public key does not match the key version selected")
             key = key.with_changed(number, msgspec.structs.replace(version, certificate_chain=chain))
             keyset.save(step, key)

@@ -1,5 +1,7 @@
 """Keys of type external-key: each version refers to a key of `sys/external-keys`, whose holder encrypts and signs.
 
+The *holder* is the system that has the key material: an HSM, or another server's transit engine.
+
 Only the leader may call a holder. A standby or worker hands a request to the leader when its handler calls
 `ctx.external_key`, which must happen before the handler returns its coroutine. So a request has two phases (`run`). First, a
 `prepare` function checks each item, gets its external key, and returns a `Call`. Then the coroutine awaits these calls one by
@@ -27,7 +29,10 @@ ITEMS_MAX: Final = 256
 BODY_BYTES_MAX: Final = 1 << 20
 """A request is decoded on the event loop, and its data travels to the holder."""
 PUBLIC_KEY_TASK: Final = "public-key/"
-"""Followed by NAME/VERSION of an imported key: OpenBao stores no public keys, so they are fetched once."""
+"""The start of a background task's name, followed by NAME/VERSION.
+
+OpenBao stores no public keys for external keys. So after an import from OpenBao, this task fetches each of them once.
+"""
 
 type Call = Callable[[], Awaitable[dict[str, Any]]]
 """Gets the result of a checked item."""
@@ -63,13 +68,16 @@ async def link(ctx: MountContext, reference: str) -> Callable[[MountContext], Ke
 
     def version(step: MountContext) -> KeyVersion:
         held = step.external_key(reference)  # The external key may have been deleted meanwhile.
-        if reference in references(step.storage):  # A second name would bypass the first one's policies and limits.
+        # A second transit key for the same external key would bypass the policies and limits of the first one.
+        if reference in references(step.storage):
             if not held.may_grant():
                 raise InvalidRequest(
                     f'a key of this mount already uses "{reference}"; sharing it needs the right to grant it'
                 )
             step.warn(f'a key of this mount already uses "{reference}", so each can decrypt and sign for the other')
-        return KeyVersion(step.now_ns, b"", step.random(HMAC_KEY_BYTES), public_text, external_ref=reference)
+        no_key_material = b""  # It stays with the holder. Only the key for HMACs is local.
+        hmac_key = step.random(HMAC_KEY_BYTES)
+        return KeyVersion(step.now_ns, no_key_material, hmac_key, public_text, external_ref=reference)
 
     return version
 
@@ -96,6 +104,7 @@ async def fetch_public_key(ctx: MountContext, task: str) -> Step | None:
 
 def public_key_of(ctx: MountContext, version: KeyVersion) -> Callable[[], Awaitable[PublicKey]]:
     """Return what gets the public key of a version: the stored one, or else the holder's."""
+    # `ctx.external_key` is called here, because the coroutine would be too late; see the module's docstring.
     held = None if version.public_text else ctx.external_key(version.external_ref)
 
     async def public_key() -> PublicKey:
@@ -111,6 +120,7 @@ def _for_signatures(public: object) -> PublicKey:
 
 
 def _signed_bytes(message: bytes, rules: SignatureRules) -> bytes:
+    """Return the message, or its hash if the request names one for an external Ed25519 or ML-DSA key, as in OpenBao."""
     if not rules.signs_digest:
         return message
     digest = hashes.Hash(HASHES[rules.hash_name])
@@ -123,13 +133,15 @@ async def sign(held: ExternalKey, public: PublicKey, message: bytes, rules: Sign
     if rules.hash_name == MU:
         raise InvalidRequest(f"hash_algorithm={MU} is not supported for keys of type external-key")
     if not isinstance(public, rsa.RSAPublicKey | ec.EllipticCurvePublicKey):
+        # Ed25519 and ML-DSA take no hash algorithm.
         return await held.sign(_signed_bytes(message, rules), public, None)
     algorithm = HASHES.get(rules.hash_name)
     salt_bytes = None
     if algorithm and rules.is_prehashed and len(message) != algorithm.digest_size:
         raise InvalidRequest(f"a hash of {rules.hash_name} has {algorithm.digest_size} bytes")
     if algorithm and isinstance(public, rsa.RSAPublicKey) and rules.rsa_scheme == "pss":
-        salt_bytes = rules.salt_bytes if rules.salt_bytes > 0 else algorithm.digest_size  # the longest in FIPS 186-5
+        # `SALT_AUTO` (0) and `SALT_AS_HASH` (-1) both give the length of the hash, the longest salt that FIPS 186-5 allows.
+        salt_bytes = rules.salt_bytes if rules.salt_bytes > 0 else algorithm.digest_size
         if salt_bytes > padding.calculate_max_pss_salt_length(public, algorithm):
             raise InvalidRequest("salt_length is too large for this key")
     signature = await held.sign(message, public, algorithm, is_prehashed=rules.is_prehashed, pss_salt_bytes=salt_bytes)
@@ -141,7 +153,7 @@ async def sign(held: ExternalKey, public: PublicKey, message: bytes, rules: Sign
 def verifies(public: PublicKey, message: bytes, signature: bytes, rules: SignatureRules) -> bool:
     """Like `signatures.verifies`, but also for the signatures that OpenBao leaves in DER when it is asked for JWS."""
     if isinstance(public, ec.EllipticCurvePublicKey) and rules.marshaling == "jws":
-        with suppress(ValueError, OverflowError):
+        with suppress(ValueError, OverflowError):  # A signature that is not DER is verified as it is.
             signature = signatures.to_jws(signature, public.curve)
     return signatures.verifies(public, _signed_bytes(message, rules), signature, rules)
 

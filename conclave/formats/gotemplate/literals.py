@@ -21,12 +21,12 @@ def number(source: str) -> int | float:
         raise ValueError(f"a number has more than {NUMBER_CHARACTERS_MAX} characters")
     if _INTEGER.match(source):
         digits = source.replace("_", "")
-        if re.match(r"[+-]?0\d", digits):
+        if re.match(r"[+-]?0\d", digits):  # In Go, 017 is octal. Python's `int` would reject it with the base 0.
             return int(digits, 8)
         return int(digits, 0)
     if _FRACTION.match(source):
         return float(source.replace("_", ""))
-    if re.match(r"[+-]?0[xX]", source) and re.search(r"[pP]", source):
+    if re.match(r"[+-]?0[xX]", source) and re.search(r"[pP]", source):  # a hexadecimal float, such as 0x1p-2
         return float.fromhex(source.replace("_", ""))
     raise ValueError(f'bad number syntax: "{source}"')
 
@@ -49,11 +49,15 @@ def string(source: str) -> str:
     Raises:
         ValueError: an escape is unknown.
     """
-    return source[1:-1].replace("\r", "") if source[0] == "`" else _unescaped(source[1:-1], '"', source)
+    text = source[1:-1]
+    if source[0] == "`":
+        return text.replace("\r", "")  # A raw string has no escapes, and Go drops its carriage returns.
+    return _unescaped(text, '"', source)
 
 
 def _unescaped(text: str, quote: str, source: str) -> str:
     def character_of(found: re.Match[str]) -> str:
+        # The part after the backslash: one character, three octal digits, or x, u or U with hexadecimal digits.
         code = found.group(1)
         if code == quote:
             return quote
@@ -61,7 +65,7 @@ def _unescaped(text: str, quote: str, source: str) -> str:
             return _PLAIN_ESCAPES[code]
         if len(code) == 3 and code.isdigit():
             return chr(int(code, 8))
-        if len(code) > 1 and not 0xD800 <= int(code[1:], 16) <= 0xDFFF:
+        if len(code) > 1 and not 0xD800 <= int(code[1:], 16) <= 0xDFFF:  # That range has the surrogates.
             return chr(int(code[1:], 16))
         raise ValueError(f"invalid syntax: {source}")
 

@@ -11,8 +11,10 @@ from conclave.formats.gotemplate.budget import spend
 
 NANOSECONDS: Final = 1_000_000_000
 _STEPS_PER_PART: Final = 8
+"""What formatting one part costs in the budget that limits the work of a template (`budget.py`)."""
 # Each group matches one part of the reference time, and is named after it: "d01" is the digits 01 (the month), and "u2" is
-# _2 (the day, padded with a space). `_written` has the value for each name.
+# _2 (the day, padded with a space). `_written` has the value for each name. "under" keeps _2006 from being read
+# as _2 and 006.
 _PARTS: Final = re.compile(
     r"(?P<January>January)|(?P<Jan>Jan)(?![a-z])|(?P<Monday>Monday)|(?P<Mon>Mon)(?![a-z])|(?P<MST>MST)"
     r"|(?P<d002>002)|(?P<d01>01)|(?P<d02>02)|(?P<d03>03)|(?P<d04>04)|(?P<d05>05)|(?P<d06>06)|(?P<d15>15)|(?P<d1>1)"
@@ -31,11 +33,16 @@ def formatted(layout: str, time_ns: int) -> str:
         name = found.lastgroup or ""
         text = found.group()
         if name == "offset":
+            # The time is in UTC, so "Z07:00" gives "Z", and "-07:00" gives "+00:00".
             return "Z" if text[0] == "Z" else "+" + re.sub(r"\d", "0", text[1:])
         if name == "fraction":
-            digits = f"{nanoseconds:09d}"[: len(text) - 1].ljust(len(text) - 1, "0")
-            digits = digits.rstrip("0") if text[1] == "9" else digits
-            return text[0] + digits if digits else ""
+            # For half a second, ".000" gives ".500", and ".999" gives ".5". For a whole second, ".999" gives nothing.
+            separator = text[0]
+            width = len(text) - 1
+            digits = f"{nanoseconds:09d}"[:width].ljust(width, "0")
+            if text[1] == "9":
+                digits = digits.rstrip("0")
+            return separator + digits if digits else ""
         return _written(name, time)
 
     return _PARTS.sub(part, layout)

@@ -1,7 +1,11 @@
 """The signer's public keys: in memory, refreshed from the vault, and copied to a file.
 
-Anybody can make the API server fetch the keys, by sending a token with an unknown key id. And it exits if its first fetch
-fails. So a fetch never depends on the vault once there are keys, and the file provides them after a restart.
+The *signer* is the plugin that has Kubernetes' service account tokens signed by the *vault*, a Conclave cluster
+(`signer.py`). Kubernetes' API server verifies those tokens itself, with public keys that it gets from the plugin.
+
+Anybody can make the API server fetch the keys, by sending a token with an unknown key id. And the API server exits
+if its first fetch fails. So a fetch never depends on the vault once there are keys, and the file provides them
+after a restart.
 
 A *fetch* is the API server's call to this plugin (`PublicKeys.current`). A *refresh* is the plugin's request to the vault.
 A fetch asks for a refresh, waits briefly for it, and then returns the keys in memory. `_asked_at` is the time of the last
@@ -81,9 +85,9 @@ class PublicKeys(Worker):
         self._failure = "the keys have not been read yet"
         self._failures = 0
         self._file_failure = ""
-        self._refreshing = threading.Lock()
-        self._refreshed = threading.Condition()
-        self._refreshes = 0
+        self._refreshing = threading.Lock()  # held during a refresh
+        self._refreshed = threading.Condition()  # notified after a successful one
+        self._refreshes = 0  # counts the successful ones
         self._asked_at = time.monotonic()
         self._wait_until = self._asked_at + FIRST_WAIT_SECONDS_MAX
         metrics.add_counter("keys.refresh.failure", "Failures to read the keys from the vault.")
@@ -104,9 +108,11 @@ class PublicKeys(Worker):
             if now >= max(self._asked_at + FRESH_SECONDS, self._wait_until):
                 self._asked_at = now
                 self._wait_until = now + REFRESH_WAIT_SECONDS_MAX
-                self.wake()
+                self.wake()  # The worker's thread then refreshes the keys, in `step`.
+            # Wait briefly for the next refresh, if it can succeed.
             if not self._vault.is_down:
                 self._refreshed.wait_for(lambda: self._refreshes > refreshes, min(self._wait_until, deadline) - now)
+            # Without any keys, wait for the rest of the caller's time.
             self._refreshed.wait_for(lambda: self._known or self._vault.is_closed, deadline - time.monotonic())
         if self._known is None:
             raise AgentError(f"the plugin has no public keys: {self._vault.problem() or self._failure}")
@@ -142,10 +148,10 @@ class PublicKeys(Worker):
     def step(self) -> float:
         try:
             with self._refreshing:  # an older response must not replace a newer one
-                return time.time() + self._refresh(NEVER).refresh_seconds
+                return time.time() + self._refresh(deadline=NEVER).refresh_seconds
         except CommandError as error:
             self._metrics.count("keys.refresh.failure")
-            if not self._failures % 30:  # about once a minute
+            if self._failures % 30 == 0:  # the first failure, and then about once a minute
                 log.warning("cannot refresh the keys", extra={"reason": str(error)})
             self._failure = str(error)
             self._failures += 1
@@ -161,7 +167,9 @@ class PublicKeys(Worker):
             raise AgentError(f"GET {self._path}: not the keys of a configured signer: {error}") from error
         if found != self._known:
             log.info("keys changed", extra={"key_ids": ",".join(key.key_id for key in found.keys)})
-        self._write_file(found)  # first: a token must not be issued before a restart can verify it
+        # The file comes first. Once a key is in `_known`, the signer issues tokens with it (`ensure`), and those must still
+        # be verified after a restart.
+        self._write_file(found)
         with self._refreshed:
             self._known = found
             self.fetched_at = time.time()

@@ -1,4 +1,4 @@
-"""The signature and the claims of a login's token.
+"""Verifies the JWT with which a client logs in: its signature and its claims. There are two kinds of such tokens.
 
 Google signs the identity of an instance, with keys that are cached. A service account signs its own token, with a key that
 is fetched at each login, so that a deleted key stops working at once. Only Google's signature proves an instance.
@@ -41,7 +41,7 @@ OUTAGE_SECONDS_MAX: Final = 86_400
 REFRESH_SECONDS_MAX: Final = 2
 """How long one login with a known key waits for the refresh."""
 PAUSE_SECONDS: Final = 2
-"""The least time between two fetches of Google's keys, so that strangers cannot cause many."""
+"""After a successful fetch of Google's keys, none follows for this long, so that strangers cannot cause many."""
 _Name = Annotated[str, Meta(pattern=r"\A[a-z0-9][a-z0-9.:-]{0,127}\Z")]
 
 
@@ -73,7 +73,11 @@ class _Google(Struct):
 
 
 class _GoogleKeys:
-    """The certificates with which Google signs, by the ids of their keys."""
+    """The certificates with which Google signs, by the ids of their keys.
+
+    It is a resource of the mount (`MountContext.resource`), so it lasts between logins. That is why it takes settings that it
+    does not use, and has `aclose`. Other endpoints in the settings give a new, empty instance.
+    """
 
     def __init__(self, _: Access) -> None:
         self._lock = asyncio.Lock()
@@ -126,6 +130,7 @@ async def proven(ctx: MountContext, google: Google, text: str, role_name: str, r
         if pem is None:
             raise InvalidRequest(f'unable to get public key "{key_id[:64]}" for JWT subject "{account}"')
         verified_claims(token, [read_public_key(pem)], ["RS256"])
+        # A service account can put any claim into its own token, so the instance counts only with Google's signature.
         signed = msgspec.convert(claims.get("google") or {}, _Google) if is_from_google else _Google()
     except BadToken as error:
         raise InvalidRequest(f"invalid JWT: {error}") from None
@@ -147,6 +152,7 @@ def _checked_subject(claims: Claims, role_name: str, role: Role, now_seconds: fl
         raise InvalidRequest(f"role requires that service account JWTs expire within {role.max_jwt_exp} seconds")
     if expires > now_seconds + JWT_SECONDS_MAX + CLOCK_SECONDS:
         raise InvalidRequest("JWT must expire in 60 minutes")
+    # A token with neither "nbf" nor "iat" counts as valid from this long before its expiry.
     check_times(claims, Leeways(not_before=JWT_SECONDS_MAX), now_seconds)
     if not isinstance(subject, str) or not ACCOUNT_ID.fullmatch(subject):
         raise InvalidRequest("expected JWT to have 'sub' claim with service account id or email")

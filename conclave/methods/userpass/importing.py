@@ -13,7 +13,9 @@ class UserpassImporter(Importer):
     @override
     def import_records(self, ctx: ImportContext) -> None:
         for name, record in ctx.source.records("user/"):
+            # If a user cannot be imported, `ctx.item` swallows the error, and names the user in the import's report.
             with ctx.item(f"users/{name}", "userpass_users", record):
+                # The keywords give the stored names of older fields, which count if the `token_…` fields are empty.
                 parameters = token_parameters(
                     record, policies="Policies", ttl="TTL", max_ttl="MaxTTL", bound_cidrs="BoundCIDRs"
                 )

@@ -1,7 +1,9 @@
-"""Reports what the source has and no step copies: the known leftovers, and whatever else its path help shows.
+"""Reports the objects that an import from a running server, the *source*, does not copy to Conclave, the *target*.
 
-So the objects of features that Conclave has never heard of are named, too. Only listings and `config` paths are requested,
-because another read may create credentials.
+* `report_leftovers` looks for the *leftovers*: kinds of objects that are known not to be copied (`special.py`).
+* `report_unknown` goes through the routes in the source's path help, its OpenAPI description of a mount. So it also names the
+  objects of features that Conclave does not know. It requests only listings and `config` paths, because another read may
+  create credentials.
 """
 
 import re
@@ -20,7 +22,7 @@ _REMEDY: Final = "Look at it on the source. Check that you do not rely on it, ab
 
 def report_leftovers(copier: Copier, mount: str, leftovers: Iterable[Leftover]) -> bool:
     """Report what the source has and the target lacks; return whether there may be any."""
-    count = len(copier.report.skipped)
+    skipped_before = len(copier.report.skipped)
     for path, reason, remedy in leftovers:
         if path.endswith("/"):
             found = [mount + path + name for name in copier.names(mount + path)]
@@ -31,7 +33,7 @@ def report_leftovers(copier: Copier, mount: str, leftovers: Iterable[Leftover]) 
         for each in found:
             if not _exists(copier.target, each):
                 copier.report.skip(each, reason, remedy)
-    return len(copier.report.skipped) > count
+    return len(copier.report.skipped) > skipped_before
 
 
 def report_unknown(copier: Copier, mount: str, known: Iterable[str]) -> None:
@@ -50,16 +52,18 @@ def report_unknown(copier: Copier, mount: str, known: Iterable[str]) -> None:
         if has_placeholder or "get" not in operations or is_known:
             continue
         try:
-            _compare(copier, mount, path, operations)
+            _report_contents(copier, mount, path, operations)
         except Refused as error:
             _note_refusal(copier, mount + path, error)
 
 
-def _compare(copier: Copier, mount: str, path: str, operations: Fields) -> None:
+def _report_contents(copier: Copier, mount: str, path: str, operations: Fields) -> None:
+    """Report an unknown route of the source if it is a listing with objects, or a writable setting with values."""
     parameters = operations["get"].get("parameters") or ()
     is_listing = any(each.get("name") == "list" for each in parameters)
     if is_listing:
-        if count := len(copier.source.names(f"{mount}{path}/")):  # The names may be confidential.
+        # Only the number is reported, because the names may be confidential.
+        if count := len(copier.source.names(f"{mount}{path}/")):
             reason = (
                 f"Objects of this kind are not copied, so they have no effect on the target. The source has {count}."
             )

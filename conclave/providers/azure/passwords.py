@@ -1,7 +1,10 @@
-"""The passwords of an application.
+"""Adds and removes the passwords (client secrets) of an application in Azure, through Microsoft Graph.
 
 Azure chooses a password and its key id, and only the response has them. So each password gets a unique display name, which
-is stored before the call: if the response is lost, the name finds the password.
+the caller stores before the call: if the response is lost, `remove_named_password` still finds the password.
+
+Azure replicates changes with a delay. Until then, a call about a new object may fail as "not found" or "denied". `retry_on`
+names the error codes after which a call is repeated for that reason (`session.py`).
 
 Source: Microsoft Graph v1.0, "application: addPassword" and "application: removePassword".
 """
@@ -62,7 +65,10 @@ async def add_password(azure: Session, object_id: str, name: str, expires_ns: in
 
 
 async def remove_password(azure: Session, object_id: str, key_id: str, *, is_new: bool = False) -> bool:
-    """Remove a password; return False if it or its application is not found. A new one is waited for briefly."""
+    """Remove a password; return False if it or its application is not found.
+
+    With `is_new`, Azure may not have replicated the password yet, so the call is repeated a few times if it is not found.
+    """
     path = f"/applications/{object_id}/removePassword"
     retry_on = (NOT_FOUND, DENIED, "InvalidKeyId") if is_new else ()
     reply = await azure.graph.call("POST", path, {"keyId": key_id}, is_idempotent=True, retry_on=retry_on)

@@ -1,7 +1,8 @@
 """The connections of one `HttpClient`: a session of aiohttp, without those of its habits that are unsafe here.
 
 The library would follow redirects, keep cookies, decompress without a limit, normalize paths, and repeat a PUT or DELETE
-whose connection breaks. Its messages quote addresses and responses. It is slow to import, so do that in a thread.
+whose connection breaks. Its messages quote addresses and responses. It is slow to import, so import this module in a
+thread.
 """
 
 import asyncio
@@ -36,8 +37,9 @@ HEADER_BYTES_MAX: Final = 64 * 1024
 PIECE_BYTES: Final = 256 * 1024
 """A longer body is encrypted and sent in pieces."""
 _NUMERIC: Final = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
-_CONTROL: Final = re.compile(r"[\x00-\x1f\x7f\ud800-\udfff]")
-_UNSAFE: Final = re.compile(r'[^!-~]|["<>]')
+_CONTROL: Final = re.compile(r"[\x00-\x1f\x7f\ud800-\udfff]")  # control characters and surrogates
+_UNSAFE: Final = re.compile(r'[^!-~]|["<>]')  # The range is printable ASCII without the space.
+_ADDRESS: Final = re.compile(r"(?P<origin>\w+://[^/?#]+)(?P<path_and_query>[^#]*)")
 
 
 class PoolClosed(Exception):
@@ -62,7 +64,7 @@ class StreamedReply(aiohttp.ClientResponse):
     async def aiter_bytes(self, chunk_size: int | None = None) -> AsyncIterator[bytes]:
         """Yield the body in pieces, decompressed."""
         is_compressed = self.headers.get("Content-Encoding", "").lower() in ("gzip", "deflate")
-        decompressor = zlib.decompressobj(zlib.MAX_WBITS | 32)
+        decompressor = zlib.decompressobj(zlib.MAX_WBITS | 32)  # With 32, zlib accepts a header of either format.
         async for piece in self.content.iter_chunked(chunk_size or PIECE_BYTES):
             yield decompressor.decompress(piece) if is_compressed else piece
 
@@ -74,9 +76,9 @@ def parsed(address: str) -> URL:
         aiohttp.InvalidURL: it is invalid. Nothing of it is quoted.
     """
     try:
-        if not _CONTROL.search(address) and (parts := re.match(r"(\w+://[^/?#]+)([^#]*)", address)):
-            origin = URL(with_quoted_login(parts[1]))
-            rest = _UNSAFE.sub(lambda found: quote(found[0]), parts[2])
+        if not _CONTROL.search(address) and (parts := _ADDRESS.match(address)):
+            origin = URL(with_quoted_login(parts["origin"]))
+            rest = _UNSAFE.sub(lambda found: quote(found[0]), parts["path_and_query"])
             if origin.raw_host:
                 return URL(f"{origin}{rest}", encoded=True)
     except ValueError:
@@ -118,6 +120,7 @@ class ConnectionPool:
         self._proxy = proxy and proxy.origin()
         login = proxy and basic_login(proxy.user, proxy.password)
         self._proxy_headers = {"Proxy-Authorization": login} if login else {}
+        # `_send_once` adds each response here, so that `aclose` and `_fail_unread_body` can end the reading of its body.
         self._replies: weakref.WeakSet[aiohttp.ClientResponse] = weakref.WeakSet()
         self._connector = kind(proxy_tls, self._replies, **options)
         self._session = aiohttp.ClientSession(
@@ -130,7 +133,8 @@ class ConnectionPool:
             skip_auto_headers=["Content-Type"],
             middlewares=[partial(_send_once, self._replies)],
         )
-        weakref.finalize(self, self._session.detach)  # Only open connections need closing, but a session always warns.
+        # A session that is collected unclosed warns, even without an open connection. A detached one does not.
+        weakref.finalize(self, self._session.detach)
 
     def request(
         self, method: str, url: URL, headers: Mapping[str, str], body: bytes | AsyncIterable[bytes] | None = None
@@ -138,11 +142,13 @@ class ConnectionPool:
         """Send a request, and yield its response with an unread body. Raises this module's errors, and those of aiohttp."""
         if self._session.closed:
             raise PoolClosed
-        if url.scheme != "https":  # HTTPS is tunnelled: there, the proxy's login would reach the server.
+        # The proxy reads the headers of a plain HTTP request, so its login goes there. HTTPS passes through a tunnel, and
+        # the login would reach the server. So there it goes only with the request for the tunnel (`proxy_headers`).
+        if url.scheme != "https":
             headers = {**headers, **self._proxy_headers}
         data: bytes | AsyncIterable[bytes] | io.BytesIO | None = body or None
         if isinstance(body, bytes) and len(body) > PIECE_BYTES:
-            data = io.BytesIO(body)
+            data = io.BytesIO(body)  # The library sends a file in pieces.
         return self._session.request(
             method,
             url,
@@ -170,14 +176,17 @@ async def _send_once(
         reply = await send(request)
     except aiohttp.ClientOSError as error:
         raise _Broken from error
-    except aiohttp.ServerDisconnectedError:  # It holds what has arrived.
+    except aiohttp.ServerDisconnectedError:  # It holds the start of the response, so it is not chained.
         raise _Broken from None
     replies.add(reply)
     return reply
 
 
 class _Connector(aiohttp.TCPConnector):
-    """Two of the overridden methods are private to the library. tests/sdk/connectors/test_http_wire.py covers them."""
+    """Opens and reuses the connections. In asyncio's terms, each has a *protocol*: the object that handles its bytes.
+
+    Two of the overridden methods are private to the library. tests/sdk/connectors/test_http_wire.py covers them.
+    """
 
     def __init__(
         self, proxy_tls: ssl.SSLContext | None, replies: Iterable[aiohttp.ClientResponse], **options: Any
@@ -225,14 +234,18 @@ class _Resolver(aiohttp.ThreadedResolver):
     @override
     async def resolve(self, host: str, port: int = 0, family: int = socket.AF_UNSPEC) -> list[ResolveResult]:
         found = await asyncio.get_running_loop().getaddrinfo(host, port, family=family, type=socket.SOCK_STREAM)
-        numbers = [(kind, socket.getnameinfo(address, _NUMERIC)[0]) for kind, *_, address in found]  # with scopes
-        return [
-            {"hostname": host, "host": ip, "port": port, "family": kind, "proto": 0, "flags": 0} for kind, ip in numbers
-        ]
+        results: list[ResolveResult] = []
+        for kind, _type, _proto, _name, address in found:
+            ip, _ = socket.getnameinfo(address, _NUMERIC)  # This keeps the scope of an IPv6 address: "fe80::1%eth0".
+            results.append({"hostname": host, "host": ip, "port": port, "family": kind, "proto": 0, "flags": 0})
+        return results
 
 
 def _fail_unread_body(replies: Iterable[aiohttp.ClientResponse], protocol: Any, closed: asyncio.Future[None]) -> None:
-    """After a malformed chunk, the library closes the connection, but lets the reader of the body wait."""
+    """Give an error to the reader of a body whose connection has closed.
+
+    After a malformed chunk, the library closes the connection, but would let that reader wait.
+    """
     if not closed.cancelled():
         closed.exception()  # Otherwise, asyncio would log it.
     for reply in replies:

@@ -1,4 +1,12 @@
-"""What a request would do to a secret: for approvers (`Engine.preview_change`), and for policies (`included_write`)."""
+"""The types with which an engine tells the core what a request would do, before it runs.
+
+A policy can hold a request until other people approve it. They need to see its effect, and the request must not run if the
+state that they have judged changes meanwhile.
+
+* `Preview`, from `Engine.preview_change`: the effect on a secret.
+* `Subject`, in `Engine.subjects`: the state that a request without a preview depends on.
+* `IncludedWrite`, from `Engine.included_write`: a further write that the request causes, so that policies can judge it, too.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -31,8 +39,12 @@ class Preview(Struct, frozen=True):
 class Subject(Struct, frozen=True):
     """The state that must stay the same while a write to a pattern waits for its approval.
 
-    `state` gets the context and the placeholders, and returns what JSON can encode. Without it, the read's response counts.
-    A pattern that issues credentials, also by a read, has `role` instead: the path before its role's name, such as "roles/".
+    Attributes:
+        pattern: of the route, such as "config/{name}".
+        state: gets the context and the pattern's placeholders, and returns that state as a value that JSON can encode.
+            Without it, the response to a read of the same path is the state.
+        role: replaces `state` for a route that issues credentials, even if it is a read. It is the path before the role's
+            name: with `Subject("creds/{name}", role="roles/")`, a request to "creds/web" depends on "roles/web".
     """
 
     pattern: str
@@ -41,12 +53,14 @@ class Subject(Struct, frozen=True):
 
 
 class IncludedWrite(Struct, frozen=True):
-    """A write at another route that a request causes, now or later. The guards of that route hold for the request.
+    """A write at another route that a request causes, now or later. For example, kv's `rotate/app` writes `data/app`.
+
+    The *guards* of that route hold for the request: a `deny`, parameter rules and control groups in policies.
 
     Attributes:
         pattern: of that route, with the placeholders of the request's own.
         fields: those that the write would have there, for parameter rules.
-        needs_grant: whether a rule must also grant the write.
+        needs_grant: whether the client's policies must also permit the write, instead of only not restricting it.
     """
 
     pattern: str

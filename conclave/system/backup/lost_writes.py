@@ -1,8 +1,12 @@
 """Treats `raft recover` and an accepted data loss of a store like a restore: open approvals end, and CRL numbers jump.
 
+A *recovery* (`raft recover`) restarts a cluster that has lost its majority. An *accepted loss* is an operator's decision to
+continue on an external store that has lost data.
+
 Both can lose writes, but both happen without keys, so they cannot record that in the state. They leave other traces: a
-recovery raises the Raft term by at least `TERM_STEP`, and an accepted loss changes the consensus id. The active node compares
-the term and the id with a local record, which it renews long before ordinary elections could add up to `TERM_STEP`.
+recovery raises the Raft term by at least `TERM_STEP`, and an accepted loss changes the cluster id of the consensus layer. The
+active node compares the term and the id with a record that is not replicated to secondaries (`core/state/local_records.py`).
+It renews that record long before ordinary elections could add up to `TERM_STEP`.
 
 Scheduled work in external systems waits only if a recovery has removed members, which may have had later writes.
 """
@@ -38,11 +42,24 @@ class Consensus(Struct, array_like=True, frozen=True):
 
 
 def notice_lost_writes(node: LocalNode, scope: Scope, done: Callable[[], None]) -> Coroutine[Any, Any, None] | None:
-    """Propose the records at once, so that they precede every request. The next leader repeats a lost proposal."""
+    """Check for lost writes when this node becomes active, and propose the resulting records.
+
+    The first attempt runs within this call, so that the records precede every request. The next leader repeats a
+    lost proposal.
+
+    Args:
+        done: called when a proposal has its result.
+
+    Returns:
+        None, or a coroutine that retries if the first attempt has failed.
+    """
 
     def attempt() -> bool:
+        """Return False if this node cannot write at the moment."""
         with contextlib.suppress(ClusterError, Unavailable):
-            if _note(view := node.writing(scope), Consensus(node.membership.cluster_id, node.replica.term)):
+            view = node.writing(scope)
+            has_changes = _compare_and_record(view, Consensus(node.membership.cluster_id, node.replica.term))
+            if has_changes:
                 node.propose(scope, view, lambda _: done())
             return True
         return False
@@ -54,8 +71,8 @@ def notice_lost_writes(node: LocalNode, scope: Scope, done: Callable[[], None]) 
     return None if attempt() else retry()
 
 
-def _note(view: StateView, now: Consensus) -> bool:
-    """Return whether anything was written."""
+def _compare_and_record(view: StateView, now: Consensus) -> bool:
+    """Record a loss, or renew the stored term if that is due; return whether anything was written."""
     info = cluster_info_of(view)
     known = read_fixed(view, CONSENSUS_KEY, Consensus) or Consensus(info.id if info else now.cluster_id)
     is_lost = now.cluster_id != known.cluster_id or now.term >= known.term + TERM_STEP
@@ -64,7 +81,8 @@ def _note(view: StateView, now: Consensus) -> bool:
     store_fixed(view, CONSENSUS_KEY, now)
     if is_lost and not read_role(view).is_secondary:  # A secondary replays the lost writes.
         note_restore(view)
-        # A recovery adds `TERM_STEP` if it removes members, and otherwise `LOSSLESS_TERM_STEP`, which the remainder drops.
+        # A recovery adds `TERM_STEP` (1,000) to the term if it removes members, and otherwise `LOSSLESS_TERM_STEP` (100,000).
+        # The remainder ignores the latter: a rise of 100,002 means that no member was removed, and 101,002 that some were.
         has_removed = now.cluster_id == known.cluster_id and (now.term - known.term) % LOSSLESS_TERM_STEP >= TERM_STEP
         # A cluster that is known to lack archived writes may be stopped (`core/state/loss.py`). A recovery must not end that.
         if has_removed and not read_loss(view).lacks:

@@ -1,7 +1,11 @@
 """The secrets that let a node into a cluster: the key of the cluster's certificate authority, and the keys of join proofs.
 
-The state holds them, wrapped by the root key (`core/seal/member_secrets.py`). `system/keys/authority.py` replaces the
-authority after a full epoch.
+The authority signs the certificates with which members connect to each other. With a *join proof*, a new node
+shows that it has the unseal key (`core/seal/join_proofs.py`).
+
+The state holds these secrets, wrapped by the root key (`core/seal/member_secrets.py`). So the restore of another cluster's
+snapshot brings the key of a foreign authority, which `ClusterAuthority.keep` then replaces.
+`system/keys/authority.py` replaces the authority after `operator rotate -all`.
 """
 
 import asyncio
@@ -74,7 +78,9 @@ class ClusterAuthority:
         public_key = current_public_key(view, keys)
         if public_key is None:
             raise InvalidRequest(NO_PUBLIC_KEY)
-        return join_proofs.JoinKeys(self._secret(JOIN_KEY), keys.stored_in(view.transaction)[0], public_key)
+        join_key = self._secret(JOIN_KEY)
+        root_key, _ = keys.stored_in(view.transaction)
+        return join_proofs.JoinKeys(join_key, root_key, public_key)
 
     def _unsealed(self) -> tuple[StateView, Keys]:
         view = self._node.reading_if_unsealed()
@@ -113,7 +119,8 @@ class ClusterAuthority:
         """
         while scope.is_open:
             try:
-                if await self._has_own_authority(scope):
+                is_stored = await self._store_own_authority(scope)
+                if is_stored:
                     return
             except NotAlone as error:
                 log.error("no node can join, and no certificate can be renewed", extra={"reason": str(error)})  # noqa: TRY400
@@ -122,18 +129,19 @@ class ClusterAuthority:
                 log.warning("cannot store the cluster's authority yet", extra={"reason": str(error)})
             await asyncio.sleep(AUTHORITY_RETRY_SECONDS)
 
-    async def _has_own_authority(self, scope: Scope) -> bool:
+    async def _store_own_authority(self, scope: Scope) -> bool:
+        """Make one attempt; return whether the state now holds the key of this node's own authority."""
         node = self._node
         stored = self.key()
         if stored is None:
             return False
-        own = await node.membership.own_authority(stored)
+        own = await node.membership.own_authority(stored)  # This creates a new authority if the stored key is foreign.
         if own == stored:
             return True
 
         def store(view: StateView) -> None:
             store_secret(view, node.serving_keys(), AUTHORITY_KEY, own)
-            if not node.role.is_secondary:  # Its promotion adds the key term.
+            if not node.role.is_secondary:  # A secondary gets the new key term when it is promoted.
                 rotate(view, node.serving_keys())
                 note_restore(view)
 

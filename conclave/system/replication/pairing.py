@@ -1,4 +1,9 @@
-"""What operators carry between two clusters: a secondary's public key, and the token that is encrypted for it."""
+"""What operators carry between two clusters: a secondary's public key, and the token that is encrypted for it.
+
+A DR secondary follows its primary by reading the primary's *archive*, a continuous backup whose numbered *segments* hold the
+log entries. *Pairing* gives the secondary access: it generates a key pair, and the primary encrypts a `PairingToken` for the
+public key. Later keyrings reach the secondary in the headers of segments (`storage/archive/keyrings.py`).
+"""
 
 import base64
 from typing import Final
@@ -28,11 +33,12 @@ class PairingToken(Struct, frozen=True, array_like=True):
 
     Attributes:
         id: the secondary's name on the primary.
-        secret: of its `Pairing`.
-        keyring: applies until a segment has one for this pairing.
+        secret: shared with the primary, which stores it in its `Pairing`. It authenticates the keyrings in segments.
+        keyring: the primary's. It applies until a segment has a keyring for this pairing.
         archive, settings: the archive's name and configuration; their `owner` is the primary.
-        segment: a stored one. If a later one has keyrings, but none for this pairing, the secondary is revoked.
-        claim: the number of the primary's claim.
+        segment: the number of a segment that the archive already has. If a later segment has keyrings, but none for this
+            pairing, the secondary is revoked.
+        claim: the number of the segment by which the primary became the archive's only writer.
         version: the primary's cluster version.
         cluster_id: shared by a primary and its secondaries.
     """
@@ -59,14 +65,14 @@ class PairingToken(Struct, frozen=True, array_like=True):
         try:
             encoded = unwrap_with(X25519PrivateKey.from_private_bytes(private_key), _PURPOSE, _decode(text))
             token = msgpack.decode(encoded, type=PairingToken)
-            Keyring.decode(token.keyring.encode())  # checks its keys
+            Keyring.decode(token.keyring.encode())  # `Keyring.decode` checks the keys, which msgpack has not done.
         except ValueError, DecodeError, StorageError:
             raise InvalidRequest(NOT_FOR_THIS_KEY) from None
         return token
 
 
 def public_key_text(private_key: bytes) -> str:
-    """Return the `secondary_public_key` of 32 random bytes."""
+    """Return the `secondary_public_key` that belongs to a private key, which is any 32 random bytes."""
     return base64.b64encode(X25519PrivateKey.from_private_bytes(private_key).public_key().public_bytes_raw()).decode()
 
 
@@ -74,7 +80,9 @@ def parse_public_key(text: str) -> bytes:
     """Decode a pasted `secondary_public_key`, or raise `InvalidRequest`."""
     try:
         public_key = _decode(text)
-        wrap_for(public_key, _PURPOSE, b"")  # Only a key exchange rejects a point of low order.
+        # Encrypt for the key as a test. Some keys (points of low order) load without an error, and fail only in a
+        # key exchange.
+        wrap_for(public_key, _PURPOSE, b"")
     except ValueError:
         raise InvalidRequest(BAD_PUBLIC_KEY) from None
     return public_key

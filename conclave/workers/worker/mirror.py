@@ -50,7 +50,8 @@ class Mirror:
         open_state: opens the main process's state for reading.
 
     Attributes:
-        resets: counts the times that the state has changed other than by a write set.
+        resets: counts the times that the state has changed other than by a write set: the mirror has closed, or an entry has
+            swapped in a restored state.
         on_reset: called each time; cached records are invalid.
     """
 
@@ -89,7 +90,9 @@ class Mirror:
                 self._open(status)
             self._apply(status.end)
         except StorageError, OSError:
-            if is_opening:  # otherwise LMDB may have the missed entries already
+            # A mirror that was open has only fallen behind. LMDB may have the missed entries already, so the next call may
+            # open it again at once. If opening itself has failed, the same attempt would fail again until the next flush.
+            if is_opening:
                 self._failed_at = (status.epoch, status.durable_index)
             self.close()
         return self._position >= status.end
@@ -114,8 +117,8 @@ class Mirror:
             for index, data in _decode(record):
                 if index > overlay.applied_index + 1:
                     raise StorageError("entries are missing between LMDB and the ring")
-                if index > overlay.applied_index:
-                    overlay.apply(index, 0, data)
+                if index > overlay.applied_index:  # An earlier entry is in LMDB already.
+                    overlay.apply(index, term=0, data=data)  # The ring has no Raft terms.
         if overlay.swapped_at != swapped_at:
             self._reset()
 
@@ -134,13 +137,20 @@ class Mirror:
 
     def _is_early(self) -> bool:
         """Tell whether the next flush will probably include many more entries, so that a job should wait for them."""
+        # For example, the last two flushes ended at 100 and 200, so the next will probably end near 300. A job at 210 would
+        # free only ten entries then. So the job waits until 280 (`JOB_SHARE`), unless the overlay still has
+        # entries up to 100.
         has_missed_a_flush = self.overlay.durable_index < self._previous_flush_index
         unflushed = self.overlay.applied_index - self._last_flush_index
         flushed = self._last_flush_index - self._previous_flush_index
         return not has_missed_a_flush and flushed >= LARGE_FLUSH_ENTRIES and 0 < unflushed < JOB_SHARE * flushed
 
     def _advance_state(self, job: FlushJob) -> bool:
-        """Show the newest flush. It may be ahead of the overlay, which must then reach it before the next read."""
+        """Finish a job, so that the overlay reads LMDB's newest state; return False if the mirror must close.
+
+        That state may be ahead of the overlay's entries. Reads would then mix two log indexes, so the overlay
+        catches up here.
+        """
         self._job = None
         try:
             self.overlay.finish_flush(job)

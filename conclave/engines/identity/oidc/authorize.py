@@ -1,4 +1,7 @@
-"""The provider's authorization endpoint: exchanges the caller's token for a code for an application.
+"""The authorization endpoint of the OpenID Connect provider: exchanges the caller's token for a code for an application.
+
+The application is the provider's `Client`. It later exchanges the code for tokens at the token endpoint. Until
+then, a `Grant` with the details of the request is stored as a *ticket* that the code finds (`core/login/tickets.py`).
 
 Browsers have no token, so they get a page (`sign_in.html`) that logs in through the ordinary API, calls the endpoint, and
 returns to the application. Source: OpenID Connect Core 1.0, section 3.1.2; RFC 7636 (PKCE).
@@ -71,7 +74,8 @@ class AuthorizeOperations(Engine):
     def sign_in_page(self, ctx: Context, name: str, body: Application) -> Response:
         """Return the sign-in page for browsers. It takes the same parameters as `authorize`."""
         try:
-            _client(ctx, oauth.provider_named(ctx, name), body)  # the page trusts its redirect_uri
+            # The page sends the browser to `redirect_uri` without a check of its own, so the address is checked here.
+            _client(ctx, oauth.provider_named(ctx, name), body)
         except OAuthError as error:
             return error.respond()
         nonce = new_base62(ctx.random, 24)
@@ -92,6 +96,7 @@ def _page() -> bytes:
 
 
 def _client(ctx: Context, provider: Provider, body: Application) -> Client:
+    """Return the client of a request, or raise `OAuthError` unless it may use this provider and this `redirect_uri`."""
     client = Client.with_id(ctx, body.client_id)
     if client is None:
         raise OAuthError("invalid_client_id", "client with client_id not found")
@@ -110,10 +115,14 @@ def _grant(ctx: RequestContext, provider: Provider, body: Authorize) -> Grant:
     assert token is not None, "the operation is authenticated"
     _check_parameters(client, body)
     scopes = oauth.granted_scopes(ctx, provider, body.scope)
-    entity = oauth.assigned_entity(ctx, client, token.entity_id, "access_denied")
+    entity = oauth.assigned_entity(ctx, client, token.entity_id, error_code="access_denied")
+    # The token's age includes the time that the cluster's time has missed, as in a pause of all nodes.
     logged_in_ns = token.by_wall_clock(ctx.view).created_ns
     if body.max_age is not None and ctx.now_ns - logged_in_ns > body.max_age * NANOSECONDS:
         raise OAuthError("max_age_violation", "active re-authentication is required by max_age")
+    auth_time_seconds = 0  # Without `max_age`, the client has not asked for the time of the login.
+    if body.max_age is not None:
+        auth_time_seconds = ctx.to_wall(logged_in_ns, ctx.now_ns) // NANOSECONDS
     return Grant(
         provider=provider.name,
         client_id=client.client_id,
@@ -123,7 +132,7 @@ def _grant(ctx: RequestContext, provider: Provider, body: Authorize) -> Grant:
         nonce=body.nonce,
         code_challenge=body.code_challenge,
         code_challenge_method=body.code_challenge_method,
-        auth_time_seconds=0 if body.max_age is None else ctx.to_wall(logged_in_ns, ctx.now_ns) // NANOSECONDS,
+        auth_time_seconds=auth_time_seconds,
     )
 
 
@@ -141,5 +150,5 @@ def _check_parameters(client: Client, body: Authorize) -> None:
         raise OAuthError(INVALID_REQUEST, "PKCE is required for public clients")
     if body.code_challenge_method not in ("", "plain", "S256"):
         raise OAuthError(INVALID_REQUEST, "invalid code_challenge_method")
-    if body.code_challenge and not 43 <= len(body.code_challenge) <= 128:
+    if body.code_challenge and not 43 <= len(body.code_challenge) <= 128:  # RFC 7636, section 4.2
         raise OAuthError(INVALID_REQUEST, "invalid code_challenge")

@@ -79,7 +79,8 @@ def parse_csr(text: str) -> SigningRequest:
 
 
 def _csr_bytes(text: str) -> bytes:
-    """Return the DER of a CSR. Programs send one clean block, which needs none of the repairs for pasted text."""
+    """Return the DER of a CSR."""
+    # A fast path: programs send one clean PEM block. Any other text goes through `first_object`, which repairs pasted text.
     if len(text) <= OBJECT_CHARACTERS_MAX and text.startswith(_CSR_BEGIN):
         lines, end, rest = text.removeprefix(_CSR_BEGIN).partition(_CSR_END)
         is_single_block = end == _CSR_END and rest in ("", "\n")
@@ -91,6 +92,7 @@ def _csr_bytes(text: str) -> bytes:
 
 
 def _exact_base64(text: str) -> bytes | None:
+    """Decode Base64; None unless the text is exactly what encoding the result would give."""
     try:
         data = base64_text.decode(text)
     except ValueError:
@@ -127,7 +129,8 @@ def load_certificate(block: bytes) -> Certificate:
 def load_private_key(block: bytes) -> PrivateKey:
     """Return the key in a PEM block if its private part matches its public part."""
     try:
-        # OpenSSL's check of RSA keys holds the interpreter's lock for up to seconds, even in a thread.
+        # OpenSSL's check of RSA keys holds the interpreter's lock for up to seconds, even in a thread. So `_is_consistent`
+        # replaces it.
         key = load_pem_private_key(_seed_only(block), None, unsafe_skip_rsa_key_validation=True)
     except LIBRARY_ERRORS:
         raise InvalidRequest(
@@ -171,7 +174,7 @@ def _is_consistent(key: rsa.RSAPrivateNumbers) -> bool:
 
 
 def written_der(der: bytes, form: str = "pem", label: str = "CERTIFICATE") -> str:
-    """Return a certificate or request as Base64 of DER, or as PEM without the last newline."""
+    """Return a certificate or request as Base64 if `form` is "der", and otherwise as PEM without the last newline."""
     text = base64_text.encode(der)
     return text if form == "der" else pem.enclosed(label, text)
 
@@ -187,7 +190,8 @@ def written_key(key: PrivateKey, form: str = "pem", private_key_format: str = ""
 
 def serial_text(number: int) -> str:
     """Return a serial number as "1a:2b:…"."""
-    return number.to_bytes((number.bit_length() + 7) // 8 or 1, "big").hex(":")
+    byte_count = (number.bit_length() + 7) // 8 or 1  # The number 0 takes one byte, too.
+    return number.to_bytes(byte_count, "big").hex(":")
 
 
 def serial_number(text: str) -> int | None:
@@ -197,7 +201,7 @@ def serial_number(text: str) -> int | None:
 
 
 def normal_serial(text: str) -> str:
-    """Return a serial number as `serial_text` does; any other text, such as a glob, only with its case and separators."""
+    """Return a serial number as `serial_text` does. Other text, such as a glob, gets lower case, and colons for dashes."""
     number = serial_number(text)
     return text.lower().replace("-", ":") if number is None else serial_text(number)
 

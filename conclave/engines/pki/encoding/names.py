@@ -61,7 +61,11 @@ class Names(Struct):
     others: list[tuple[str, str]] = []  # OID and value
 
     def add(self, name: str) -> bool:
-        """Add a host name or an email address; return False if it is neither."""
+        """Add a host name or an email address; return False if it is neither, such as "My Server".
+
+        Raises:
+            InvalidRequest: the name has no space, and an empty or too long label, such as "a..org".
+        """
         if "@" in name:
             self.emails.append(name)
             return True
@@ -106,7 +110,10 @@ class Names(Struct):
                 warn(f"a {type(name).__name__} of the CSR was left out, because roles cannot allow it")
 
     def check_form(self) -> None:
-        """Reject too many names, and names that other programs could misread, such as "a.org", NUL, ".example.com"."""
+        """Reject too many names, too long ones, and those with control characters.
+
+        Other programs could misread the latter. One that stops at a NUL takes "a.org<NUL>.example.com" for "a.org".
+        """
         strings = [*dict.fromkeys(self.hosts), *self.emails, *self.uris, *(value for _, value in self.others)]
         if len(strings) + len(self.addresses) > ALTERNATIVE_NAMES_MAX:
             raise InvalidRequest(TOO_MANY_NAMES)
@@ -151,11 +158,17 @@ class Names(Struct):
                 names += map(x509.UniformResourceIdentifier, dict.fromkeys(self.uris))
         except ValueError, RecursionError:
             raise InvalidRequest("an alternative name is malformed, or has characters outside ASCII") from None
-        return [extension(x509.SubjectAlternativeName(names), is_critical=not subject.rdns)] if names else []
+        if not names:
+            return []
+        return [extension(x509.SubjectAlternativeName(names), is_critical=not subject.rdns)]
 
 
 def names_in(fields: CertificateFields, common_name: str = "") -> Names:
-    """Return the subject's names and the other names of a request; a `common_name` overrides the field."""
+    """Return the names of the subject and the `other_sans` of a request; a `common_name` overrides the field.
+
+    The common name also becomes an alternative name if it is a host or an email address, unless the request excludes that.
+    `Names.add_fields` and `Names.add_csr` add the remaining alternative names.
+    """
     names = Names(common_name or clean_value(fields.common_name), fields.serial_number, _cleaned(fields.user_ids))
     names.others += map(other_name, _cleaned(fields.other_sans))
     if names.common_name and not fields.exclude_cn_from_sans and not _only_mentions_address(names.common_name):
@@ -170,7 +183,9 @@ def _only_mentions_address(name: str) -> bool:
     try:
         x509.RFC822Name(name)
     except ValueError, RecursionError:  # The parser of addresses recurses into parentheses.
-        return name.isascii() or " " in name  # An international address is rejected later, not dropped in silence.
+        # A name without spaces that is not ASCII counts as an address. `alternatives` then rejects it, so that it is not
+        # left out in silence.
+        return name.isascii() or " " in name
     return False
 
 
@@ -241,11 +256,14 @@ def _address(text: str) -> IPv4Address | IPv6Address:
         address = ip_address(text)
     except ValueError:
         address = None
+    # Python accepts a zone, as in "fe80::1%eth0", but a certificate cannot hold one.
     if address is None or "%" in text:
         raise InvalidRequest(f'the value "{text}" is not a valid IP address')
     return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address
 
 
 def _attribute(oid: x509.ObjectIdentifier, value: str) -> x509.NameAttribute[str]:
+    # The string type is chosen as Vault does; see `Names.subject`. With `_validate=False`, the library only warns about a
+    # value beyond its limits of length, such as 64 bytes for a common name.
     kind = _ASN1Type.PrintableString if _PRINTABLE.fullmatch(value) else _ASN1Type.UTF8String
     return x509.NameAttribute(oid, value, kind, _validate=False)

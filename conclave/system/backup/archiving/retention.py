@@ -1,13 +1,25 @@
 """Deletes the old objects of an archive, unless it is append-only.
 
-A *period* is a base snapshot with the segments that name it; it is *whole* if none of its objects is missing. A *reset* is a
-base that does not follow from the earlier segments (`writer.py`).
+An archive has *bases*, which are snapshots, and numbered *segments* with the log entries that follow. It gets a base once per
+`interval`, and keeps the newest `retain`. `first_retained` decides where the kept part begins, and `delete_old` deletes the
+rest. The other terms are those of `writer.py` and `storage/archive/survey.py`:
+
+* A *period* is a base with the segments that name it. It is *whole* if none of its objects is missing.
+* A *reset* is a base that does not follow from the earlier segments, as after a restore.
+* The *owner* is the cluster that writes the archive. Another one takes over with a segment called a *claim*. The
+  *generation* rises with each change of the owner.
+* An archive "without segments" has a `sync_interval` of 0. It stores no log entries, so each of its bases is a reset.
+* A *cold* object is in a storage class that cannot be read at once.
 
 Only whole periods count, up to the newest verified base. The base of a reset neither starts retention nor counts for it:
-after a restore, the old history is needed most. In an archive without segments it is enough to read a base back, unless it
-is a claim's.
+after a restore, the old history is needed most. In an archive without segments, that rule would never delete anything. There,
+a base starts retention once it has been read back, unless it is a claim's.
 
-Bases can be closer together than `interval`, as after that was raised. Then more than `retain` stay, for the same time.
+Bases can be closer together than `interval`, as after `interval` was raised. Then more than `retain` bases stay, so that they
+span the time that the settings promise.
+
+A promotion can lose the write in which the previous owner raised its retention. So each segment's header
+announces its owner's retention, and a new owner *inherits* it: it keeps at least as much.
 """
 
 from typing import Final
@@ -28,12 +40,15 @@ ADVICE: Final = (
 
 
 def inherited_retention(ends: list[Header], settings: ArchiveSettings) -> tuple[int, int] | None:
-    """Return the previous owner's last `interval` and `retain`, if the settings have yet to keep as much."""
+    """Return an `interval` and a `retain` that keep as much as the previous owner did; None if the settings need no change.
+
+    `ends` has the last segment of each period, whole or not.
+    """
     earlier = [end for end in ends if _has_earlier_retention(end, settings)]
     if not earlier:
         return None
     newest = max(earlier, key=lambda it: (it.generation, it.until_ns, it.number))
-    raised = _following(settings, newest)
+    raised = _with_inherited(settings, newest)
     if raised == settings:
         return None
     return raised.interval_seconds, raised.retain
@@ -46,18 +61,26 @@ def _has_earlier_retention(header: Header, settings: ArchiveSettings) -> bool:
 
 def announced_retention(settings: ArchiveSettings, last: Header | None) -> tuple[int, int]:
     """Return `Header.retention` for the next segment. An inherited one counts before it is stored."""
-    settings = _following(settings, last) if last else settings
-    return settings.interval_seconds, RETAIN_MAX if settings.is_append_only else settings.retain
+    if last:
+        settings = _with_inherited(settings, last)
+    retain = RETAIN_MAX if settings.is_append_only else settings.retain
+    return settings.interval_seconds, retain
 
 
-def _following(settings: ArchiveSettings, last: Header) -> ArchiveSettings:
-    """A segment of release 0.3.0 names no retention, so everything is kept."""
+def _with_inherited(settings: ArchiveSettings, last: Header) -> ArchiveSettings:
+    """Return the settings, raised to the retention that a segment announces if they inherit it."""
+    # A segment of release 0.3.0 names no retention, so everything is kept.
     retention = last.retention or (settings.interval_seconds, RETAIN_MAX)
     return settings.keeping(*retention) if settings.inherits_retention else settings
 
 
 def first_retained(periods: list[Period], settings: ArchiveSettings, verified_name: str) -> int | None:
-    """Return the first segment that names a retained base; 0 if all are retained, and None if nothing may be deleted."""
+    """Return the first segment that names a retained base; 0 if all are retained, and None if nothing may be deleted.
+
+    Args:
+        periods: the whole ones, in the order of their segments.
+        verified_name: of the last base that the writer has read back.
+    """
 
     def starts_retention(base: Base) -> bool:
         if base.is_reset and not settings.sync_interval_seconds:
@@ -65,7 +88,7 @@ def first_retained(periods: list[Period], settings: ArchiveSettings, verified_na
         return not base.is_reset
 
     bases = [period.base for period in periods]
-    while bases and not starts_retention(bases[-1]):
+    while bases and not starts_retention(bases[-1]):  # Count back from the newest base that may start retention.
         bases.pop()
     if settings.is_append_only or not bases or periods[-1].last.owner != settings.owner:
         return None
@@ -77,7 +100,8 @@ def first_retained(periods: list[Period], settings: ArchiveSettings, verified_na
     first = _oldest_kept(counted, settings)
     if not first:
         return 0
-    # After a loss, segment numbers are used again. So a period with lower numbers can be younger, and must stay, too.
+    # After the archive has lost objects, segment numbers are used again, and the old objects may return. So a period with
+    # lower numbers can be younger, and must stay, too.
     # A period that is dated after the last one does not count as younger, because it would stop the retention.
     kept_since_ns = min(it.base.since_ns for it in periods if it.base.segment >= first)
     present_ns = periods[-1].last.until_ns
@@ -86,9 +110,13 @@ def first_retained(periods: list[Period], settings: ArchiveSettings, verified_na
 
 
 def _oldest_kept(counted: list[Base], settings: ArchiveSettings) -> int:
+    """Return the first segment that names the oldest base to keep; 0 to keep all."""
+    # For example, a daily interval with retain=8 promises seven days. If the bases were hourly until today, the newest eight
+    # span only seven hours. The result is then the newest base that is at least seven days older than the last one.
     oldest = counted[-settings.retain]
     since_ns = counted[-1].since_ns - kept_seconds(settings.interval_seconds, settings.retain) * NANOSECONDS
-    is_too_young = oldest.since_ns - since_ns > settings.interval_seconds * NANOSECONDS / 2  # Uploads vary in length.
+    # Uploads vary in length, so a shortfall of up to half an interval is tolerated.
+    is_too_young = oldest.since_ns - since_ns > settings.interval_seconds * NANOSECONDS / 2
     if is_too_young and retains_by_time(settings.sync_interval_seconds, settings.local_max_space):
         return max((base.segment for base in counted[: -settings.retain] if base.since_ns <= since_ns), default=0)
     return oldest.segment
@@ -101,11 +129,14 @@ async def delete_old(archive: Archive, survey: Survey, first: int) -> None:
     """
     kept = [end for end in survey.ends if end.base.segment >= first]
     bases = await archive.bases()
-    if kept[-1].base.name not in bases:  # The same numbers may belong to a new history by now.
+    # If the newest base has vanished since the survey, the surveyed numbers may belong to a new history by now.
+    if kept[-1].base.name not in bases:
         return
+    # Segments continue while a base is uploaded. So its replay can begin (`first_segment`) before a segment names it.
     first_needed = min(end.base.first_segment for end in kept) if first else 0
     first_needed = min([first_needed, *_young_cold_numbers(survey, kept)])
-    # The number in a base's name can lie in the period before its own. So that period's successor must be known.
+    # For the same reason, the number in a base's name can lie in the period before its own. So a base within a period is
+    # known to be unused only if that period is *closed*: the survey has found its successor, or it is the newest.
     starts = {end.base.segment for end in survey.ends}
     closed = [it for it in survey.periods if it.last.number + 1 in starts or it.last == kept[-1]]
 
@@ -125,7 +156,7 @@ async def delete_old(archive: Archive, survey: Survey, first: int) -> None:
         if "append_only" in str(error):  # The store has recognised a denial.
             raise
         raise ObjectStoreError(f"{error}; {ADVICE}") from error
-    survey.listing.replace(0, first_needed - 1, {})
+    survey.listing.replace(0, first_needed - 1, {})  # The survey forgets the deleted segments.
 
 
 def _young_cold_numbers(survey: Survey, kept: list[Header]) -> list[int]:

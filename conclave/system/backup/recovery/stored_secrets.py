@@ -1,4 +1,7 @@
-"""Recovers a secret, or a folder of secrets.
+"""Recovers a secret, or a folder of secrets, from a loaded snapshot into the live state.
+
+The *source* is the context of an engine at a path in the snapshot, and the *target* that of the live engine at the request's
+path (`sources.py`). A recovery is a *copy* if the two paths differ.
 
 Each secret of a folder becomes a request of its own, so that policies and audit devices see it. Secrets that the snapshot
 lacks stay. Equal ones are not written, so a recovery can be repeated without pushing out old versions.
@@ -60,6 +63,7 @@ def recover_secret(ctx: RequestContext, source: Source) -> Step:
 
 
 def _secret_of(ctx: RequestContext) -> tuple[SecretStore, str]:
+    """Return the engine, and the name of the secret or folder in it: "team/db" for "secret/data/team/db"."""
     engine = ctx.engine
     path = ctx.location.relative_path
     if not isinstance(engine, SecretStore) or not path.startswith(engine.secrets_area):
@@ -68,7 +72,11 @@ def _secret_of(ctx: RequestContext) -> tuple[SecretStore, str]:
 
 
 class _Report(Struct):
-    """The response for a folder. `next` is a position, because the client may have no right to the name there."""
+    """The response for a folder.
+
+    `next` tells where the next request continues, and is empty at the end. It is a position in the list of names, because the
+    client may have no right to see the name at that position.
+    """
 
     recovered: int = 0
     unchanged: int = 0
@@ -77,7 +85,7 @@ class _Report(Struct):
     next: str = ""
 
     def count(self, path: str, outcome: Outcome | Reply) -> None:
-        if isinstance(outcome, Reply):
+        if isinstance(outcome, Reply):  # The leader has no outcome: the write did not happen, or that is unknown.
             raise Unavailable(LOST_IN_THE_MIDST)
         if isinstance(outcome, (Sealed, Unavailable)):
             raise outcome
@@ -88,7 +96,7 @@ class _Report(Struct):
                 self.recovered += 1
         elif isinstance(outcome, PermissionDenied):
             self.denied += 1
-        elif not isinstance(outcome, NotFound):  # Otherwise it was deleted at that time.
+        elif not isinstance(outcome, NotFound):  # `NotFound` means that the snapshot has the secret as deleted.
             self.failed[path] = ", ".join(outcome.messages)
 
 
@@ -101,7 +109,7 @@ async def recover_folder(
     names = await _names_below(source)
     report = _Report()
     for start in range(after, len(names), SECRETS_AT_ONCE):
-        has_progressed = start > after
+        has_progressed = start > after  # Each request recovers at least one piece, even without time left.
         if has_progressed and (not has_time() or len(report.failed) >= FAILURES_MAX):
             report.next = str(start)
             break
@@ -117,19 +125,23 @@ async def recover_folder(
 
 
 async def _known_names(ctx: RequestContext, source: Source) -> Callable[[str], Awaitable[bool]]:
-    """Return whether the client could learn a name below the source. A copy shows the names in the client's own folder.
+    """Return a test for the names below the source: whether the client's policies would let it learn that name there.
+
+    A copy needs this test, because it creates the names in a target folder, where the client may be able to list them.
 
     Raises:
         PermissionDenied: it could learn none.
     """
     engine, folder = _secret_of(source)
     assert ctx.token_record is not None, "snapshots need a token"
+    # The token's policies name paths from the token's own namespace, so the mount's path must start there, too.
     home = ctx.view.above(ctx.token_record.namespace_id)
     mount_path = source_path_of(ctx).removeprefix(home.namespace.path).removesuffix(source.location.relative_path)
     disclosures = () if engine.searchable is None else engine.searchable.disclosures
     visibility = Visibility(acl_of(home, ctx.token_record), mount_path, disclosures, folder)
 
     async def approach(path: str) -> None:
+        """Judge the folders above a path one by one, and let other requests run between them."""
         for _ in visibility.approach(path):
             await asyncio.sleep(0)
 
@@ -149,7 +161,8 @@ async def _names_below(source: Source) -> list[str]:
     if engine.searchable is None:
         raise InvalidRequest("only folders of kv can be recovered")
     scan = list_merged(source.storage, [each + folder for each in engine.searchable.directories], Page(), is_deep=True)
-    names: list[str] = (scan if isinstance(scan, Response) else await scan).data.get("keys", [])
+    listing = scan if isinstance(scan, Response) else await scan
+    names: list[str] = listing.data.get("keys", [])
     if not names:
         raise NotFound("the snapshot has no such folder")
     return names
@@ -158,7 +171,8 @@ async def _names_below(source: Source) -> list[str]:
 def _request_for(folder: Request, name: str) -> Request:
     access = folder.snapshot
     assert access is not None, "a recovery has a snapshot"
-    access = structs.replace(access, source_path=access.source_path and access.source_path + name, is_in_folder=True)
+    source_path = access.source_path + name if access.source_path else ""  # Empty stands for the request's own path.
+    access = structs.replace(access, source_path=source_path, is_in_folder=True)
     return structs.replace(
         folder, id=str(uuid.uuid4()), path=folder.path + name, query={}, wrap_ttl_seconds=0, snapshot=access
     )
@@ -166,5 +180,10 @@ def _request_for(folder: Request, name: str) -> Request:
 
 async def _execute(executor: Executor, request: Request) -> Outcome | Reply:
     settled: asyncio.Future[Outcome | Reply] = asyncio.get_running_loop().create_future()
-    executor.execute(request, b"", lambda outcome: None if settled.done() else settled.set_result(outcome))
+
+    def settle(outcome: Outcome | Reply) -> None:
+        if not settled.done():  # The wait may have been cancelled.
+            settled.set_result(outcome)
+
+    executor.execute(request, b"", settle)  # The id is empty, because only a forwarded request has one.
     return await settled

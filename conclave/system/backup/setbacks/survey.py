@@ -1,9 +1,20 @@
 """What a restore or a failback sets back: the differences between the live state and a snapshot.
 
-Every differing record is counted (`records.py`), so an empty report means equal states. Tokens and leases are compared here.
-A restore is also the way out of a damaged state, so a part that cannot be compared is named, and stops nothing.
+A *setback* is a change that is undone, such as the revocation of a token (`report.py`). In a *failback*, an old
+primary becomes a secondary of the new one, and loses its unreplicated writes.
 
-The walks yield after each short step. During a dry run, live records may come and go between two steps.
+The *copy* is the snapshot's state in a temporary, writable store, and `restored` is a view of it. The survey also
+prepares the copy: it adds newer credentials (`kept_credentials.py`), and jobs that revoke the leases which the restore
+*drops*, because only the live state has them (`dropped_leases.py`). In names, `now` and `new` refer to the live state,
+`then` and `old` to the copy.
+
+Every differing record is counted (`records.py`), so an empty report means equal states. Tokens and leases are compared here.
+A restore is also the way out of a damaged state, so a part that cannot be compared is named, and stops nothing: `tolerating`
+turns its error into a line of the report.
+
+A *walk* is a generator that yields None after each short step, so that requests can run. It yields a mount to have
+that mount's engine imported before it continues (`walks.py`). During a dry run, live records may come and go
+between two steps.
 """
 
 import contextlib
@@ -75,7 +86,7 @@ async def find_setbacks(
         _note_lost_rotations(live, restored, setbacks)
     else:
         with no_space(), contextlib.suppress(Corrupt):  # A damaged record is named below.
-            keep_in_restore(live, restored)
+            keep_in_restore(live, restored)  # Revoked batch tokens stay revoked.
         if sentences is not CONTINUED:
             _note_newer_snapshot(node, live, copy, setbacks)
             await _keep_credentials(node, live, copy, setbacks)
@@ -88,9 +99,9 @@ async def find_setbacks(
     if sentences is CONTINUED:  # The leases that the snapshot lacks were revoked already.
         return setbacks
     steps = _Survey(live, restored, setbacks, is_failback=is_failback).steps()
-    settle = copy.scratch.settle if copy else None
-    with no_space():
-        await walk(node, tolerating(setbacks, "the list of namespaces", steps), settle)
+    settle = copy.scratch.settle if copy else None  # This frees the memory that the writes to the copy take.
+    with no_space():  # It turns an error of the copy's disk into `Full`.
+        await walk(node, tolerating(setbacks, "the list of namespaces", steps), on_pause=settle)
     return setbacks
 
 
@@ -135,8 +146,9 @@ def _sentences(live: StateView, copy: StateCopy) -> Mapping[Kind | Loss, str]:
     has. A backup from that archive may then continue the live state, or the two may have diverged.
     """
     with contextlib.suppress(Corrupt):
-        if (loss := read_loss(live)).lacks:
+        if (loss := read_loss(live)).lacks:  # by archive, the writes that the live state lacks
             is_later = loss.may_be_continued_by(copy.time_ns, last_restore(live).time_ns)
+            # Whether each of these archives has the last entry that the live state has served.
             is_archived = all(it.shared_ns == loss.served_until_ns for it in loss.lacks.values())
             if is_later and is_archived and _share_history(live, copy.view(), loss.served_until_ns):
                 return CONTINUED
@@ -154,7 +166,8 @@ def _share_history(one: StateView, other: StateView, until_ns: int) -> bool:
 
     def marks(view: StateView) -> object:
         abandoned = {name: it.abandoned_ns for name, it in read_archives(view).items()}
-        return last_restore(view).time_ns, abandoned, {it for it in read_breaks(view).items() if it[0] < until_ns}
+        breaks = {(start_ns, end_ns) for start_ns, end_ns in read_breaks(view).items() if start_ns < until_ns}
+        return last_restore(view).time_ns, abandoned, breaks
 
     return marks(one) == marks(other) and all(len(read_breaks(it)) < BREAKS_MAX for it in (one, other))
 
@@ -164,6 +177,7 @@ def _fully_rotated_ns(view: StateView) -> int:
 
 
 def _own_token(live: StateView, restored: StateView, token: str, setbacks: Setbacks) -> Steps:
+    """Report the client's own token if it is valid now, but would not be after the restore."""
     now = Tokens(live).lookup(token)
     then = Tokens(restored).find_unchecked(token)
     if now and not (then and live.now_ns < Tokens(restored).valid_until_ns(then, ignores_steps=True)):
@@ -188,7 +202,10 @@ async def _compare_records(node: LocalNode, live: StateView, copy: StateCopy | N
 
 
 def _ignored(live: StateView, kept_keys: set[bytes]) -> Callable[[bytes], bool]:
-    """Return a test for the records that do not go back, and for those that each step back changes itself."""
+    """Return a test for the records whose differences are no setbacks.
+
+    These are the records that keep their live values, and those that every restore or failback rewrites or drops.
+    """
     local_keys = LocalKeys(live.barrier)
     key_of = live.area(AREA_CLUSTER).directory.key_of
     changed_keys = set(map(key_of, (RESTORED, NOTIFIED, ENCRYPTION_COUNT, BOUNDS))) | {REENCRYPTION_KEY} | kept_keys
@@ -234,6 +251,7 @@ class _Survey:
         if restored is not None and not self._is_failback:
             for namespace in all_namespaces(restored):
                 view = with_key(restored, namespace)
+                # Dropped leases may be revoked through copies of their mounts. `update_copies` gives those the newer logins.
                 steps = chain(update_copies(view), self._returning_leases(view))
                 yield from self._tolerating(f"{view.namespace.path}sys/leases/", steps)
 
@@ -247,12 +265,14 @@ class _Survey:
         return succeeds(namespace.seal, then.seal)
 
     def _tokens(self, restored: StateView) -> Iterator[None]:
+        """Name the tokens of one namespace that are no longer valid in the live state, and that the snapshot revives."""
         live = self._live.within(restored.namespace)
         then = restored.area(AREA_TOKENS)
         now = live.area(AREA_TOKENS)
         cursor = b""
         imported = then.get(BATCH_KEYS, BatchKeys)
-        if imported and imported.expires_ns > restored.now_ns and not now.exists(BATCH_KEYS):  # only in a failback
+        # The keys of imported batch tokens were deleted, and return. Only a failback does that: see `keep_in_restore`.
+        if imported and imported.expires_ns > restored.now_ns and not now.exists(BATCH_KEYS):
             self._setbacks.add(Kind.BATCH_TOKENS, f"delete auth/token/{BATCH_KEYS}")
         # A token with equal records in both states is usually skipped. But the children of a revoked token, and the tokens
         # of a revoked prefix, are deleted only later. While such a deletion is pending, every token must be examined.
@@ -261,13 +281,13 @@ class _Survey:
             each.area(AREA_TOKENS).exists(mark) for each in lineage for mark in ("ending/", REVOKED_PREFIXES)
         )
         while keys := then.directory.keys_in(then.directory.id, cursor, limit=STEP_TOKENS):
-            cursor = keys[-1] + b"\0"
+            cursor = keys[-1] + b"\0"  # the lowest key after the last one
             for key in keys:
                 if not is_clearing and restored.transaction.get(key) == live.transaction.get(key):
                     continue
                 name = then.directory.name_under(key)
                 if name is None or name.endswith("/") or name in (REVOKED_PREFIXES, BATCH_KEYS, BATCH_TERM_MIN):
-                    continue
+                    continue  # It is not the record of a token.
                 old = then.get(name, TokenRecord)
                 new = now.get(name, TokenRecord)
                 is_kept = new and restored.now_ns < Tokens(live).valid_until_ns(new, ignores_steps=True)
@@ -276,6 +296,7 @@ class _Survey:
             yield None
 
     def _leases(self, view: StateView) -> Steps:
+        """Drop the live leases of secrets that the snapshot lacks, and name those whose renewal it lacks."""
         now = leases_of(view)
         then = leases_of(with_key(self._restored, view.namespace)) if self._restored else None
         for lease_id in paths_below(view.area(AREA_LEASES), skipped="auth/"):
@@ -283,7 +304,8 @@ class _Survey:
             old = then.lookup(lease_id) if then else None
             if lease is not None and lease.kind is LeaseKind.SECRET:
                 if old is None:
-                    yield from self._drop(structs.replace(lease, settles_ns=0))  # Its creation has ended.
+                    # `settles_ns` is the time until which the secret may still be in creation. This one is complete.
+                    yield from self._drop(structs.replace(lease, settles_ns=0))
                 elif old.expires_ns < lease.expires_ns:
                     self._setbacks.add(Kind.RENEWED_LEASES, view.namespace.path + lease.id)
             yield None
@@ -310,7 +332,10 @@ class _Survey:
             self._setbacks.add(Kind.RETURNING_LEASES, restored.namespace.path + lease.id)
 
     def _pending_leases(self) -> Steps:
-        """Drop the leases of running and failed requests, and those that an earlier restore has dropped."""
+        """Drop the leases of running and failed requests, and those that an earlier restore has dropped.
+
+        Such a lease is *pending*: no client has it, but its account may exist (`core/leases/secret_leases.py`).
+        """
         pending = self._live.area(AREA_PENDING_LEASES)
         jobs = Jobs(self._live)
         running = (pending.get(name, LeaseRecord) for name in paths_below(pending))
@@ -328,13 +353,15 @@ class _Survey:
         return owner is not None and owner.area(AREA_LEASES).exists(lease.id)
 
     def _drop(self, lease: LeaseRecord) -> Steps:
+        """Name a lease that the snapshot lacks. If it is needed and possible, add the lease's revocation to the copy."""
         owner = view_of_mount(self._live, lease.mount_uuid)
         kind = Kind.UNREVOKED_LEASES
         mount = mount_of(owner, lease.mount_uuid)
         if mount is not None and self._dropped is not None and not owner.is_sealed:
             yield mount
             engine = owner.engine_of(mount)
-            if engine is None or engine.calls_outside:  # Another leader may have the plugin.
+            # Without an engine, this node lacks the plugin. Another leader may have it, and can then revoke the lease.
+            if engine is None or engine.calls_outside:
                 yield from self._dropped.add(owner, mount, lease)
                 kind = Kind.DROPPED_LEASES
         self._setbacks.add(kind, owner.namespace.path + lease.id)

@@ -1,4 +1,13 @@
-"""Starts and stops the background work of reports as the settings and the node's role change. By default there is none."""
+"""Starts and stops the background work of reports as the settings and the node's role change. By default there is none.
+
+A report lists *findings*, such as stale secrets and unused roles. The settings turn on two kinds of work:
+
+* *Recording*, on each unsealed node: it collects *notes* of when secrets and roles were used, for the leader
+  (`recording.py`).
+* *Counting*, on the leader: it counts the findings for the metrics (`counting.py`).
+
+`system/assembly.py` calls the methods that take a scope, each when the node reaches the level of that work.
+"""
 
 from collections import Counter
 
@@ -25,14 +34,18 @@ class Reporting:
         self._http_rules = http_rules
         self._settings = ReportSettings()
         self._recorder: Recorder | None = None
-        self._unsealed = self._active = self._recording = self._counting = ENDED
+        # These are scopes. `ENDED` stands for one that has not been opened.
+        self._unsealed = ENDED  # from `record_reads`
+        self._recording = ENDED  # its child, while the settings ask for recording
+        self._active = ENDED  # from `count_findings`
+        self._counting = ENDED  # its child, while the settings ask for counting
 
     def record_reads(self, scope: Scope) -> None:
         """Follow the settings, and record reads while they say so."""
         node = self._node
         self._unsealed = scope
         area = area_id(node.reading().barrier, AREA_SETTINGS)
-        scope.defer(self._follow_settings)
+        scope.defer(self._follow_settings)  # A sealed node has the default settings, which stop all work.
         scope.defer(node.store.overlay.subscribe(area, lambda _index, _key: self._follow_settings()))
         node.subscribe(scope, Event.STATE_REPLACED, self._follow_settings)
         node.subscribe(scope, Event.ROLE_CHANGED, self._follow_settings)
@@ -53,7 +66,7 @@ class Reporting:
         poll_workers = self._http_rules.poll_workers
         if self._recorder is not None and poll_workers is not None:
             await poll_workers()
-        if self._recorder is not None:
+        if self._recorder is not None:  # Recording may have stopped during the wait.
             await self._recorder.flush()
 
     async def store(self, notes: bytes) -> bool:
@@ -65,7 +78,8 @@ class Reporting:
         view = None if node.role.is_secondary else node.reading_if_unsealed()
         try:
             settings = read_settings(view) if view else ReportSettings()
-        except StorageError as error:  # called by the feed, which must not be blocked; the old ones remain
+        except StorageError as error:
+            # The overlay calls this method while it applies an entry, which an error must not stop. The old settings remain.
             node.failure(error)
             return
         if settings != self._settings:
@@ -78,7 +92,8 @@ class Reporting:
         runtime = self._node.pipeline.runtime
         if not self._settings.recording_since_ns:
             self._recording.end()
-            self._recorder = runtime.uses = None
+            self._recorder = None
+            runtime.uses = None  # Requests make notes only while this is set.
         elif self._recorder is not None:
             self._recorder.configure(self._settings)
         else:
@@ -91,6 +106,7 @@ class Reporting:
         self._counting.end()
         if self._settings.metrics_interval_seconds and self._active.is_open:
             self._counting = self._active.child()
+            # When counting ends, the metric reads an empty dict, so that it shows no outdated numbers.
             self._counting.defer(lambda: self._node.pipeline.metrics.findings.follow(dict))
             self._counting.defer(self.overdue.clear)
             self._counting.spawn(keep_counting(self._node, self._settings, self.overdue))

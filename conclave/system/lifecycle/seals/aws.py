@@ -1,4 +1,7 @@
-"""`seal "awskms"`: a symmetric key in AWS KMS, through botocore, the core of AWS's library."""
+"""`seal "awskms"`: an automatic seal, whose unseal key is encrypted by a symmetric key in AWS KMS.
+
+It uses botocore, the core of AWS's library. Its calls block, so `BlockingService` runs them in a thread (`sdk/seals.py`).
+"""
 
 import contextlib
 import re
@@ -23,8 +26,8 @@ class AwsKms(BlockingService):
         super().__init__(block, block.region, block.endpoint, block.kms_key_id)
         if bool(block.access_key) != bool(block.secret_key):
             raise SealFailed("set both access_key and secret_key, or neither")
-        silence("botocore", "urllib3")
-        adapt_urllib3()
+        silence("botocore", "urllib3")  # At debug level, they would log requests with the unseal key.
+        adapt_urllib3()  # Certificates are then verified as in Go.
         self._block = block
         self._session = botocore.session.Session(profile=block.shared_creds_profile or None)
         if block.shared_creds_filename:
@@ -36,7 +39,8 @@ class AwsKms(BlockingService):
         return response["KeyId"], response["CiphertextBlob"]
 
     def decrypt_blocking(self, stored: StoredKey) -> bytes:
-        # The ciphertext names its key. So it still opens after an alias has moved, and in another region of the key.
+        # No `KeyId` is sent, because the ciphertext names its key. So it still opens after the configured alias has moved to
+        # another key, and in another region of a multi-region key.
         with contextlib.closing(self._client()) as client:
             return bytes(client.decrypt(CiphertextBlob=stored.ciphertext)["Plaintext"])
 

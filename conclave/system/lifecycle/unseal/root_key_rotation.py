@@ -1,5 +1,8 @@
 """Root key rotation: how a new root key takes effect, and how every unsealed member gets it.
 
+The root key wraps the keyring, which has the key of each *key term*. An unsealed member holds the root key, but
+no key shares. So it must get a new root key from the others, or an operator would have to unseal it again.
+
     hand over   the leader creates a root key, and sends it to the unsealed members over the cluster's connections
     commit      one entry: a keyring with a new key term, wrapped by the new root key, and the record that opens this key
     follow      a member that applies the entry without the key seals itself, fetches it from the others, and unseals again
@@ -13,8 +16,8 @@ Rules it enforces:
   lost with the leader.
 * A member that requests the key later must prove that it has an earlier one, and that it has been unsealed without
   interruption since before the replacement. Otherwise, only the current key shares unseal it.
-* A full rotation assumes that the earlier root keys have leaked. So they prove nothing, and a member that has missed the
-  hand-over needs the key shares, or its automatic seal.
+* A *full* rotation (`operator rotate -all`) assumes that the earlier root keys have leaked. So they prove nothing,
+  and a member that has missed the hand-over needs the key shares, or its automatic seal.
 * Earlier root keys remain in the state, wrapped by the current one, to open earlier snapshots of this cluster.
 * The root key cannot be changed while a member runs a version without this protocol.
 
@@ -78,7 +81,11 @@ NO_PUBLIC_KEY: Final = (
 
 
 type UnsealedMembers = tuple[tuple[int, int], ...]
-"""Raft id and `Peer.unsealing` of the members that were unsealed at a certain time."""
+"""Raft id and `Peer.unsealing` of the members that were unsealed at a certain time.
+
+A member draws a new random `unsealing` each time that it is unsealed. So an unchanged one shows that nobody has
+unsealed it since.
+"""
 
 
 class RootKeys(Struct, array_like=True, frozen=True):
@@ -98,11 +105,16 @@ class RootKeys(Struct, array_like=True, frozen=True):
 
     def replaced(self, root_key: bytes, unsealed: UnsealedMembers, now_ns: int) -> RootKeys:
         """Return a copy with one more replaced root key, and the members unsealed at that time."""
-        before = (*self.unsealed_before, self.unsealed)[1 - CHANGES_MAX :]
-        return RootKeys((*self.earlier, root_key)[-EARLIER_MAX:], unsealed, before, now_ns)
+        kept_changes = CHANGES_MAX - 1  # The new change takes the last place.
+        return RootKeys(
+            earlier=(*self.earlier, root_key)[-EARLIER_MAX:],
+            unsealed=unsealed,
+            unsealed_before=(*self.unsealed_before, self.unsealed)[-kept_changes:],
+            changed_ns=now_ns,
+        )
 
     def retired(self) -> RootKeys:
-        """Return a copy with which no earlier root key fetches a later one."""
+        """Return a copy without the lists of unsealed members, so that no earlier root key can fetch a later one."""
         return RootKeys(self.earlier, changed_ns=self.changed_ns)
 
     def unsealed_at(self, at: int) -> UnsealedMembers:
@@ -125,7 +137,7 @@ class Message(Struct, array_like=True, frozen=True):
 
     Attributes:
         wrapped: for OFFER: the next root key, wrapped by the current one.
-        name: for FETCH: the name of the requester's root key.
+        name: for FETCH: a hash of the requester's root key (`_name`).
         unsealing: for FETCH: the requester's last unsealing, as in `Peer.unsealing`.
     """
 
@@ -212,7 +224,7 @@ class RootKeyRotation:
     async def change(self, ctx: RequestContext, step: RootKeyStep, *, is_full: bool = False) -> Response:
         """Put a new root key and a new key term into effect; return the response of `step` after the commit.
 
-        The entry also contains the response, for the node that has forwarded the request. `is_full`: see `Epoch`.
+        The entry also contains the response, for the node that has forwarded the request. `is_full` makes it a full rotation.
 
         Raises:
             InvalidRequest: a member does not support it.
@@ -257,9 +269,10 @@ class RootKeyRotation:
             yield root_key
             log.info("the root key was changed", extra={"key_term": keys.barrier.keyring.active})
         finally:
-            # If nothing was proposed, the new key term must not encrypt anything, because no state contains it. This
-            # runs in the same event loop iteration.
+            # `_replace` puts the new key term into use before its entry is proposed. If the proposal then fails, no state
+            # contains that term, so it must not encrypt anything. This runs in the same event loop iteration as the failure.
             self._take_newest()
+            # Each switch of the key term restarts the count of encryptions. Back at the old term, its count must continue.
             if keys.barrier.keyring.active == key_term:
                 keys.barrier.encryption_count = max(keys.barrier.encryption_count, count)
             self._is_changing = False
@@ -301,11 +314,11 @@ class RootKeyRotation:
         keys = self._vault.serving_keys()
         known = _known(view, keys)
         depth = Depth.FULL_EPOCH if is_full else Depth.EPOCH
-        before = rotation.rotate(view, keys, root_key, depth=depth)
+        previous_root_key = rotation.rotate(view, keys, root_key, depth=depth)
         unsealed = tuple(
             (peer.raft_id, peer.unsealing) for peer in self._vault.membership.peers() if peer.is_sealed is False
         )
-        known = known.replaced(before, unsealed, view.now_ns)
+        known = known.replaced(previous_root_key, unsealed, view.now_ns)
         wrap_secrets(view, keys, known.earlier)
         store_secret(view, keys, ROOT_KEYS, msgspec.msgpack.encode(known.retired() if is_full else known))
 
@@ -357,24 +370,27 @@ class RootKeyRotation:
         try:
             view = vault.view(keys, vault.store.reading())
             known = _known(view, keys)
-            chain = (*known.earlier, keys.stored_in(view.transaction)[0])
+            current_root_key, _ = keys.stored_in(view.transaction)
         except StorageError as error:
             vault.failure(error)
             return Reply(VERSION, Verdict.NOT_NOW)
-        behind = next((at for at, root_key in enumerate(chain[:-1]) if _name(root_key) == message.name), None)
-        if behind is None:
+        # The index of the requester's root key among the earlier ones.
+        index = next((at for at, root_key in enumerate(known.earlier) if _name(root_key) == message.name), None)
+        if index is None:
             return Reply(VERSION, Verdict.NOT_NOW)
-        unsealed = known.unsealed_at(behind)
-        if not any(
+        unsealed = known.unsealed_at(index)
+        has_stayed_unsealed = any(
             (peer.raft_id, message.unsealing) in unsealed for peer in self._others() if peer.node_id == requester
-        ):
+        )
+        if not has_stayed_unsealed:
             log.warning(
                 "denied the root key to a member that has been sealed, or whose root key is no longer trusted",
                 extra={"node_id": requester},
             )
             return Reply(VERSION, Verdict.REJECTED)
-        later = msgspec.msgpack.encode(chain[behind + 1 :])
-        return Reply(VERSION, Verdict.DONE, wrap(chain[behind], RESPONSE_PURPOSE, later))
+        later = msgspec.msgpack.encode((*known.earlier[index + 1 :], current_root_key))
+        # Only a holder of that root key can open the reply, so the request needs no other proof of it.
+        return Reply(VERSION, Verdict.DONE, wrap(known.earlier[index], RESPONSE_PURPOSE, later))
 
     # -- a member without the key --
 
@@ -419,6 +435,7 @@ class RootKeyRotation:
             log.error("cannot get the new root key from any member; unseal this node with the current key shares")
 
     async def _fetch_from(self, peer: Peer, keys: Keys) -> Verdict:
+        """Ask one member for the later root keys, with each root key of this node in turn; add them to `keys`."""
         this_node = next((each for each in self._vault.membership.peers() if each.node_id == self._node_id), None)
         unsealing = this_node.unsealing if this_node is not None else 0
         for root_key in keys.root_keys:
@@ -433,16 +450,18 @@ class RootKeyRotation:
         return Verdict.NOT_NOW
 
     def _opens(self, keys: Keys) -> bool:
-        """Unseal this node if these keys open the current keyring of the state."""
+        """Unseal this node if these keys open the current keyring of the state; return whether that has happened."""
         vault = self._vault
         wrapped = vault.store.overlay.get(KEYRING_KEY, uncommitted=False)
         try:
             root_key, keyring = keys.open_keyring(wrapped or b"")
         except StorageError:
             return False
-        if not vault.is_sealed or root_key not in keys.root_keys or keyring.name_key != keys.barrier.keyring.name_key:
+        is_other_cluster = keyring.name_key != keys.barrier.keyring.name_key  # The name key never rotates.
+        if not vault.is_sealed or root_key not in keys.root_keys or is_other_cluster:
             return False
         opened = Keys(root_key, Barrier(keyring), keys.public_key)
+        # The node keeps its other root keys. But after a full rotation, those before the new one are no longer trusted.
         is_past_full_epoch = keyring.full_term > keys.barrier.keyring.full_term
         first_kept = keys.root_keys.index(root_key) if is_past_full_epoch else 0
         _offer_all(opened, keys.root_keys[first_kept:])

@@ -1,4 +1,9 @@
-"""The steps of a translation, in order. It runs in a thread, on a copy of the state."""
+"""The order of the steps that translate the records of a Vault or OpenBao snapshot into Conclave's.
+
+The translation runs in a thread. It writes to the *scratch* state, a temporary copy of this cluster's state, which
+`imports.py` commits afterwards. An *obstacle* is an object that this cluster already has, and that is in the way of an
+imported one.
+"""
 
 import itertools
 from typing import Final
@@ -20,7 +25,7 @@ from conclave.system.replication.importing import (
 UNKNOWN_PATHS_SHOWN_MAX: Final = 5
 
 _LATER: Final = {"identity": 1, "token": 2, "cubbyhole": 3}
-"""The mounts that are imported last, in this order.
+"""The ranks of the mounts that are imported last. All other mounts have the rank 0.
 
 Tokens refer to entities and to logins at other mounts, and cubbyholes to tokens.
 """
@@ -35,6 +40,7 @@ def translate(run: Import) -> None:
     """
     _import_system(run)
     every_mount = [mount for namespace in run.namespaces.values() for mount in namespace.mounts.values()]
+    # No quota may reject an imported lease, because that lease would never be revoked.
     with quotas.unlimited_leases(run):
         for mount in sorted(every_mount, key=lambda each: _LATER.get(each.record.engine_key, 0)):
             mount.importer.import_records(mount)
@@ -43,7 +49,7 @@ def translate(run: Import) -> None:
         for namespace in run.namespaces.values():
             leases.import_leases(namespace)
     leftovers.report_leftovers(run)
-    namespaces.restore_seals(run)
+    namespaces.restore_seals(run)  # This seals namespaces, so it comes after all their records are written.
 
 
 def _import_system(run: Import) -> None:
@@ -63,6 +69,7 @@ def _import_system(run: Import) -> None:
 
 
 def _report_unknown_records(mount: MountImport) -> None:
-    if paths := list(itertools.islice(mount.source.other_paths(mount.importer.known_paths), UNKNOWN_PATHS_SHOWN_MAX)):
+    unknown_paths = mount.source.other_paths(mount.importer.known_paths)
+    if paths := list(itertools.islice(unknown_paths, UNKNOWN_PATHS_SHOWN_MAX)):
         reason = f"it has records that Conclave does not know, such as {', '.join(paths)}"
-        mount.note("", reason, "compare the mount on both servers")
+        mount.note("", reason, "compare the mount on both servers")  # The empty path stands for the mount itself.

@@ -1,4 +1,11 @@
-"""transit: keys with their versions, and the operations with a key. People type text, and the API takes base64."""
+"""The pages of a transit mount: its keys, one key with its versions, and the operations with a key.
+
+A *tool* is the form for a frequent operation, such as `encrypt/NAME`. `run_tool` serves all of them. People type text there,
+and the API takes base64. Rare operations (`Further`) are only links to the generic pages of `ui/pages/declared/`.
+
+A key's *record* is the API's response to a read of the key. A token may be allowed to use a key but not to read it.
+The record is then empty, and the tools offer every field that the key might need.
+"""
 
 import re
 from collections.abc import Callable, Mapping
@@ -20,7 +27,7 @@ from conclave.ui.routing import action, page
 
 
 def _supports(feature: str = "") -> Callable[[Mapping[str, Any]], bool]:
-    """Return a test that a key has a feature and is not softly deleted. An unreadable key, which is empty, passes."""
+    """Return a test that a key's record has a flag, if one is named, and is not softly deleted. An empty record passes."""
     return lambda key: key.get(feature, True) and not key.get("soft_deleted")
 
 
@@ -33,7 +40,14 @@ def _takes_certificates(key: Mapping[str, Any]) -> bool:
 
 
 class Tool(NamedTuple):
-    """An operation, with the fields of its form that are not folded away, and the folded ones by kind of key."""
+    """A frequent operation with a key, and its form.
+
+    Attributes:
+        use: its directory in the API, such as "encrypt", its label, and the keys that it suits.
+        fields: those that the form always shows.
+        options: the names of further fields, as the API declares them. The form folds them away.
+        rsa_options: the same, but only for a key that may be an RSA key.
+    """
 
     use: Use
     fields: tuple[Field, ...]
@@ -67,34 +81,41 @@ TOOLS: Final = {
     for tool in (
         Tool(
             Use("encrypt", "Encrypt", suits=_supports("supports_encryption")),
-            (_PLAINTEXT, _IS_BASE64),
-            ("key_version",),
-            ("padding_scheme",),
+            fields=(_PLAINTEXT, _IS_BASE64),
+            options=("key_version",),
+            rsa_options=("padding_scheme",),
         ),
         Tool(
-            Use("decrypt", "Decrypt", suits=_supports("supports_decryption")), (_CIPHERTEXT,), (), ("padding_scheme",)
+            Use("decrypt", "Decrypt", suits=_supports("supports_decryption")),
+            fields=(_CIPHERTEXT,),
+            rsa_options=("padding_scheme",),
         ),
         Tool(
             Use("rewrap", "Rewrap", suits=_supports("supports_encryption")),
-            (_CIPHERTEXT,),
-            ("key_version",),
-            ("decrypt_padding_scheme", "encrypt_padding_scheme"),
+            fields=(_CIPHERTEXT,),
+            options=("key_version",),
+            rsa_options=("decrypt_padding_scheme", "encrypt_padding_scheme"),
         ),
         Tool(
             Use("sign", "Sign", suits=_supports("supports_signing")),
-            (_INPUT, _IS_BASE64),
-            ("key_version", *_SIGNING),
-            _RSA_SIGNING,
+            fields=(_INPUT, _IS_BASE64),
+            options=("key_version", *_SIGNING),
+            rsa_options=_RSA_SIGNING,
         ),
-        Tool(Use("verify", "Verify", suits=_supports()), (_INPUT, _IS_BASE64, _SIGNATURE), _SIGNING, _RSA_SIGNING),
-        Tool(Use("hmac", "HMAC", suits=_supports()), (_INPUT, _IS_BASE64), ("key_version", "algorithm")),
+        Tool(
+            Use("verify", "Verify", suits=_supports()),
+            fields=(_INPUT, _IS_BASE64, _SIGNATURE),
+            options=_SIGNING,
+            rsa_options=_RSA_SIGNING,
+        ),
+        Tool(Use("hmac", "HMAC", suits=_supports()), fields=(_INPUT, _IS_BASE64), options=("key_version", "algorithm")),
     )
 }
 KEYS: Final = Collection("keys", "key", tuple(tool.use for tool in TOOLS.values()))
 
 
 class Further(NamedTuple):
-    """A rare operation with a key, on a page of `declared`."""
+    """A rare operation with a key. It gets a link if the key's record `suits` it, and the token has the `capability`."""
 
     label: str
     pattern: str
@@ -134,7 +155,8 @@ async def start(ctx: PageContext) -> Response:
 @page("keys/{name}", engine="transit")
 async def key(ctx: PageContext, name: str) -> Response:
     paths = [f"keys/{name}/{each}" for each in ("rotate", "config", "soft-delete-restore")]
-    item, rights = await item_for(ctx, KEYS, name, None, [*paths, *(each.path_of(name) for each in _FURTHER)])
+    paths += [each.path_of(name) for each in _FURTHER]
+    item, rights = await item_for(ctx, KEYS, name, use=None, paths=paths)
     record = item.record
     numbers = _version_numbers(record, ctx.query.get("after", ""))
     return ctx.render(
@@ -168,6 +190,8 @@ def _further_links(item: Item, rights: Rights) -> list[tuple[str, str]]:
 
 
 def version_of(record: Mapping[str, Any], number: int) -> Version:
+    # The API shows an object for a version of an asymmetric key, the reference for an external key, nothing for an HMAC key,
+    # and otherwise the time of its creation.
     shown = record.get("keys", {}).get(str(number))
     if isinstance(shown, dict):
         return Version(number, shown["creation_time"], shown["public_key"])
@@ -194,7 +218,9 @@ async def delete(ctx: PageContext, name: str) -> Response:
 
 
 async def run_tool(ctx: PageContext, name: str) -> Response:
-    tool = TOOLS[ctx.path.removeprefix(ctx.mount.path).partition("/")[0]]
+    """Show the form of the tool that the path names. After a submission, also call the API, and show its response."""
+    directory, _, _ = ctx.path.removeprefix(ctx.mount.path).partition("/")
+    tool = TOOLS[directory]
     path = f"{tool.use.directory}/{name}"
     item, rights = await item_for(ctx, KEYS, name, tool.use)
     form = _form_of(ctx, tool, item)
@@ -202,7 +228,7 @@ async def run_tool(ctx: PageContext, name: str) -> Response:
     typed = form.take(ctx) if ctx.is_post else None
     values = _encoded(form, typed) if typed else None
     if values:
-        if tool.use.directory == "verify":
+        if tool.use.directory == "verify":  # The form has one field for a signature or an HMAC, and the API has two.
             is_marked_as_hmac = values.pop("is_hmac", False)
             cannot_sign = item.record.get("supports_signing") is False
             if is_marked_as_hmac or cannot_sign:
@@ -268,6 +294,7 @@ def _form_of(ctx: PageContext, tool: Tool, item: Item) -> Form:
 def _encoded(form: Form, typed: Mapping[str, Any]) -> dict[str, Any] | None:
     """Return the fields for the API; None if one is not the base64 that it should be."""
     values = dict(typed)
+    # For each field that the API takes as base64: whether the person has typed base64 already. Two checkboxes say that.
     is_base64 = dict.fromkeys(("plaintext", "input"), values.pop("is_base64", False))
     is_base64 |= dict.fromkeys(("context", "associated_data"), values.pop("context_is_base64", False))
     for name in values.keys() & {"ciphertext", "signature"}:
@@ -279,7 +306,7 @@ def _encoded(form: Form, typed: Mapping[str, Any]) -> dict[str, Any] | None:
             values[name] = base64_text.encode(raw)
         except ValueError:
             form.reject(InvalidRequest("this is not valid base64"), name)
-    return values if form.status == 200 else None
+    return values if form.status == 200 else None  # `form.reject` changes the status.
 
 
 def _plaintext_of(reply: Reply | None) -> Markup | None:

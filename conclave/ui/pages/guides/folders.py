@@ -1,4 +1,7 @@
-"""What the setups of a team and of an application share: both grant a folder."""
+"""What the pages that set up a team (`team.py`) and an application (`application.py`) share.
+
+Both give access to a folder of a key/value engine. They use the steps in `client/applications/`, as the command line does.
+"""
 
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
@@ -18,10 +21,10 @@ FOLDER: Final = Field(
 
 
 class PageApi(NamedTuple):
-    """A page's `applications.Api`."""
+    """Sends the requests of those steps for a page. `Api` in `client/applications/api.py` documents each method."""
 
     ctx: PageContext
-    warnings: list[str]  # with the notes about grants
+    warnings: list[str]  # `write` adds each response's warnings, and its notes about a grant, to this list
 
     async def read(self, path: str, /, **query: str) -> dict[str, Any]:
         try:
@@ -59,6 +62,7 @@ class PageApi(NamedTuple):
             await self.ctx.api.delete(path)
 
     async def require(self, *paths: str) -> None:
+        # For `Rights`, a leading slash means that the path is not below the page's mount.
         rights = await Rights.of(self.ctx, (f"/{path}" for path in paths))
         for path in paths:
             rights.require(f"/{path}", "update", "create")
@@ -73,6 +77,7 @@ async def check_folder(api: PageApi, form: Form, folder: str, engine: str) -> No
     """Reject a folder that may have secrets, until the person has accepted that."""
     if remark := await remark_on(api, folder, engine):
         control = form.controls[FOLDER.name]
+        # A *waiver* is a checkbox with this label. The form is shown again with it, and passes once it is ticked.
         control.waiver = f"Give access to everything in {folder}"
         if not control.is_waived:
             raise InvalidRequest(remark)

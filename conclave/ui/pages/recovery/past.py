@@ -1,4 +1,8 @@
-"""A loaded snapshot as a token sees it. Paths are those of the command line: `secret/team/db`, without `data/`."""
+"""A loaded snapshot as a token sees it, for the pages that browse the snapshot and recover secrets from it.
+
+A *loaded* snapshot is one that the server holds beside the live state, so that requests can read it by its id.
+A `path` here is that of the command line, `secret/team/db`. An `api_path` is that of the API, `secret/data/team/db`.
+"""
 
 from typing import Any, Final, NamedTuple
 
@@ -10,6 +14,7 @@ from conclave.ui.mounts import Mount, mount_at, mounts_of
 from conclave.ui.navigation import RECOVERY_PATH
 
 PAST: Final = RECOVERY_PATH + "/{snapshot_id}/{path...}"
+"""The route of these pages."""
 KV_KINDS: Final = ("kv", "kv-v2")
 
 
@@ -32,9 +37,14 @@ class Past(NamedTuple):
 
     def crumbs(self, path: str) -> list[tuple[str, str]]:
         """Return the labels and addresses of the mount and the folders above a path."""
-        # The positions after the slashes, from the mount's last one on. "secret/a/b" gives the labels "secret/" and "a/".
-        ends = [end for end in range(len(self.mount_of(path).path), len(path)) if path[end - 1] == "/"]
-        return [(path[start:end], self.url(path[:end])) for start, end in zip([0, *ends], ends, strict=False)]
+        # "secret/a/b" and "secret/a/b/" both give the labels "secret/" and "a/". The mount is one label, even with slashes.
+        crumbs = []
+        start = 0
+        for end in range(len(self.mount_of(path).path), len(path)):
+            if path[end - 1] == "/":
+                crumbs.append((path[start:end], self.url(path[:end])))
+                start = end
+        return crumbs
 
     async def listing(self, api_path: str) -> Listing | None:
         """Return the page of names that the query asks for; None if the token may not list them."""
@@ -63,8 +73,10 @@ async def open_past(ctx: PageContext, snapshot_id: str) -> Past:
 
 
 def api_path_of(mount: Mount, path: str, area: str = "data") -> str:
+    """Return the API's path. Version 2 of kv has an `area`, "data" or "metadata", between the mount and the name."""
     return f"{mount.path}{area}/{path[len(mount.path) :]}" if mount.kind == "kv-v2" else path
 
 
 def mount_route(path: str) -> str:
+    """Return the API's path of a mount as a whole: `sys/mounts/secret` for `secret/`."""
     return f"sys/mounts/{path.strip('/')}"

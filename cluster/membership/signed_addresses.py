@@ -27,6 +27,7 @@ SIGNED_ADDRESS_BYTES_MAX: Final = 64 * 1024
 ADDRESS_CHARACTERS_MAX: Final = 300
 """Host names have at most 253."""
 _DOMAIN: Final = b"conclave statement\0"
+"""The purpose string. It is signed with the payload, so that a signature for another purpose is not valid here."""
 
 
 class Side(IntEnum):
@@ -41,9 +42,9 @@ class SignedAddress(Struct, array_like=True, frozen=True):
 
     Attributes:
         peer_nonce: the other side's nonce.
-        incarnation: of the node's data directory.
-        nonce: from a requester: the nonce for the response.
-        others: from a responder: Raft ids and addresses that members have reported to it since it started.
+        incarnation: the id of the node's data directory.
+        nonce: only from a requester. The response must have it as its `peer_nonce`.
+        others: only from a responder. The Raft ids and addresses that members have reported to it since it started.
     """
 
     version: int

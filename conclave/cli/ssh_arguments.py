@@ -8,6 +8,7 @@ from urllib.parse import unquote, urlsplit
 from conclave.client.errors import UsageError
 
 _OPTION_WITH_VALUE: Final = re.compile(r"[BbcDEeFIiJLlmOoPpQRSWw]")
+"""The letters of the options that take a value. Options without one may precede such a letter, as in `-vp2222`."""
 
 
 class Destination(NamedTuple):
@@ -24,7 +25,7 @@ def destination_of(arguments: Sequence[str]) -> Destination:
     Raises:
         UsageError: there is no host.
     """
-    settings: dict[str, str] = {}
+    settings: dict[str, str] = {}  # It is the right operand of each `|` below, so an earlier value stays.
     words = iter(arguments)
     for word in words:
         is_option = word.startswith("-")
@@ -33,10 +34,12 @@ def destination_of(arguments: Sequence[str]) -> Destination:
         if not is_option:
             settings = _address(word) | settings
         elif letter := _OPTION_WITH_VALUE.search(word):
-            settings = _option(letter[0], word[letter.end() :] or next(words, "")) | settings
+            value = word[letter.end() :] or next(words, "")  # `-p2222` or `-p 2222`
+            settings = _option(letter.group(), value) | settings
     if "host" not in settings:
         raise UsageError("no host was given; expected [USER@]HOST")
-    return Destination(settings.get("user", ""), settings.get("hostname", settings["host"]), settings.get("port", ""))
+    host = settings.get("hostname", settings["host"])  # `-o HostName=…` names the real host.
+    return Destination(user=settings.get("user", ""), host=host, port=settings.get("port", ""))
 
 
 def _address(word: str) -> dict[str, str]:
@@ -59,6 +62,6 @@ def _option(letter: str, value: str) -> dict[str, str]:
             return {"user": value}
         case "p", _:
             return {"port": value}
-        case "o", [name, setting]:
+        case "o", [name, setting]:  # `-o Port=2222` or `-o "Port 2222"`
             return {name.lower(): setting}
     return {}

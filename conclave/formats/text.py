@@ -38,7 +38,10 @@ _WHITE_SPACE: Final = {" ": "a space", "\t": "a tab", "\n": "a line break", "\r"
 _WITHIN: Final = re.compile(rf"[\s{_INVISIBLE}]+")
 _LINE_END: Final = re.compile(r"\r\n?")
 _LATER_MARK: Final = re.compile(r"^\ufeff+", re.MULTILINE)
+"""Byte-order marks at the start of a line."""
 _LAST_COMMA: Final = re.compile(r'("[^"\\]*(?:\\.[^"\\]*)*(?:"|\\?\Z))|,(?=\s*[}\]])', re.DOTALL)
+"""Either a JSON string, as group 1, or a comma before `}` or `]`. Strings are matched so that the commas in them are skipped.
+An unclosed string reaches to the end of the text."""
 
 
 class TextError(ValueError):
@@ -107,7 +110,8 @@ def _decoding(source: str) -> Iterator[None]:
     try:
         yield
     except UnicodeDecodeError as error:  # Its own message quotes a byte.
-        raise TextError(source, f"it is not valid {error.encoding[:6].upper()}; save it as UTF-8") from None
+        encoding = error.encoding[: len("utf-16")].upper()  # without the byte order of "utf-16-le"
+        raise TextError(source, f"it is not valid {encoding}; save it as UTF-8") from None
 
 
 def _checked(text: str, source: str) -> str:
@@ -122,11 +126,12 @@ def plain_lines(text: str) -> str:
     Byte-order marks at the start of later lines, which concatenated files contain, are removed.
     """
     text = _LINE_END.sub("\n", text)
-    return _LATER_MARK.sub("", text) if "\ufeff" in text else text  # The expression is tried at every character.
+    # The regular expression is slow, because it is tried at every character. So it runs only if there is a mark.
+    return _LATER_MARK.sub("", text) if "\ufeff" in text else text
 
 
 def without_last_commas(json_text: str) -> str:
-    """Remove the commas before closing braces and brackets in JSON; everything else stays unchanged."""
+    """Replace the commas before closing braces and brackets in JSON with spaces; everything else stays unchanged."""
     return _LAST_COMMA.sub(lambda fits: fits[1] or " ", json_text)
 
 
@@ -149,7 +154,8 @@ def unseen_in(text: str) -> str:
         for place, end in (("ends", text[-1:]), ("begins", text[:1])):
             if end in _WHITE_SPACE:
                 return f"{place} with {_WHITE_SPACE[end]}"
-    rest = re.sub(r"(?<=[^\0-\x7f])[\u200c\u200d](?=[^\0-\x7f])", "", text)  # emoji and some scripts need joiners
+    # Emoji and some scripts need the zero-width joiner and non-joiner. So those do not count between non-ASCII characters.
+    rest = re.sub(r"(?<=[^\0-\x7f])[\u200c\u200d](?=[^\0-\x7f])", "", text)
     invisible = [each for each in set(rest) if not each.isprintable() and each not in _WHITE_SPACE]
     if not invisible:
         return ""
@@ -172,7 +178,10 @@ def common_prefix(texts: Sequence[str]) -> str:
 
 
 def shortened(message: str, characters_max: int) -> str:
-    """Shorten a message that quotes long input. Long words are cut first, which keeps a cause between two of them."""
+    """Shorten a message that quotes long input, by cutting out its middle.
+
+    Long words are shortened first. So in "<long value> is not below <long path>", the cause in the middle stays.
+    """
     if len(message) > characters_max:
         message = " ".join(_ends(word, characters_max // 4) for word in message.split(" "))
     return _ends(message, characters_max)
@@ -184,7 +193,7 @@ def _ends(text: str, characters_max: int) -> str:
 
 
 def variable(environment: Mapping[str, str], *names: str) -> tuple[str, str]:
-    """Return the first of these variables with a value, and its clean value; two empty strings if there is none.
+    """Return the name and the clean value of the first of these variables that has a value; two empty strings if none has.
 
     Raises:
         TextError: its value is not UTF-8.
@@ -199,4 +208,5 @@ def variable(environment: Mapping[str, str], *names: str) -> tuple[str, str]:
 
 
 def _is_unicode(text: str) -> bool:
+    # In the environment, Python represents bytes that are not UTF-8 by surrogates.
     return text.isascii() or not any("\ud800" <= character <= "\udfff" for character in text)

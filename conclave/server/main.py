@@ -57,9 +57,10 @@ def serve(options: Options, signals: Signals) -> int:
             loaded = _configuration(options)
             plugins.add(plugins.find(loaded.config.plugins))
             if loaded.config.traces is not None:
-                traces.load()
+                traces.load()  # The libraries are imported before the fork, so that workers share them.
             share_interpreter()
             resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # a core dump would hold the keys
+            # The fork server is the process from which workers are forked. It must start while this one has a single thread.
             fork_server = _fork_server(loaded.config, options, stack)
             uvloop.run(run(loaded, options, signals, fork_server))
     except (ConfigError, StartFailed, plugins.PluginError) as error:
@@ -71,7 +72,8 @@ def serve(options: Options, signals: Signals) -> int:
 
 
 def _fork_server(config: ServerConfig, options: Options, stack: contextlib.ExitStack) -> ForkServer | None:
-    """Return None for a single process. That is also the default in development mode, and where workers cannot run."""
+    # Return None if the node is a single process. Unless the configuration sets `workers`, that is also the case in
+    # development mode, and where the system does not allow workers.
     if worker_count(config) == 1 or (options.dev is not None and not config.workers):
         return None
 
@@ -86,11 +88,10 @@ def _fork_server(config: ServerConfig, options: Options, stack: contextlib.ExitS
 def _configuration(options: Options) -> Loaded:
     if options.dev is None and not options.config_paths:
         raise StartFailed("name a configuration with -config=FILE, or try one node in memory with -dev")
+    # These flags override the files and the environment. So they are passed as variables with the prefix that counts first.
     flags = {"LOG_LEVEL": options.log_level, "LOG_FORMAT": options.log_format}
-    environment = {
-        **os.environ,
-        **{f"{ENVIRONMENT_PREFIXES[0]}{name}": value for name, value in flags.items() if value},
-    }
+    overrides = {f"{ENVIRONMENT_PREFIXES[0]}{name}": value for name, value in flags.items() if value}
+    environment = {**os.environ, **overrides}
     base = None if options.dev is None else dev.dev_config(options.dev)
     return load([Path(path) for path in options.config_paths], environment, base)
 
@@ -107,7 +108,7 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: F
     stopped = asyncio.Event()
     loop.set_exception_handler(report_loop_error)
     signals.handle(loop, {signal.SIGTERM: stopped.set, signal.SIGINT: stopped.set})
-    where = node_addresses(config)
+    addresses = node_addresses(config)
     try:
         logs.configure(
             config.log_level, config.log_format, options.log_file or config.log_file, log_rotation(config, options)
@@ -115,22 +116,17 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: F
     except OSError as error:
         raise StartFailed(f"the log file cannot be opened: {error}") from error
     signals.interrupt(signal.SIGUSR2, log_stacks)
-    version = f"Conclave v{conclave.__version__}, with the API of OpenBao {conclave.API_VERSION}"
-    found = revision.find()
-    commit = {} if found is None else {"Commit": f"{found.commit}, {found.date}"}
     workers = 1 if fork_server is None else worker_count(config)
-    process = {"Version": version, "Python": sys.version.split()[0], "Workers": str(workers)}
-    if packages := dict.fromkeys(f"{point.package} {point.version}" for point in plugins.added()):
-        process["Plugins"] = ", ".join(packages)
-    show(banner(config, where, process | commit))
+    show(banner(config, addresses, _about_process(workers)))
+    # If `workers` asks for several processes, only storage in memory can be the reason for a single one (`worker_count`).
     if fork_server is None and config.workers not in ("", "1", "auto"):
         log.warning("configuration", extra={"problem": 'storage "inmem" allows only one worker'})
     for warning in loaded.warnings:
         log.warning("configuration", extra={"problem": warning})
     interpreter.warn_if_unoptimised()
-    server = Server(config, where, fork_server)
+    server = Server(config, addresses, fork_server)
     loop.set_task_factory(server.vault.slow_log.new_task)
-    manager = Notifier(os.environ, lambda: server.lifecycle.status.condition)
+    manager = Notifier(os.environ, lambda: server.lifecycle.status.condition)  # tells systemd of the node's state
     with _pid_file(config.pid_file):
         prepared = await server.start(
             is_invited=is_invited(options.config_paths), dev_options=options.dev, stopped=stopped
@@ -139,7 +135,7 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: F
         releasing = loop.create_task(release_memory(server.vault.pipeline.caches.forget_unused), name="memory")
         try:
             if prepared is not None and options.dev is not None:
-                show(dev.notice(prepared, options.dev, where.api) + dev.store(prepared, options.dev, where.api))
+                show(dev.notice(prepared, options.dev, addresses.api) + dev.store(prepared, options.dev, addresses.api))
             show("==> Conclave server started! Log data will stream in below:\n")
             settle_memory()
             reloader = Reloader(config, lambda: _configuration(options).config, server.reloads())
@@ -157,6 +153,18 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: F
             await server.stop()
     signals.ignore(signal.SIGUSR1, signal.SIGUSR2)  # until here, they help with a stop that hangs
     end_within(END_SECONDS_MAX)
+
+
+def _about_process(workers: int) -> dict[str, str]:
+    """Return the banner's lines about the program and its processes, by their labels."""
+    version = f"Conclave v{conclave.__version__}, with the API of OpenBao {conclave.API_VERSION}"
+    lines = {"Version": version, "Python": sys.version.split()[0], "Workers": str(workers)}
+    if packages := dict.fromkeys(f"{point.package} {point.version}" for point in plugins.added()):
+        lines["Plugins"] = ", ".join(packages)
+    found = revision.find()
+    if found is not None:
+        lines["Commit"] = f"{found.commit}, {found.date}"
+    return lines
 
 
 def end_within(seconds: float) -> None:

@@ -38,12 +38,14 @@ class Driver:
         self.run(self.due_work())
 
     async def due_work(self) -> None:
-        """Do the same as a coroutine."""
+        """Do what `catch_up` does, for a caller that is already on the node's event loop."""
         vault = self.fake.vault
         replica = self.fake.replica
-        index = None
-        while vault.leads and index != replica.index:  # An expired lease becomes a job, which may cause more work.
-            index = replica.index
-            while await self.fake.clean_up():
+        # Work can cause more work: an expired lease becomes a job, for example. So rounds are repeated until one of them adds
+        # no entry to the log.
+        index_before_round = None
+        while vault.leads and index_before_round != replica.index:
+            index_before_round = replica.index
+            while await self.fake.clean_up():  # Each call does one step, and returns False once nothing is due.
                 pass
             await vault.jobs.catch_up()

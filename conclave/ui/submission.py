@@ -17,6 +17,8 @@ FORM_BYTES_MAX: Final = 4 << 20
 ANONYMOUS_FORM_BYTES_MAX: Final = 128 << 10
 """Without a session, and for logins: enough for the OpenPGP keys of an initialisation."""
 FORM_FIELDS_MAX: Final = 5000
+_LARGE_FORM_BYTES: Final = 16 << 10
+"""A form of this size or more is parsed in a thread, so that it does not block the event loop."""
 
 Fields = ImmutableMultiDict[str, str]
 
@@ -33,20 +35,22 @@ async def read_form(request: HttpRequest, bytes_max: int, listener: ListenerCont
     if int(request.headers.get("content-length", 0)) > bytes_max:
         raise too_large
     body = bytearray()
+    # The listener limits the memory of all unfinished requests together. `hold` tells it the present size of this body, and
+    # returns False if the listener has ended this request to make room.
     hold = request.state.caller.hold
     try:
-        async with asyncio.timeout(listener.read_seconds_max or None):
+        async with asyncio.timeout(listener.read_seconds_max or None):  # 0 means no limit.
             async for piece in request.stream():
                 body += piece
                 if len(body) > bytes_max:
                     raise too_large
                 if not hold(len(body)):
                     raise ClientDisconnect
-        return _parse(body) if len(body) < 16 << 10 else await asyncio.to_thread(_parse, body)
+        return _parse(body) if len(body) < _LARGE_FORM_BYTES else await asyncio.to_thread(_parse, body)
     except TimeoutError:
         raise InvalidRequest(f"the form did not arrive within {listener.read_seconds_max} seconds") from None
     finally:
-        hold(0)
+        hold(0)  # The body no longer counts.
 
 
 def _parse(body: bytearray) -> Fields:

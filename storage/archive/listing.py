@@ -1,9 +1,13 @@
 """The listed segments of an archive, and what is known of the links between them. Pure.
 
+A *segment* is a numbered object in an archive, with the log entries since the previous one (`segment.py`). A restore needs an
+unbroken chain of them. `survey.py` checks that chain, and keeps its results here, so that it need not read a header twice.
+
 A segment's *stamp* is its size and the time at which it was stored. Its *link* is good if its header has the checksum of the
 segment with the previous number. A segment is *cold* if it is in a bucket's cold storage, where it may be unreadable.
 
-A busy week has 600,000 segments. So they are kept in arrays, at 26 bytes each, and Python loops only over one page at a time.
+A busy week has 600,000 segments. So they are kept in arrays, at 26 bytes each, and Python loops only over one page of the
+store's listing at a time.
 """
 
 import enum
@@ -18,10 +22,10 @@ NUMBER_MAX: Final = 10**12
 
 
 class Link(enum.IntEnum):
-    """Whether a segment follows the one before it. `CHANGED`: one of them was replaced, or has returned."""
+    """Whether a segment follows the one before it."""
 
-    UNREAD = 0
-    CHANGED = 1
+    UNREAD = 0  # not checked yet
+    CHANGED = 1  # to be checked again: one of the two was replaced, or was missing and has returned
     GOOD = 2
     BROKEN = 3
 
@@ -33,9 +37,9 @@ class Listing:
         # These five are parallel, with one item for each listed segment, in the order of the numbers.
         self._numbers = array("q")
         self._sizes = array("q")
-        self._stored = array("q")
-        self._links = bytearray()
-        self._cold = bytearray()
+        self._stored = array("q")  # `Stamp.stored_ns`
+        self._links = bytearray()  # values of `Link`
+        self._cold = bytearray()  # 1 for a cold segment, otherwise 0
 
     def __len__(self) -> int:
         return len(self._numbers)
@@ -47,7 +51,8 @@ class Listing:
         """
         span = self._span(first, last)
         numbers = array("q", stamps)
-        sizes, stored = (array("q", [stamp[part] for stamp in stamps.values()]) for part in range(2))
+        sizes = array("q", [stamp.size_bytes for stamp in stamps.values()])
+        stored = array("q", [stamp.stored_ns for stamp in stamps.values()])
         self._cold[span] = bytes(stamp.is_cold for stamp in stamps.values())
         if (numbers, sizes, stored) == (self._numbers[span], self._sizes[span], self._stored[span]):
             return
@@ -57,7 +62,9 @@ class Listing:
             for number, stamp in stamps.items():
                 if self.stamp(number) != stamp._replace(is_cold=False):
                     self.mark(number, number + 1, Link.CHANGED)
-            self._links[span] = b"".join(self._links[self._span(it, it)] or bytes([Link.UNREAD]) for it in stamps)
+            # A segment that was listed before keeps its link. For a new one the slice is empty, so it starts as unread.
+            old_links = (self._links[self._span(number, number)] for number in stamps)
+            self._links[span] = b"".join(link or bytes([Link.UNREAD]) for link in old_links)
         self._numbers[span] = numbers
         self._sizes[span] = sizes
         self._stored[span] = stored
@@ -69,7 +76,8 @@ class Listing:
 
     def before(self, number: int) -> int:
         """Return the next lower number that is not cold, or 0."""
-        index = self._cold.rfind(0, 0, bisect_left(self._numbers, number))
+        not_cold = 0
+        index = self._cold.rfind(not_cold, 0, bisect_left(self._numbers, number))
         return self._numbers[index] if index >= 0 else 0
 
     def has_cold(self, first: int, last: int) -> bool:
@@ -84,7 +92,7 @@ class Listing:
         return numbers[bisect_left(range(index), number - index, key=lambda each: numbers[each] - each)]
 
     def is_in_order(self, first: int, last: int) -> bool:
-        """Tell whether the segments of a range were stored one after the other, and before the newest."""
+        """Tell whether the segments of a range were stored in the order of their numbers, and not after the newest."""
         stored = (self._stored[self._span(first, last)] + self._stored[-1:]).tolist()
         return stored == sorted(stored)
 
@@ -99,4 +107,5 @@ class Listing:
         return self._numbers[index] if index >= 0 else 0
 
     def _span(self, first: int, last: int) -> slice:
+        # Return the positions in the arrays of the segments with the numbers from `first` to `last`.
         return slice(bisect_left(self._numbers, first), bisect_right(self._numbers, last))

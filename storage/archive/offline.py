@@ -1,7 +1,11 @@
-"""Fetches and verifies snapshot files without a server, as far as possible without the keys of their cluster.
+"""The work of the commands that fetch, list and verify backups without a server, and without the keys of their cluster.
 
-It checks the exact format, all checksums, and that the records are complete and in order. Only a server can check that the
-snapshot was encrypted by its keys, which it does before a restore.
+An *archive* is a directory or a bucket with *bases*, which are snapshots, and *segments*, which have the log entries after
+them (`segment.py`). A *bundle* is a base and its segments up to some date, as one file that is accepted wherever a snapshot
+is (`bundle.py`). `Replay` reads either kind of file, and yields the records of the resulting state.
+
+Verification checks the exact format, all checksums, and that the records are complete and in order. Only a server can check
+that the snapshot was encrypted by its keys, which it does before a restore.
 """
 
 import asyncio
@@ -38,7 +42,16 @@ def fetch_file(
     open_bucket: OpenBucket,
     progress: Callable[[int, int], None],
 ) -> Plan:
-    """Write the bundle for a date, or for the archive's end; raises `Unusable` or `OSError`."""
+    """Download the bundle for a date from the archive at `url` into `file`, and return its plan.
+
+    Args:
+        date_ns: None for the archive's end.
+        file_prefix: the start of the names of the archive's objects; empty to find it out from the listing.
+
+    Raises:
+        Unusable: the archive cannot be read, or cannot restore that date.
+        OSError: the file cannot be written.
+    """
 
     async def download() -> Plan:
         archive = await _open(url, file_prefix, open_bucket)
@@ -95,13 +108,16 @@ def verify_snapshot(file: Path) -> Replayed:
         OSError: it cannot be read, or there is no temporary space.
     """
     with _replaying(file) as replay:
-        for _ in replay.records():
+        for _ in replay.records():  # Reading the records checks them.
             pass
         return replay.result()
 
 
 def count_records(file: Path, *, is_by_directory: bool, prefix: str = "") -> list[tuple[str, int, int]]:
-    """Return name, number and bytes of the records whose names ("DIRECTORY/RECORD", in hex) have a prefix; most first.
+    """Count the records of a snapshot or bundle whose names start with `prefix`.
+
+    Without the keys, a record's name is its storage key in hex: "DIRECTORY/RECORD". The result has a row for each record, or
+    with `is_by_directory` for each directory: its name, its number of records, and their bytes. The highest number is first.
 
     Raises:
         Unusable, OSError: as `verify_snapshot`.
@@ -121,7 +137,8 @@ def count_records(file: Path, *, is_by_directory: bool, prefix: str = "") -> lis
 
 @contextlib.contextmanager
 def _replaying(file: Path) -> Iterator[Replay]:
-    # Unlike `tempfile`, this needs no writable directory until a large bundle is sorted.
+    # `Replay` needs a temporary directory only to sort a large bundle. `tempfile.gettempdir` would fail at once without a
+    # writable one, so the directory is chosen here.
     with file.open("rb") as source, Replay(source, Path(os.environ.get("TMPDIR") or "/tmp")) as replay:  # noqa: S108
         try:
             yield replay

@@ -1,11 +1,13 @@
-"""Searches the files of an audit log in one pass.
+"""Searches the files of an audit log in one pass. `query.py` defines the `Query`, the `Row` and the result, `Found`.
 
-Parsing costs far more than reading, so only lines with the query's words are parsed. A record about `secret/shop/db` has
-`secret/`, `shop/` and `db`, wherever its namespace ends and `data/` is inserted. Blocks are searched for the word that is
-rarest in a recent sample. JSON can spell a word with escapes, so every line with such an escape is parsed, too.
+Parsing costs far more than reading. So only lines with the query's *words* are parsed: bytes that a matching record must
+contain. A record about `secret/shop/db` has `secret/`, `shop/` and `db`, wherever its namespace ends and `data/` is inserted.
+A file is read in *blocks* of many lines, and each block is searched for the word that is rarest in a recent sample. JSON can
+spell a word with escapes, so every line with such an escape is parsed, too.
 
 A line is parsed if it has a word of each *required* group, or any *sufficient* word. Sufficient words mark the records that
-matter without the query's words: the test record of a device, a denial, and the move of a mount.
+matter without the query's words: a denial, the move of a mount, and the *test record* that a device writes when it is
+enabled.
 
 An empty result for "alice at secret/shop/db" may mean that she has not used the path, or that the path is misspelt. To tell
 these apart, only the path's words are required at first. Once anybody's request for that path has succeeded, the path is
@@ -37,7 +39,7 @@ from conclave.formats.network.user_names import bare_name, without_realm
 from conclave.formats.text import TextError
 
 type Words = tuple[bytes, ...]
-"""A line must have one of them."""
+"""A group of alternative words. A line fits the group if it has one of them."""
 
 _TEST: Final = b'"operation":"update","namespace":{"id":"root"},"path":"%b' % TEST_PATH.encode()
 """In the test record of a new device. A longer word is found faster."""
@@ -46,6 +48,7 @@ _DENIED: Final = b"permission denied"
 _REMOUNT: Final = "sys/remount"
 _SAMPLE_BYTES: Final = 1 << 16
 _SAMPLE_BLOCKS: Final = 64
+"""After this many blocks, the required groups are sorted again, by how rare their words are in the start of a block."""
 _WORDS_MAX: Final = 16
 """Each word needs a pass over the block, so more are slower than parsing."""
 
@@ -93,9 +96,9 @@ class Scanner:
         # The parts of the result.
         self._rows = Rows(query)
         self._refusals: defaultdict[str, Rows] = defaultdict(partial(Rows, query))  # by the path that was looked up
-        self._namesakes: dict[str, str] = {}  # by the ids of entities
-        self._periods: list[Period] = []
-        self._enabled_ns = 0  # the time of the device's latest test record
+        self._namesakes: dict[str, str] = {}  # logins with a name like one in the query, by the ids of their entities
+        self._periods: list[Period] = []  # the first and the last record of each file
+        self._enabled_ns = 0  # when the device was last enabled: the time of its latest test record
         self._names: list[str] = []  # of the files
         self._incomplete: dict[str, None] = {}  # an ordered set of sentences
 
@@ -103,6 +106,7 @@ class Scanner:
         """Search a file, which sentences call `label`. Raises `TimeoutError` after the deadline."""
         self._names.append(file.name)
         first = None
+        # The file's last record is looked for in its last two blocks.
         last_block = b""
         previous_block = b""
         try:
@@ -135,14 +139,16 @@ class Scanner:
                 self._take(record, line)
             elif has_records and line.strip():
                 self.note(f"has damaged records in {label}")
+        # A record that was cut off may have lost the query's words, so the end of every line is checked.
         if any(is_cut(line) for line in io.BytesIO(block) if line[-2:] != b"}\n" and line != b"\n"):
-            self.note(f"has damaged records in {label}")  # The cut may be before the query's words.
+            self.note(f"has damaged records in {label}")
 
     def note(self, fault: str) -> None:
         """Add a reason why the result is incomplete."""
         self._incomplete[f"{self._subject} {fault}."] = None
 
     def found(self) -> Found:
+        """Return the result. Call it once, after the last `scan`."""
         for gap in gaps(self._periods, self._names, self._query.since_ns):
             self.note(gap)
         first = min((each.first for each in self._periods), key=lambda edge: edge.time_ns, default=None)
@@ -154,12 +160,14 @@ class Scanner:
                 for row in rows.found(()).rows:
                     self._rows.add(row)
         found = self._rows.found(self._incomplete)
-        known = {row.entity_id or row.name for row in found.rows}
-        found.namesakes = {key: name for key, name in self._namesakes.items() if key not in known}
+        found_people = {row.entity_id or row.name for row in found.rows}
+        found.namesakes = {key: name for key, name in self._namesakes.items() if key not in found_people}
         found.is_known = self._is_known
         found.is_folder = self._is_folder
+        # Fingerprints are digests of a record's hashed values, for a comparison with today's secret (`fingerprints.py`).
+        # Before the device was last enabled, it hashed with another key, so those of earlier rows cannot be compared.
         for row in found.rows:
-            if (row.first_ns or row.time_ns) < self._enabled_ns:  # The device had another key then.
+            if (row.first_ns or row.time_ns) < self._enabled_ns:
                 row.fingerprints = ()
         if first:
             found.last_ns = max(each.last.time_ns for each in self._periods)
@@ -168,11 +176,12 @@ class Scanner:
         return found
 
     def _take(self, record: Record, line: bytes) -> None:
+        # Learn from a parsed record about the device and the query's path, and keep its row if it fits the query.
         query = self._query
         if record.is_test:
             self._enabled_ns = max(self._enabled_ns, record.time_ns)
             return
-        is_asked = True
+        is_asked = True  # whether the record has the query's path and operation
         if query.paths or query.operations:
             match = self._match(record)
             is_asked = match.is_routed or any(map(self._has_operation, match.fitting))
@@ -180,8 +189,8 @@ class Scanner:
                 self._note_remount(record)
                 self._learn_about_path(record, match)
         refused = record.refused_path
-        is_above = refused and any(each.startswith(refused) for each in query.paths)
-        if not (is_asked or is_above):
+        is_refused_above_path = refused and any(each.startswith(refused) for each in query.paths)
+        if not (is_asked or is_refused_above_path):
             return
         if query.policy and query.policy not in (record.auth.policies or ()):
             return
@@ -254,6 +263,8 @@ class Scanner:
         """If this request for the query's path was served, the path is not misspelt, and the other words count, too."""
         query = self._query
         request = record.request
+        # `_fits` ignores a last slash, so a listing of the folder `shop/` fits a query for the secret `shop`. Such a request
+        # confirms the path only if the query has a wildcard, or asks for that operation.
         is_meant = self._prefixes or not request.path.endswith("/") or request.operation in query.operations
         if not is_meant or record.row().outcome not in SUCCESSES:
             return
@@ -273,6 +284,7 @@ class Scanner:
 
 @lru_cache(maxsize=4096)
 def _short(name: str) -> str:
+    # Two logins are namesakes if their names are equal in this form, which lacks the mount.
     return bare_name(name.rpartition("/")[2])
 
 
@@ -283,7 +295,8 @@ def _escapes(query: Query) -> Words:
 
 
 def _path_words(query: Query) -> list[Words]:
-    """Return the segments that all paths have. An accessor stands for those of a mount, which may have moved."""
+    # Return a group for each segment that all of the query's paths have. A record from before the move of a mount has
+    # another path, but the same accessor. So the accessor is an alternative to each segment of the mount's path.
     paths = (*query.paths, *(each.path for each in query.routes))
     if not paths:
         return []
@@ -291,7 +304,7 @@ def _path_words(query: Query) -> list[Words]:
     required = []
     for segment in sorted(set.intersection(*segments_by_path)):
         name = segment.rstrip("/")
-        if name in ("data", "metadata"):
+        if name in ("data", "metadata"):  # A request for the same kv secret may have `destroy/` here, for example.
             continue
         accessors = [accessor for accessor, mount in query.mounts.items() if name in mount.split("/")]
         required.append([segment, *accessors])
@@ -299,22 +312,26 @@ def _path_words(query: Query) -> list[Words]:
 
 
 def _other_words(query: Query) -> list[Words]:
+    # Return the groups for all but the path: the policy, the operations, the person and the outcome. `_encoded` drops the
+    # groups of fields that the query leaves empty.
     asked = {*query.operations, *(each.operation for each in query.routes)} if query.operations else ()
     operations = [f'"{each}"' for name in asked for each in MEANT.get(name, (name,))]
-    if "delete" in asked:
+    if "delete" in asked:  # An update at these kv paths counts as a deletion.
         operations += ["delete/", "destroy/"]
-    if "read" in asked:
+    if "read" in asked:  # A recovery from a snapshot counts as a read of its source.
         operations.append('"recover"')
     required = [[query.policy]]
-    if operations:
+    if operations:  # A refused look-up of a mount counts as every operation.
         required.append([*operations, LOOKUP])
     if len(query.who) <= _WORDS_MAX:
         required.append([without_realm(each.rpartition("/")[2]) for each in query.who])
-    elif query.grouping is Grouping.PEOPLE:  # The creation of a child token has the name of its parent.
+    elif query.grouping is Grouping.PEOPLE:
+        # A search for this many people looks for the names of entities that only child tokens have shown. The records of a
+        # child token have no name, but the record of its creation has the name of its parent.
         required.append(["auth/token/create"])
     if query.outcomes == (Outcome.DENIED,):
         required.append(['"error"'])
-    if query.grouping not in (Grouping.NONE, Grouping.PEOPLE):
+    if query.grouping not in (Grouping.NONE, Grouping.PEOPLE):  # The other groupings need the outcome of a request.
         required.append(['"response"'])
     return _encoded(required)
 
@@ -330,13 +347,15 @@ def _cost(sample: bytes, words: Words) -> float:
 
 
 def _candidates(block: bytes, required: list[Words], sufficient: Words, escapes: Words) -> Iterator[bytes]:
+    # Yield the lines of a block that are worth parsing. Of the required groups, the whole block is searched only for the
+    # first, which `scan` has sorted to be the cheapest. The other groups are checked in the lines that this search finds.
     if not required:
         yield from block.split(b"\n")
         return
     if b"\\" in block:
         sufficient += escapes
-    lines = dict(each for word in (*required[0], *sufficient) for each in lines_with(block, word))
-    for start, end in lines.items():
+    ends_by_start = dict(span for word in (*required[0], *sufficient) for span in lines_with(block, word))
+    for start, end in ends_by_start.items():
         line = block[start:end]
         if any(map(line.__contains__, sufficient)) or all(any(map(line.__contains__, words)) for words in required):
             yield line

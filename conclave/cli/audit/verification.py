@@ -1,4 +1,13 @@
-"""The input and output of `conclave audit verify`. `audit_logs/verification/` has its rules."""
+"""The input and output of `conclave audit verify`. `audit_logs/verification/` has its rules.
+
+The files are read here, but only the server has the keys of the MACs that chain their records. So the command asks the
+server two things (`core/audit/chain/links.py` has the details):
+
+* Its *checkpoints*: the last confirmed record of each *run*, an uninterrupted series of one node's records. They reveal a
+  missing end.
+* Whether each record is authentic. For that, it sends a *claim*: the record's digest and MAC. The server also names the
+  record's *epoch*, the period in which the key of its MAC was in use.
+"""
 
 import base64
 import io
@@ -31,20 +40,22 @@ def verify_files(call: Call) -> int:
     """Verify the files of a command line, print the verdict, and return the exit code."""
     flags = call.flags
     scope = Scope(
-        tuple(flags.strings("node")),
-        flags.boolean("allow-missing-start"),
-        flags.boolean("allow-missing-end"),
-        flags.boolean("allow-missing-logs"),
+        nodes=tuple(flags.strings("node")),
+        may_lack_start=flags.boolean("allow-missing-start"),
+        may_lack_end=flags.boolean("allow-missing-end"),
+        may_lack_logs=flags.boolean("allow-missing-logs"),
     )
     try:
         with doing("Error verifying the audit log"):
-            checkpoints, ends_ns = _checkpoints(call)  # first: the files must have every record that these confirm
+            # The checkpoints are fetched before the files are read. A later checkpoint could confirm a record that was
+            # written after the reading, and that record would seem to be missing.
+            checkpoints, epoch_ends_ns = _checkpoints(call)
             _check_nodes(scope, checkpoints)
             by_run = {each.run: each for each in checkpoints}
-            scans = [scan(file, partial(_epochs, call), by_run, ends_ns) for file in _files(call)]
+            scans = [scan(file, partial(_epochs, call), by_run, epoch_ends_ns) for file in _files(call)]
     except TextError as error:
         raise CommandError(f"Error reading {error}") from None
-    verdict = judge(scans, checkpoints, scope, ends_ns)
+    verdict = judge(scans, checkpoints, scope, epoch_ends_ns)
     has_unchained_records = any(each.unchained for each in scans)
     has_chain = any(each.has_links for each in scans)
     if has_unchained_records and not has_chain:
@@ -55,23 +66,28 @@ def verify_files(call: Call) -> int:
 
 
 def _checkpoints(call: Call) -> tuple[list[Checkpoint], dict[str, int]]:
-    """Return the checkpoints, and the ends of the earlier epochs."""
+    """Return the checkpoints, and the date at which each earlier epoch has ended, by its id."""
     response = call.client.fetch("GET", "sys/audit-chain")
     listed = _member(response, "checkpoints", list[dict[str, Any]])
+    # The API shows a checkpoint as an object, but the struct is decoded from an array of its fields.
     rows = [[each.get(name) for name in Checkpoint.__struct_fields__] for each in listed]
     return _converted(rows, list[Checkpoint]), _member(response, "epoch_ends_ns", dict[str, int])
 
 
 def _epochs(call: Call, claims: bytes) -> dict[int, str]:
+    # Send concatenated claims to the server. Return the epoch of each valid one by its position, and leave out the invalid
+    # ones. The epoch is "" for a record from before the first epoch.
     response = call.client.fetch("PUT", "sys/audit-chain/verify", {"claims": base64.b64encode(claims).decode()})
     invalid = _member(response, "invalid", set[int])
     epochs = _member(response, "epochs", dict[str, list[int]], default={})  # omitted if no record has one
-    named = {at: epoch for epoch, valid in epochs.items() for at in valid}
-    return {at: named.get(at, "") for at in range(len(claims) // CLAIM_BYTES) if at not in invalid}
+    epoch_at = {position: epoch for epoch, positions in epochs.items() for position in positions}
+    claim_count = len(claims) // CLAIM_BYTES
+    return {position: epoch_at.get(position, "") for position in range(claim_count) if position not in invalid}
 
 
 def _member[T](response: dict[str, Any], name: str, kind: type[T], default: object = None) -> T:
-    return _converted(_converted(response.get("data"), dict[str, Any]).get(name, default), kind)
+    data = _converted(response.get("data"), dict[str, Any])
+    return _converted(data.get(name, default), kind)
 
 
 def _converted[T](value: Any, kind: type[T]) -> T:

@@ -1,4 +1,8 @@
-"""Policies: write, read, list, delete, and `fmt`."""
+"""The commands `policy write`, `read`, `list`, `delete`, `fmt`, `explain` and `test`.
+
+`explain` and `test` both let the server judge a request, at `sys/policies/explain`. `system/access/routes/explanations.py`
+builds that response.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -58,7 +62,7 @@ def write(call: Call) -> int:
 def _findings(call: Call, name: str) -> list[str]:
     """Return the server's warnings about a policy; none if it cannot check policies, or the token may not read them."""
     is_script = call.argument(1) == "-" and not call.stderr.isatty()
-    check = {"check": "paths" if is_script else "all"}
+    check = {"check": "paths" if is_script else "all"}  # "paths" does not report missing mounts.
     try:
         secret = call.client.without_approvals().read(f"sys/policies/acl/{name}", check)
     except ServerError:
@@ -109,7 +113,7 @@ def delete(call: Call) -> int:
     name = call.argument(0).strip().lower()
     with doing(f"Error deleting {name}"), noting_absence(call, partial(missing_policy, name)):
         warnings = call.client.request("DELETE", f"sys/policies/acl/{name}").json().get("warnings")
-    if warnings:  # Other servers give none, and cannot name the holders.
+    if warnings:  # Only Conclave warns here, and only it can list the roles and tokens that still name the policy.
         show_remains(call, name, warnings)
     call.out(f"Success! Deleted policy: {name}")
     return EXIT_OK
@@ -150,7 +154,8 @@ def explain(call: Call) -> int:
     $ conclave policy explain -name=alice read secret/app/db
     """
     request: dict[str, Any] = {"operation": call.argument(0), "path": call.argument(1)}
-    for field, flag in {"name": "name", "token": "of-token", "accessor": "accessor", "entity_id": "entity-id"}.items():
+    flag_of_field = {"name": "name", "token": "of-token", "accessor": "accessor", "entity_id": "entity-id"}
+    for field, flag in flag_of_field.items():
         if value := call.flags.text(flag):
             request[field] = value
     if policies := call.flags.strings("policy"):
@@ -175,11 +180,12 @@ def test(call: Call) -> int:
 
     $ conclave policy test app.test
     """
-    rules = _content(call, call.argument(0), text)
+    test_text = _content(call, call.argument(0), text)
+    # Each expected result is checked against the stored policies and the local files of all lines above it.
     policies: list[str] = []
     documents: list[str] = []
     failures = checks = unchecked = 0
-    for number, line in enumerate(rules.splitlines(), 1):
+    for number, line in enumerate(test_text.splitlines(), 1):
         words = line.partition("#")[0].split()
         match words:
             case []:
@@ -193,6 +199,7 @@ def test(call: Call) -> int:
                 request = {"operation": operation, "path": path, "policies": policies, "document": "\n".join(documents)}
                 with doing(f"Error checking line {number}"):
                     found = _explained(call, request)
+                # These sentences name the rules with a template, which the server cannot fill without a client.
                 skipped = found.get("incomplete") or ()
                 if _is_untestable(found, expected, path):
                     failures += 1
@@ -222,8 +229,11 @@ def _is_untestable(found: dict[str, Any], expected: str, path: str) -> bool:
     if not found.get("mistakes"):
         return False
     # A request with a mistake, such as a misspelt mount, is usually denied, so a "deny" line passes for the wrong reason.
-    # Other lines still count, even before their mount exists, unless the server has corrected the path of a kv-v2 mount.
-    return expected == "deny" or not path.endswith(found["path"])
+    if expected == "deny":
+        return True
+    # Other lines still count, even before their mount exists. The exception is a kv-v2 path such as `secret/db`: the server
+    # has judged `secret/data/db` instead, which is not the line's request.
+    return not path.endswith(found["path"])
 
 
 def _explained(call: Call, request: dict[str, Any]) -> dict[str, Any]:
@@ -250,6 +260,7 @@ def _explanation_text(found: dict[str, Any]) -> str:
     lines = [f"{verdict}: {printable(found['reason'])}"]
     for title, rules in (("Decides", found["deciding_rules"]), ("Has no effect", found["outranked_rules"])):
         lines += [f"{title}: {_place_of(each)}  {each['path']}  {each['capabilities']}" for each in rules]
+    # This "grant" is the text of a proposed rule. The one in `_place_of` names who has got an `access grant`.
     if found["grant"]:
         lines += ["", "This rule would allow it, and nothing else:", "", found["grant"]]
     return "\n".join(lines)

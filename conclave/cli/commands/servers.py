@@ -1,4 +1,8 @@
-"""`servers add, list, use, remove`. Their files are in `client/named_servers.py`; `cli/settings.py` chooses among them."""
+"""The commands `servers add`, `list`, `use` and `remove`.
+
+A *named server* is a set of connection flags that the user has saved under a name, with a stored token of its own.
+`client/named_servers.py` reads and writes those files, and `cli/settings.py` chooses the server for a command.
+"""
 
 import re
 import shutil
@@ -25,6 +29,7 @@ _MISTAKEN_ADDRESS = r"^http.*([\s@?#]|[^/]/(ui|v1)(/|$))|^unix://[^/]"
 
 @command(
     "servers add [options] NAME ADDRESS",
+    # These flags lose their environment variables, so that only what is on the command line is saved.
     *(flag._replace(variable="") for flag in HTTP_FLAGS if flag.name in FLAGS and flag.name != "address"),
     Flag("address", "The address, instead of the second argument."),
     Flag("ca-fingerprint", "Fetch and trust the cluster's CA, if it has this fingerprint from `operator tls status`."),
@@ -54,14 +59,14 @@ def add(call: Call) -> int:
     for flag, kind in FLAGS.items():
         value = call.flags.boolean(flag) if kind is bool else clean_value(call.flags.text(flag))
         if value:
-            flags[flag] = _existing(flag, str(value)) if flag in FILE_FLAGS else value
+            flags[flag] = _absolute_path(flag, str(value)) if flag in FILE_FLAGS else value
     is_known = name in servers.names()
     if is_known and not call.flags.boolean("force"):
         raise UsageError(f'A server is already named "{name}"; -force replaces it')
     ca_pem = _fetched_ca(call, address, flags) if call.flags.is_given("ca-fingerprint") else ""
     if is_known:
         old = _settings(call, name)
-        if old.address != address:
+        if old.address != address:  # The stored token must never be sent to the new address.
             TokenStore(call.environment, old).erase()
     if ca_pem:
         flags["ca-cert"] = str(servers.write_ca(name, ca_pem))
@@ -84,8 +89,8 @@ def _fetched_ca(call: Call, address: str, flags: dict[str, str | bool]) -> str:
         return fetch_ca(settings, parse_fingerprint(call.flags.text("ca-fingerprint")))
 
 
-def _existing(flag: str, name: str) -> str:
-    """Return a path that works in any directory. Links stay links, because renewals replace them."""
+def _absolute_path(flag: str, name: str) -> str:
+    # A saved path must work in any directory. Links are not resolved, because the renewal of a certificate replaces them.
     path = Path(name).expanduser().absolute()
     if not exists(path):
         raise UsageError(f"-{flag}: {path} does not exist")
@@ -168,13 +173,14 @@ def _settings(call: Call, name: str) -> Settings:
 
 
 def _warn_of_variables(call: Call) -> None:
+    # Warn if this shell's environment variables override the default server, or contradict the chosen one.
     environment = call.environment
     default = NamedServers(call.environment).default()
     chosen = environment.get(SERVER_VARIABLE)
     if default and chosen and chosen != default:
         call.warn(f"Warning: the default server is not used in this shell until you run: unset {SERVER_VARIABLE}")
         return
-    try:
+    try:  # Choose the server as a command without flags would, to see whether that fails.
         chosen_server(parse_flags(HTTP_FLAGS, [], environment).values, environment, call.warn)
     except (CommandError, TextError) as error:
         call.warn(f"Warning: commands stop in this shell. {error}")

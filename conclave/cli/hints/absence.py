@@ -1,6 +1,10 @@
 """Warns that a deletion or a revocation matches nothing. The API reports success for a misspelt name, too.
 
-The client looks with the token's own rights, so this reveals nothing, and works with any server. The change is always sent.
+Before it sends the change, the command looks for the object with *probes*: extra requests that change nothing (`probes.py`).
+They use the token's own rights, so they reveal nothing, and work with any server. The change is sent whatever they find.
+
+Each `missing_…` function is a `look` for `probed` or `noting_absence`, once its other arguments are bound. It returns a
+sentence if the object is missing, and otherwise "".
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -13,6 +17,7 @@ from conclave.client.errors import CommandError, Rejected
 from conclave.client.spelling import did_you_mean
 
 POLICIES_MAX: Final = 20
+"""`unknown_policies` checks only this many names, because each needs a request."""
 
 
 def may_probe(call: Call, *, has_unlimited_uses: bool | None) -> bool:
@@ -20,7 +25,7 @@ def may_probe(call: Call, *, has_unlimited_uses: bool | None) -> bool:
 
     `has_unlimited_uses` is None if the server does not tell, as with Vault. Then only a command at a terminal may probe.
     """
-    if call.client.settings.show:
+    if call.client.settings.show:  # The command only prints its request, as a curl command or a policy.
         return False
     if has_unlimited_uses is None:
         return call.can_prompt
@@ -28,11 +33,12 @@ def may_probe(call: Call, *, has_unlimited_uses: bool | None) -> bool:
 
 
 def probed(call: Call, look: Callable[[Probe], str]) -> str:
-    """Return what `look` finds; "" if the token cannot find out."""
+    """Return what `look` finds; "" if the user wants no advice, if probes are not allowed, or if one fails."""
     if not call.wants_advice:
         return ""
     probe = Probe(call.client.settings)
     with suppress(CommandError):
+        # `show` is checked here, too, because reading `probe.has_unlimited_uses` already sends requests.
         if not call.client.settings.show and may_probe(call, has_unlimited_uses=probe.has_unlimited_uses):
             return look(probe)
     return ""
@@ -40,7 +46,7 @@ def probed(call: Call, look: Callable[[Probe], str]) -> str:
 
 @contextmanager
 def noting_absence(call: Call, look: Callable[[Probe], str]) -> Iterator[None]:
-    """Warn after a change if `look` has named something missing before it."""
+    """Run `look` before the enclosed change. If it has found the object missing, warn once the change has succeeded."""
     missing = probed(call, look)
     yield
     if missing:

@@ -1,4 +1,8 @@
-"""The input and the result of a health check: a mount whose paths are read once each, and findings."""
+"""The types that all checks of `conclave pki health-check` share.
+
+A check gets a `Mount` and its `Options`, and yields `Findings`. The `Mount` keeps each response, so a path that several
+checks need is read once.
+"""
 
 import datetime as dt
 from collections.abc import Iterator, Mapping
@@ -51,7 +55,7 @@ class Mount:
     def __init__(self, client: Client, path: str) -> None:
         self.client = client.needing_results()
         self.path = path
-        self.tuning = f"/sys/mounts/{path}/tune"
+        self.tuning = f"/sys/mounts/{path}/tune"  # the endpoint with the mount's settings
         self.now = dt.datetime.now(dt.UTC)
         self._responses: dict[str, dict[str, Any]] = {}
 
@@ -72,7 +76,7 @@ class Mount:
     def find(self, endpoint: str, *, is_listing: bool = False) -> dict[str, Any]:
         """Return the data of an endpoint; empty if there is none."""
         if endpoint not in self._responses:
-            path = self.absolute(endpoint)[1:]
+            path = self.absolute(endpoint).removeprefix("/")
             try:
                 secret = self.client.list_names(path) if is_listing else self.client.read(path)
             except Rejected as error:

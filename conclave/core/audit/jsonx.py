@@ -1,5 +1,8 @@
 """Audit records as JSONx, the XML form of JSON. Pure.
 
+    {"type": "request", "ttl": 60}
+    <json:number name="ttl">60</json:number><json:string name="type">request</json:string>
+
 As in Vault, a record is its members, sorted by name, without an element around them. Unlike in Vault, strings are escaped, so
 that a value cannot forge a record, and each record is one line. Source: the IETF draft "JSONx, an XML Encoding for JSON".
 """
@@ -19,7 +22,7 @@ _ESCAPES: Final = str.maketrans(
 
 
 class Converted(Struct, frozen=True):
-    """An object that was converted in advance, because that is too slow for the event loop."""
+    """An object that was converted in advance, because that is too slow for the event loop. `members` is from `as_jsonx`."""
 
     members: bytes
 
@@ -39,8 +42,10 @@ def _members(value: Mapping[str, Any]) -> Iterator[bytes]:
 
 
 def _element(value: Any, attribute: bytes = b"") -> Iterator[bytes]:
+    # `attribute` is ` name="…"` for a member of an object, and empty for an item of an array.
     if isinstance(value, Raw):
-        value = decode_as_sent(bytes(value))  # A fraction remains `Raw`.
+        # A number with a fraction remains `Raw`, so the last branch below writes it exactly as it was sent.
+        value = decode_as_sent(bytes(value))
     elif isinstance(value, Struct) and not isinstance(value, Converted):
         value = _fields(value)
     if value is None:

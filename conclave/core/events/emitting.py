@@ -1,7 +1,10 @@
-"""Events, and how a step records them: they are committed in the same entry as its changes, or not at all.
+"""Events, which tell subscribers and webhooks of changes, and how a write records them in the event log (`log.py`).
 
-An event names what has changed, and never contains a value. Nothing is recorded while nobody wants events. Each step reads
-that switch in its own transaction, so the log has no gap between the step that starts recording and the one that stops it.
+An event names what has changed, and never contains a value. It is added to the transaction of the atomic step that makes the
+change, so both are committed in the same entry, or not at all.
+
+Nothing is recorded while nobody wants events (`demand.py`). The switch is the record `RECORDING_KEY`. Each step reads it in
+its own transaction, so the log has no gap between the step that starts recording and the one that stops it.
 """
 
 from collections.abc import Mapping
@@ -16,15 +19,16 @@ from conclave.core.state.view import StateView
 from conclave.storage.state.event_rows import EVENT_TABLE, RECORDING_KEY, TOPIC_BYTES
 
 START: Final = b""
-"""In place of an event: gives an empty log a row, so that there is a cursor."""
+"""Stored in place of an event when recording starts. It gives an empty log a row, which a reader's cursor can point to."""
 _LOCATION: Final = b"event"
+"""A namespace's cipher binds each value to a location. All events use this one."""
 _KV_ROUTES: Final = {
     "kv-v2/delete": "delete/",
     "kv-v2/undelete": "undelete/",
     "kv-v2/destroy": "destroy/",
     "kv-v2/metadata-delete": "metadata/",
 }
-"""For these types, Vault's `metadata.path` has the route of the request in place of `data/`."""
+"""For these types, Vault's `metadata.path` has the route of the request in place of `data/`: "secret/destroy/app"."""
 
 
 class Event(Struct, frozen=True, array_like=True, gc=False):
@@ -54,8 +58,12 @@ class Event(Struct, frozen=True, array_like=True, gc=False):
         operation = self.type.partition("/")[2]
         modified = "false" if operation.endswith("-fail") else "true"
         route = _KV_ROUTES.get(self.type) if self.mount_type == "kv-v2" else None
+        request_path = self.path
+        if route:
+            secret_name = self.path.removeprefix(f"{self.mount_path}data/")
+            request_path = self.mount_path + route + secret_name
         return {
-            "path": self.mount_path + route + self.path.removeprefix(f"{self.mount_path}data/") if route else self.path,
+            "path": request_path,
             "data_path": self.path,
             "operation": operation,
             "modified": modified,
@@ -91,7 +99,7 @@ def emit_namespace(view: StateView, event_type: str, namespace: Namespace) -> No
 def stored_form(
     view: StateView, event_type: str, path: str, metadata: Mapping[str, str | int], mount: Mount | None = None
 ) -> bytes:
-    """Return an event for `Transaction.add_event`. With a mount, `path` is below that.
+    """Return an event for `Transaction.add_event`. If a mount is given, `path` is relative to that mount.
 
     It starts with its *topic*, a keyed hash of its namespace, directory and type. A node can then skip the events that no
     subscriber wants without decoding them. The namespace's id and the event follow. If the namespace has a key of its own,
@@ -105,12 +113,15 @@ def stored_form(
     encoded = _encode(event)
     cipher = view.cipher
     namespace_id = view.namespace.id
-    topic = view.barrier.child_key(EVENT_TABLE, _encode((namespace_id, event.directory, event_type)))[-TOPIC_BYTES:]
-    return topic + _encode((namespace_id, encoded if cipher is None else cipher.encrypt(_LOCATION, encoded)))
+    keyed_hash = view.barrier.child_key(EVENT_TABLE, _encode((namespace_id, event.directory, event_type)))
+    topic = keyed_hash[-TOPIC_BYTES:]
+    if cipher is not None:
+        encoded = cipher.encrypt(_LOCATION, encoded)
+    return topic + _encode((namespace_id, encoded))
 
 
 def opened(root: StateView, stored: bytes) -> tuple[StateView, Event] | None:
-    """Return a stored event with the records of its namespace; None if that has been deleted.
+    """Decode a `stored_form`. Return a view of the event's namespace, and the event; None if the namespace was deleted.
 
     Raises:
         Sealed: this node lacks the key of the namespace.
@@ -125,7 +136,8 @@ def opened(root: StateView, stored: bytes) -> tuple[StateView, Event] | None:
 
 def namespace_of(root: StateView, stored: bytes) -> Namespace | None:
     """Return the namespace of a stored event, without needing its key; None if it has been deleted."""
-    return root.namespaces.get(_decode_stored(stored[TOPIC_BYTES:])[0])
+    namespace_id, _ = _decode_stored(stored[TOPIC_BYTES:])
+    return root.namespaces.get(namespace_id)
 
 
 def is_recording(view: StateView) -> bool:

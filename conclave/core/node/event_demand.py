@@ -1,4 +1,9 @@
-"""Keeps the recording of events on while a node has subscribers. A standby asks the leader; that needs no token."""
+"""Keeps the recording of events on while a node has subscribers.
+
+Writes record events only while somebody wants them. A *demand* is the stored time until which subscribers do
+(`core/events/demand.py`). A node with subscribers moves that time ahead before it is reached. Only the leader can write, so a
+standby asks it with the RPC `DEMAND`, which needs no token.
+"""
 
 import asyncio
 from contextlib import suppress
@@ -15,14 +20,14 @@ from conclave.sdk.errors import RequestError
 
 AHEAD_SECONDS_MIN: Final = 4
 AHEAD_SECONDS_MAX: Final = 300
-"""A demand lasts for a quarter of the retention time, within these limits. It is renewed after half of that."""
+"""A demand lasts for a quarter of the event log's retention time, within these limits. It is renewed when half is over."""
 CALL_SECONDS_MAX: Final = 3.0
-"""Short, so that a new leader is asked in time."""
+"""The timeout of one RPC. It is short, so that after a failover there is time left to ask the new leader."""
 RETRY_SECONDS: Final = 0.05
 
 
 class EventDemand:
-    """Both sides of a demand on one node."""
+    """Renews the demand for this node's subscribers (`renew`), and on the leader stores it for any node (`record`)."""
 
     def __init__(self, node: LocalNode, forwarder: Forwarder) -> None:
         self._node = node
@@ -47,7 +52,8 @@ class EventDemand:
             raise self._node.unavailable(NO_LEADER)
 
     def _forget(self, renewal: asyncio.Task[bool]) -> None:
-        if self._renewal is renewal:  # A cancelled task refers to its frames, and so to keys.
+        # A finished task is not kept: a cancelled one refers to its frames, and would keep the keys in them in memory.
+        if self._renewal is renewal:
             self._renewal = None
 
     async def _try_for_a_while(self) -> bool:
@@ -55,16 +61,23 @@ class EventDemand:
         deadline = node.store.monotonic_seconds() + HOLD_SECONDS_MAX
         while not node.is_sealed and node.store.monotonic_seconds() < deadline:
             with suppress(ClusterError):
-                if await (
-                    self.record() if node.leads else self._forwarder.submit(RpcKind.DEMAND, b"", CALL_SECONDS_MAX)
-                ):
-                    await node.replica.read_barrier()
+                if node.leads:
+                    is_committed = await self.record()
+                else:
+                    is_committed = await self._forwarder.submit(
+                        RpcKind.DEMAND, message=b"", timeout_seconds=CALL_SECONDS_MAX
+                    )
+                if is_committed:
+                    await node.replica.read_barrier()  # Wait until this node has applied the demand.
                     return True
             await asyncio.sleep(RETRY_SECONDS)
         return False
 
     async def record(self, _message: bytes = b"") -> bool:
-        """Commit a demand on the leader; return False if that has failed, or is uncertain. It can be repeated."""
+        """Commit a demand on the leader; return False if that has failed, or is uncertain. It can be repeated.
+
+        This is also the handler of the RPC `DEMAND`, whose message is empty.
+        """
         try:
             return await self._node.commit(self._node.scope(Level.LEADING), _demand)
         except ClusterError, RequestError:  # also during the restore of a snapshot
@@ -76,4 +89,5 @@ def _demand(view: StateView) -> None:
 
 
 def _ahead_ns(view: StateView) -> int:
-    return min(max(log_settings(view).retention_seconds // 4, AHEAD_SECONDS_MIN), AHEAD_SECONDS_MAX) * NANOSECONDS
+    quarter_seconds = log_settings(view).retention_seconds // 4
+    return min(max(quarter_seconds, AHEAD_SECONDS_MIN), AHEAD_SECONDS_MAX) * NANOSECONDS

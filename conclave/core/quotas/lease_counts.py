@@ -1,17 +1,25 @@
 """Lease-count quotas: limits on the number of live leases, for the whole cluster.
 
-A quota counts rows of the expiry table. So tokens that never expire are free, and a revoked lease stops counting before its
-account is gone. A count changes in the same entry as its lease, which keeps it exact across failovers.
+A quota counts rows of the *expiry table*, which has one for each lease or token that waits for its expiry. So tokens that
+never expire are free, and a revoked lease stops counting before its account is gone. A count changes in the same entry as its
+lease, which keeps it exact across failovers.
 
-A lease counts for its narrowest quota only (`scopes.py`). When the scopes change, the leader counts all leases again in
-limited steps, in the order of the table. Rows before the cursor are counted; changes to later rows are left to those steps.
-Until the end, counts are too low, never too high.
+A quota's *scope* is the path and the role that it applies to. A lease counts only for the quota with the narrowest scope
+(`scopes.py`), so a change of any scope can move leases to another quota. Then all counts are reset, and the leader counts the
+expiry table again in limited steps (`core/leases/store.py`). The *cursor* is the position that it has reached. A change to a
+row before the cursor updates the count; later rows are left to those steps. Until the end, counts are too low, never too
+high.
 
-A prepared write does not read a count, because it would conflict with every other one. It notes its changes, and the leader
-applies them to the newest counts.
+A prepared write does not read a count, because it would then conflict with every other write that changes that count. It only
+notes its changes, and the leader applies them to the newest counts.
 
-Area `lease-quotas`: `rules` while there are quotas, `cursor` during a count, the table in `quotas/`, and `counts/NAME`. Up to
-release 0.3.0, the quotas were in `rules`, and their counts in `count/POSITION`. The next `put` moves them to the table.
+The records are in the storage directory `lease-quotas`. `rules` exists while there are quotas, and `cursor` during a count.
+The quotas have one of two layouts:
+
+* In the *table* (`table.py`), below `quotas/`, with their counts in `counts/NAME`. `_Rules.generation` is then above 0.
+* In the *shared record* `rules`, with their counts in `count/POSITION`. Releases up to 0.3.0 wrote this layout. The next
+  `put` moves the quotas to the table.
+
 Source: Vault's API page "sys/quotas/lease-count".
 """
 
@@ -31,6 +39,7 @@ RULES: Final = "rules"
 _CURSOR: Final = "cursor"
 _COUNT_BYTES: Final = 8
 _CHECK_FOR_ROOM: Final = 0
+_START_OF_EXPIRY_TABLE: Final = b""
 
 
 class LeaseQuota(Struct, array_like=True, frozen=True):
@@ -51,7 +60,8 @@ class _Rules(Struct, array_like=True, frozen=True, dict=True):
     """The record that tells each new lease whether there are quotas. New fields go last, with defaults."""
 
     quotas: list[LeaseQuota]  # sorted by name; empty if they are in the table
-    generation: int = 0  # of the table's valid counts, so that one write resets all; 0: there is no table
+    # A count is valid only if it was written in this generation, so raising it resets all counts. 0: there is no table.
+    generation: int = 0
 
     @cached_property
     def scopes(self) -> Scopes[LeaseQuota]:
@@ -71,7 +81,7 @@ class LeaseQuotas:
     Args:
         storage: their directory.
         namespace: the path of the namespace whose leases are counted.
-        noted: in a prepared write, gets the checks and changes of counts.
+        noted: only in a prepared write. Checks and changes of counts are appended to it, instead of being performed.
     """
 
     __slots__ = ("_namespace", "_noted", "_rules", "_storage")
@@ -103,7 +113,8 @@ class LeaseQuotas:
             return None
         if table := self.table:
             return table.narrowest(path, role, self._namespace)
-        # The quotas in the shared record have their paths as typed.
+        # The request's path is normalised. But the quotas in the shared record have their paths as the operator typed them,
+        # perhaps in another case, which `is_normalised` allows for.
         return self._rules.scopes.narrowest(path, role, self._namespace, is_normalised=True)
 
     def check_capacity(self, path: str, role: str = "") -> None:
@@ -122,7 +133,7 @@ class LeaseQuotas:
 
     def counts_after(self, changes: Sequence[CountChange]) -> dict[LeaseQuota, int] | None:
         """Return the counts after the changes of a prepared write; None if a quota has no room for it."""
-        counts = {quota: self.count(quota) for quota in dict(changes)}
+        counts = {quota: self.count(quota) for quota in dict(changes)}  # `dict` has each quota once.
         for quota, change in changes:
             if change == _CHECK_FOR_ROOM and counts[quota] >= quota.max_leases:
                 return None
@@ -187,14 +198,14 @@ class LeaseQuotas:
         """
         before = self.at(quota.name)
         if not self._rules.generation:
-            self._create_index()
+            self._move_to_table()
         self._table().put(quota)
         scope = (quota.path, quota.role, quota.inheritable)
         if before is None or (before.path, before.role, before.inheritable) != scope:
             self.count_again()
 
-    def _create_index(self) -> None:
-        """Move the quotas and their counts to the table."""
+    def _move_to_table(self) -> None:
+        """Start the table, with the quotas of the shared record and their counts, if there are any."""
         counts = {quota: self.count(quota) for quota in self._rules.quotas}
         self._delete_shared_counts()
         table = self._table()
@@ -241,9 +252,9 @@ class LeaseQuotas:
     def count_again(self) -> None:
         """Start a new count of all leases."""
         if self._rules.generation:
-            self._store(_Rules([], self._rules.generation + 1))
+            self._store(_Rules([], generation=self._rules.generation + 1))
         self._delete_shared_counts()
-        self.cursor = None if self.is_empty else b""
+        self.cursor = None if self.is_empty else _START_OF_EXPIRY_TABLE
 
     def _delete_shared_counts(self) -> None:
         for path in self._rules.count_paths.values():

@@ -1,4 +1,9 @@
-"""The mount's own access to AWS, and the lifetime of its IAM users."""
+"""The mount's own access to AWS (`config/root`), and the lifetime of its IAM users (`config/lease`).
+
+The mount can rotate its own access key, on request or on a schedule. `ROOT_KEY`, at the end of this file, does that
+(`providers/aws/root_key.py`). Each write of `config/root` passes through it, because the write could undo a rotation by
+sending an earlier key again.
+"""
 
 from typing import Annotated, Final
 
@@ -48,9 +53,19 @@ class Config(Struct, frozen=True, array_like=True):
     disable_automated_rotation: bool = False
 
     def __repr__(self) -> str:
+        """Leave out the secret key."""
         return f"Config({self.access_key!r})"
 
     def settings(self, *, is_confined: bool) -> AwsSettings:
+        """Return the settings for a client, without surrounding white space.
+
+        Args:
+            is_confined: whether the mount is in a namespace, and so must not use the node's credentials. It does not affect
+                the checks.
+
+        Raises:
+            InvalidRequest: a field is invalid.
+        """
         fallbacks = tuple(map(Endpoint, self.sts_fallback_endpoints, self.sts_fallback_regions, strict=False))
         given = AwsSettings(
             access_key=self.access_key,
@@ -148,10 +163,12 @@ class ConfigOperations(Engine):
         config = replace(before, **sent)
         check_config(ctx, config)
         settings = config.settings(is_confined=False)
+        # An access key without its secret key is only a warning, unless the write would drop a stored secret key.
         check_key_pair(ctx, settings, is_strict=bool(before.secret_key))
         ctx.storage.put("config/root", replace(config, access_key=settings.access_key, secret_key=settings.secret_key))
+        # The key may now belong to another IAM user, which no static role may hand out (`own_account.py`).
         plan_search(ctx, settings.access_key)
-        ROOT_KEY.save(ctx, body, is_disabled=config.disable_automated_rotation)
+        ROOT_KEY.save(ctx, body, is_disabled=config.disable_automated_rotation)  # stores the schedule of rotations
         return Response()
 
     @operation("config/root", read=True)
@@ -201,7 +218,7 @@ def check_config(ctx: Context, config: Config) -> None:
     """
     if len(config.sts_fallback_endpoints) != len(config.sts_fallback_regions):
         raise InvalidRequest("fallback endpoints and fallback regions must be the same length")
-    config.settings(is_confined=False)
+    config.settings(is_confined=False)  # It raises if a field is invalid.
     check_template(ctx, config.username_template)
 
 
@@ -232,10 +249,12 @@ def _settings(ctx: Context) -> AwsSettings:
     return configured(ctx).settings(is_confined=bool(ctx.request.namespace))
 
 
+def _secret_key(ctx: Context) -> str:
+    return (ctx.storage.get("config/root", Config) or Config()).secret_key
+
+
 def _store_key(ctx: MountContext, key: Key) -> None:
     ctx.storage.put("config/root", replace(configured(ctx), access_key=key.access_key, secret_key=key.secret_key))
 
 
-ROOT_KEY: Final = RootKey(
-    _settings, lambda ctx: (ctx.storage.get("config/root", Config) or Config()).secret_key, _store_key, "config/root"
-)
+ROOT_KEY: Final = RootKey(load=_settings, secret=_secret_key, store=_store_key, path="config/root")

@@ -11,9 +11,9 @@ DEFAULT_TEMPLATE: Final = (
     '{{ printf "vault-%s-%s-%s" (printf "%s-%s" (.DisplayName) (.PolicyName) | truncate 42) (unix_time) (random 20)'
     " | truncate 64 }}{{ end }}"
 )
-"""Clients compare it with what they read, and IAM policies rely on its prefix."""
+"""This text must not change: clients compare it with what `config/root` returns, and IAM policies rely on "vault-"."""
 CHARACTERS_MAX: Final = {"IAM": 64, "STS": 32}
-"""AWS's limits: for users and role sessions, and for federated users."""
+"""AWS's limits, by the template's `.Type`: "IAM" names a user or the session of an assumed role, "STS" a federated user."""
 _FORBIDDEN: Final = re.compile(r"[^\w+=,.@-]", re.ASCII)
 
 
@@ -40,9 +40,9 @@ def generate_name(ctx: Context, template: str, kind: str, role: str) -> str:
 
 
 def check_template(ctx: Context, template: str) -> None:
-    """Check that a template can be applied; its results depend on the client, and are checked when they are used."""
+    """Check that a template can be applied. Its names depend on the client, so `generate_name` checks each of them."""
     try:
-        _rendered(ctx, template, "IAM", "role")
+        _rendered(ctx, template, kind="IAM", role="role")
     except InvalidRequest as error:
         raise InvalidRequest(f"invalid username template: {error}") from None
 

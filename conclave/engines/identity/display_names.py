@@ -1,7 +1,11 @@
 """Lists entities by the names that people know: `sdk.names.display_name`.
 
-These names have no index, because they change with aliases and mounts. So ordering or searching by them reads every entity,
-in steps, and without displacing cached records.
+An entity that a login has created has a generated name. Its *display name* comes from its first alias instead, such as
+"alice (ldap)". Display names have no index, because they change with aliases and mounts. So ordering or searching by them
+reads every entity, in steps, and without displacing cached records.
+
+An entity's *sort key* is the `after` with which a client gets the page that follows it. In the order of display names, which
+need not be unique, it is "<display name> <id>". Otherwise it is the entity's stored name.
 """
 
 from collections.abc import Mapping
@@ -20,7 +24,7 @@ from conclave.sdk.names import display_name, login_name
 SORTED_ENTITIES_MAX: Final = 20_000
 """With more entities, the order and the search are those of their stored names."""
 WORDS_MAX: Final = 16
-"""Of a search. The last one is the rest of its text."""
+"""A search is split into at most this many words. The last word is the whole rest of its text."""
 
 
 class EntityPage(IdPage):
@@ -49,13 +53,14 @@ class DisplayNames:
         return display_name(entity.name, self._aliases(entity))
 
     async def page(self, page: IdPage) -> dict[str, Entity]:
-        """Return the entities of a page in order, by their sort keys."""
+        """Return the entities of a page in order, in a dictionary whose keys are their sort keys."""
         if not self._orders_by_display_name(page):
             return {entity.name: entity async for entity in self._listing.of_ids(page, self._mounts)}
         words = page.search.casefold().split(maxsplit=WORDS_MAX - 1)
-        after_name, _, after_id = page.after.rpartition(" ")  # A sort key is "<display name> <id>".
+        after_name, _, after_id = page.after.rpartition(" ")
+        # The first pass visits all entities, and keeps only the display name and the id of each match.
         keys = []
-        async for entity in self._listing.of_ids(IdPage(), ()):
+        async for entity in self._listing.of_ids(IdPage(), mount_accessors=()):
             aliases = self._aliases(entity)
             name = display_name(entity.name, aliases).casefold()
             text = " ".join((name, *map(login_name, aliases))).casefold()
@@ -68,13 +73,14 @@ class DisplayNames:
         if page.limit > 0:
             keys = keys[: page.limit]
         names = {entity_id: name for name, entity_id in keys}
-        if not names:
+        if not names:  # A page with empty `ids` would list all entities.
             return {}
-        entities = self._listing.of_ids(IdPage(ids=list(names)), ())
+        # The second pass reads the entities of the page again, in the sorted order.
+        entities = self._listing.of_ids(IdPage(ids=list(names)), mount_accessors=())
         return {f"{names[each.id]} {each.id}": each async for each in entities}
 
     def _orders_by_display_name(self, page: IdPage) -> bool:
-        if page.whole or page.ids:
+        if page.whole or page.ids:  # A search for a whole name or alias, and a list of ids, are direct look-ups.
             return False
         if not (page.by_name or page.search):
             return False

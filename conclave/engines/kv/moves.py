@@ -12,7 +12,11 @@ Each step fails if another client has changed either secret. A repeated move con
 If the target has versions of its own, the source's follow them. The *shift* is what is added to the source's numbers: if the
 target has the versions 1 to 5, the source's 3 and 4 become 6 and 7, and the shift is 3.
 
-Three records take part: `secret` is the source's, `found` is the target's before the move, and `moved` is the target's after.
+Three metadata records take part: `secret` is the source's, `found` is the target's before the move, and `moved` is the
+target's after it. A version's data is either *beside* the metadata, in that same record, or in a separate one (`records.py`).
+
+A move must not let a client do more than its policies allow. So for each effect, `Side.require` checks the ordinary request
+that would have that effect, such as a read of the source's version and a write to the target.
 """
 
 from typing import Any, Final, NamedTuple
@@ -27,13 +31,17 @@ from conclave.sdk.engine.recovery import Side
 from conclave.sdk.formats import NANOSECONDS, format_duration, rfc3339
 
 MARK: Final = "incomplete_import_from_version"
-"""`kv copy` and `kv import` use the same mark, and take no such secret as their source."""
+"""The key in `custom_metadata` of a target that is not complete yet. A move sets its value to the shift plus 1.
+
+`kv copy` and `kv import` use the same mark, and take no such secret as their source.
+"""
 STEP_VERSIONS_MAX: Final = 64
 """The versions that one step copies. Policies judge a read and a write for each, while other requests wait."""
 STEP_BYTES_MAX: Final = 512 << 10
 """The data that one step copies, unless a single version is larger."""
 
-_NOTHING: Final = Secret(0, 0)
+_NOTHING: Final = Secret(created_ns=0, updated_ns=0)
+"""Stands in for a secret that does not exist: it has no versions, and the default settings."""
 _CHANGED: Final = "check-and-set failed: the source or the target has changed, so the source is kept"
 
 
@@ -74,7 +82,7 @@ class VersionedMove:
         records.load_to_change(target.ctx, target.name)
         secret, plan = _planned(source, target)
         arriving = _next_versions(source, target, secret, plan)
-        _make_room(target, secret, plan.shift)
+        _separate_own_data(target, secret, plan.shift)
         _store_data(target, secret, arriving, plan.shift)
         if secret.versions:
             records.emit_new_version(target.ctx, "kv-v2/data-write", target.name, plan.moved)
@@ -83,7 +91,8 @@ class VersionedMove:
     def _later_step(self, source: Side, target: Side, pause: _Pause) -> bool:
         _require_source(source)
         secret = records.load(source.ctx, source.name)
-        # Records are compared instead of revisions, because a key rotation changes only the revisions.
+        # Whole records are compared instead of their revisions, because a rotation of the storage keys changes a revision
+        # although the secret is the same.
         if secret is None or secret != pause.source_secret:
             raise InvalidRequest(_CHANGED)
         if records.load(target.ctx, target.name) != pause.target_secret:
@@ -95,8 +104,8 @@ class VersionedMove:
     def _end_step(self, source: Side, target: Side, secret: Secret, plan: _Plan, arrived_count: int) -> bool:
         """Finish the move, or pause it until the next step. Return whether it is complete."""
         remaining = plan._replace(pending=plan.pending[arrived_count:])
-        is_source_short = len(secret.versions) <= REMOVED_MAX
-        if not remaining.pending and is_source_short:
+        can_remove_source_at_once = len(secret.versions) <= REMOVED_MAX
+        if not remaining.pending and can_remove_source_at_once:
             _finish(source, target, plan.moved)
             return True
         if not arrived_count:  # Earlier steps have brought all data, but one step cannot remove the whole source.
@@ -118,7 +127,7 @@ def _planned(source: Side, target: Side) -> tuple[Secret, _Plan]:
     # The errors below tell about the target, so the client's rights on the target are checked first.
     if secret.versions:
         newest_data = _data(source, secret, max(secret.versions))
-        _require_write(target, newest_data, existing.current_version)
+        _require_write(target, newest_data, previous=existing.current_version)
     settings = _changed_settings(existing, secret)
     if settings or not secret.versions:
         target.require(Operation.UPDATE, f"metadata/{target.name}", settings)
@@ -150,14 +159,17 @@ def _next_versions(source: Side, target: Side, secret: Secret, plan: _Plan) -> d
         target_number = number + plan.shift
         source.require(Operation.READ, f"data/{source.name}", {"version": number})
         _require_write(target, data, previous=target_number - 1)
-        if not version.is_readable(source.ctx.now_ns):  # Otherwise a move would get around a denied undelete.
+        # A deleted version needs two more rights. Otherwise a client that may not undelete it at the source could move it
+        # to a path where it may.
+        if not version.is_readable(source.ctx.now_ns):
             source.require(Operation.UPDATE, f"undelete/{source.name}", {"versions": [number]})
             target.require(Operation.UPDATE, f"delete/{target.name}", {"versions": [target_number]})
     return arriving
 
 
-def _make_room(target: Side, secret: Secret, shift: int) -> None:
-    """Store the target's own data separately, because its metadata record gets the source's."""
+def _separate_own_data(target: Side, secret: Secret, shift: int) -> None:
+    # After the move, the data beside the target's metadata is that of the source's versions. So the data that the target's
+    # own versions have there goes into separate records first.
     found = records.load(target.ctx, target.name) or _NOTHING
     for number in found.versions:
         is_from_source = number - shift in secret.versions  # only if an interrupted move continues
@@ -190,6 +202,7 @@ def _finish(source: Side, target: Side, moved: Secret) -> None:
     ctx = target.ctx
     records.save(ctx, target.name, moved)
     ctx.emit("kv-v2/metadata-write", f"metadata/{target.name}")
+    # A secret with generated values has a task that rotates them, unless it is deleted. That task moves with the secret.
     if moved.is_deleted(ctx.now_ns):
         ctx.unschedule(generating.TASKS + target.name)
     else:
@@ -240,6 +253,8 @@ def _settings(secret: Secret) -> dict[str, Any]:
 
 
 def _check_revisions(source: Side, target: Side) -> None:
+    # `Side.revision` is the revision that the client has seen, or "". It is optional for the source. For the target, ""
+    # matches only a secret that does not exist.
     if source.revision not in ("", records.revision_of(source.ctx, source.name)):
         raise InvalidRequest(_CHANGED)
     if target.revision != records.revision_of(target.ctx, target.name):
@@ -255,7 +270,8 @@ def _check_result(target: Side, found: Secret, moved: Secret) -> None:
     if extends_history and len(moved.versions) > VERSIONS_MAX:
         raise InvalidRequest(f"both secrets together have more than {VERSIONS_MAX} versions; choose another target")
     for policy in set(generating.keys_of(moved).values()):
-        ctx.password_bits(policy)  # Another namespace may lack the policy.
+        # This raises if the target's namespace lacks the password policy of a generated value.
+        ctx.password_bits(policy)
     kept = max(moved.max_versions, records.load_config(ctx).max_versions) or VERSIONS_DEFAULT
     if len(moved.versions) > kept:
         ctx.warn(f"The next write prunes all but {kept} of its versions. Raise max_versions to keep them.")
@@ -275,7 +291,7 @@ def _shift(secret: Secret, found: Secret) -> int:
         return 0
     aligning_newest = found.current_version - secret.current_version
     is_continued = MARK in (found.custom_metadata or {}) and all(
-        version.created_ns == found.versions.get(number + aligning_newest, Version(0)).created_ns
+        version.created_ns == found.versions.get(number + aligning_newest, Version(created_ns=0)).created_ns
         for number, version in secret.versions.items()
     )
     if is_continued:
@@ -285,14 +301,14 @@ def _shift(secret: Secret, found: Secret) -> int:
 
 
 def _with_mount_lifetime(secret: Secret, source: Side, target: Side) -> Secret:
-    """Apply the `delete_version_after` of another mount, like a write there."""
+    """If the target is in another mount, apply that mount's `delete_version_after` to each version, like a write there."""
     config = records.load_config(target.ctx)
     if source.ctx.mount.uuid == target.ctx.mount.uuid or config.delete_version_after_seconds <= 0:
         return secret
     latest_ns = records.deletion_ns(_NOTHING, config, target.ctx.now_ns)
     shortened = {}
     for number, version in secret.versions.items():
-        is_deleted_in_time = 0 < version.deletion_ns <= latest_ns
+        is_deleted_in_time = 0 < version.deletion_ns <= latest_ns  # 0 means never.
         if not version.is_destroyed and not is_deleted_in_time:
             shortened[number] = structs.replace(version, deletion_ns=latest_ns)
     if shortened:
@@ -302,6 +318,8 @@ def _with_mount_lifetime(secret: Secret, source: Side, target: Side) -> Secret:
 
 def _joined(found: Secret, secret: Secret, shift: int, wall_ns: int) -> Secret:
     """Return the source's settings and versions, after the versions of an existing target."""
+    # A version names its authors by their numbers in `Secret.authors`, and 0 names nobody. Both secrets have their own
+    # numbers, so the source's are moved behind the target's.
     last_author = max(found.authors, default=0)
 
     def renumbered(author: int) -> int:

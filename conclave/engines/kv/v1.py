@@ -2,6 +2,9 @@
 
 The body is stored as JSON text (canonical, number literals unchanged) and returned unchanged. A field `ttl` or `lease` tells
 readers how long to use it; nothing expires here. Source: Vault's API page "KV secrets engine, version 1".
+
+Unlike in Vault, a write or a deletion can demand that the secret is unchanged since a read (`revisions.py`). The class
+attributes of `KvV1` describe the engine to the core; `sdk/engine/base.py` explains each of them.
 """
 
 from functools import partial
@@ -35,6 +38,7 @@ _LEVELS = {
     "write": {"{path}": "create update"},
     "manage": {"{path}": "delete recover"},
 }
+"""The levels of `access grant`. Each has the capabilities that it adds to the level before, by the path of a rule."""
 _decode_any_number = msgspec.json.Decoder(float_hook=float).decode  # the default rejects 1e999
 
 
@@ -79,9 +83,9 @@ class KvV1(SecretStore):
         ctx.note_use(reports.UNVERSIONED_ONLY, path)
         if ctx.request.query and revisions.is_wanted(ctx):
             return Response({revisions.FIELD: ctx.storage.revision(f"data/{path}"), "data": msgspec.Raw(data)})
-        return Response(
-            msgspec.Raw(data), lease=Lease("", _ttl_seconds(data, ctx.mount.default_lease_ttl_seconds), False)
-        )
+        # No lease is stored. This one, without an id, only carries the response's `lease_duration`.
+        ttl_seconds = _ttl_seconds(data, ctx.mount.default_lease_ttl_seconds)
+        return Response(msgspec.Raw(data), lease=Lease(lease_id="", duration_seconds=ttl_seconds, renewable=False))
 
     @operation("{path...}", update=True, body_bytes_max=SENT_BYTES_MAX)
     def write(self, ctx: Context, path: str) -> Response:
@@ -117,7 +121,7 @@ class KvV1(SecretStore):
 
 def _ttl_seconds(data: bytes, default: int) -> int:
     """Return the lifetime in the secret's own fields, if there is a valid one. Clients take 0 for "do not read it again"."""
-    if b'"ttl"' not in data and b'"lease"' not in data:
+    if b'"ttl"' not in data and b'"lease"' not in data:  # Most secrets have neither field, and need no decoding.
         return default
     fields = _decode_any_number(data)
     value = fields.get("ttl", fields.get("lease", default))

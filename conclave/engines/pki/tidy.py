@@ -1,4 +1,8 @@
-"""The operations that start, cancel, schedule and report runs of tidy; `tidy_runs.py` does the work."""
+"""The operations that start, cancel, schedule and report runs of tidy; `tidy_runs.py` does the work.
+
+*Tidy* removes a mount's expired certificates, revocations, issuers and ACME records. A client starts a run at `tidy`. With
+`config/auto-tidy`, the task `AUTOMATIC_TASK` starts one at intervals, by calling `start_automatically`.
+"""
 
 from typing import Annotated, Any, Final
 
@@ -22,16 +26,19 @@ COUNTS: Final = (
     "cmpv2_nonce_deleted_count",
     *cleanup.Progress().counts(),
 )
+"""The counters in the response of `tidy-status`. They are null before the first run, and 0 unless a run has counted them."""
 _IGNORED_SECONDS: Final = {
     "min_startup_backoff_duration": 300,
     "max_startup_backoff_duration": 900,
     "revocation_queue_safety_buffer": 48 * 3600,
 }
-"""Vault's defaults of durations that are only stored. Their fields default to None, so that only a given value warns."""
+"""Three durations that have no effect here, with Vault's defaults, which reads show. The fields themselves default to None,
+so that a client is warned only if it sends a value."""
 _NO_BACKOFF: Final = "the schedule is stored, so a start of the server causes no run"
 OVERDUE_NS_MAX: Final = 3 * 86_400 * NANOSECONDS
-"""An automatic run that is later than this, the default safety buffer, is skipped. The server may have started with a clock
-that is ahead, and tidy would then remove the revocations of certificates that have not expired."""
+"""An automatic run that is overdue by more than this is skipped. The server may have started with a clock that is ahead, and
+tidy would then remove the revocations of certificates that have not expired. The limit equals the default `safety_buffer`,
+the time for which a certificate stays after its expiry."""
 _DUE: Final = "tidy/due"
 """The planned time of the next automatic run, in decimal digits. A running task cannot look up when it was due."""
 _SETTINGS: Final = "config/auto-tidy"
@@ -44,6 +51,7 @@ _NULL_BY_DEFAULT: Final = (
     "current_cert_store_count",
     "current_revoked_cert_count",
 )
+"""Further fields that the response of `tidy-status` always has. They are null unless the last run has a value for them."""
 
 
 @common("enabled", "interval_duration", "tidy_cert_store", "tidy_revoked_certs", "safety_buffer")
@@ -71,7 +79,7 @@ class TidyOperations(Engine):
     @hints(destroys="The selected kinds of expired records are deleted.")
     def start_tidy(self, ctx: MountContext, body: TidyOptions) -> Response:
         """Start removing expired certificates, revocations or issuers."""
-        duration_seconds(body.pause_duration, "pause_duration")
+        duration_seconds(body.pause_duration, "pause_duration")  # It raises if the duration is invalid.
         if not start(ctx, body):
             return Response(warnings=["Tidy operation already in progress."])
         if not body.has_targets:
@@ -117,9 +125,10 @@ class TidyOperations(Engine):
         """Change the settings of automatic tidy."""
         current = _settings(ctx)
         changed = merged(ctx, current, body)
+        # `tidy_revocation_list` is an older name of `tidy_revoked_certs`. Only the newer field keeps the value.
         changed.tidy_revoked_certs |= changed.tidy_revocation_list
         changed.tidy_revocation_list = False
-        duration_seconds(changed.pause_duration, "pause_duration")
+        duration_seconds(changed.pause_duration, "pause_duration")  # It raises if the duration is invalid.
         _check_ignored_durations(changed)
         if changed.enabled and not changed.has_targets:
             raise InvalidRequest(
@@ -137,13 +146,14 @@ def start_automatically(ctx: MountContext) -> None:
     """Start a run unless one is in progress or this one is long overdue, and plan the next."""
     settings = _settings(ctx)
     if settings.enabled:
-        if ctx.now_ns - int(ctx.storage.get(_DUE) or ctx.now_ns) <= OVERDUE_NS_MAX:
+        due_ns = int(ctx.storage.get(_DUE) or ctx.now_ns)  # Without the record, as after `resume`, the run is on time.
+        if ctx.now_ns - due_ns <= OVERDUE_NS_MAX:
             start(ctx, settings, is_automatic=True)
         _schedule(ctx, settings)
 
 
 def resume(ctx: MountContext, settings: AutoTidy, last_run_ns: int) -> None:
-    """Store the settings of another server, and continue its schedule."""
+    """Store the settings that an import has read from another server, and continue that server's schedule."""
     ctx.storage.put(_SETTINGS, settings)
     if settings.enabled:
         ctx.schedule(AUTOMATIC_TASK, last_run_ns + settings.interval_duration * NANOSECONDS)
@@ -169,6 +179,7 @@ def _settings(ctx: Context) -> AutoTidy:
 
 
 def _shown(options: TidyOptions) -> dict[str, Any]:
+    # Return the options as responses have them: with their defaults filled in, and without the older name of a field.
     data: dict[str, Any] = {
         name: _IGNORED_SECONDS.get(name) if value is None else value for name, value in structs.asdict(options).items()
     }

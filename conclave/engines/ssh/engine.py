@@ -42,17 +42,17 @@ class Ssh(PasswordOperations, RoleOperations, IssuerOperations, SigningOperation
     )
     subjects = (
         *(Subject(f"{verb}/{{name}}", role="roles/") for verb in ("creds", "sign", "issue")),
-        Subject("issuer/{issuer_ref}", _issuer_state),
-        Subject("issuers/import{name...}", lambda ctx, _: issuers_of(ctx).default_id),
+        Subject("issuer/{issuer_ref}", state=_issuer_state),
+        Subject("issuers/import{name...}", state=lambda ctx, _: issuers_of(ctx).default_id),
     )
     compared = (
-        Compared(Loss.KEY_VERSIONS, ISSUERS_PATH, Issuers, lambda issuers: issuers.by_id),
+        Compared(Loss.KEY_VERSIONS, ISSUERS_PATH, Issuers, values=lambda issuers: issuers.by_id),
         Compared(
             Loss.USED_PASSWORDS,
             "otp/",
             Password,
-            lambda password: [password],
-            lambda _, password: f"creds/{password.role_name} ({password.username} at {password.ip})",
+            values=lambda password: [password],
+            name=lambda _, password: f"creds/{password.role_name} ({password.username} at {password.ip})",
             expires_ns=lambda password: password.expires_ns,
         ),
     )
@@ -64,9 +64,14 @@ class Ssh(PasswordOperations, RoleOperations, IssuerOperations, SigningOperation
 
     @override
     def other_names(self, ctx: Context, path: str, values: Mapping[str, str]) -> Iterable[Mapping[str, str]]:
-        """Return the id and the name of the request's issuer, and "default" if it is that.
+        """Return the other references to the request's issuer: its id, its name, and "default" if it is the default.
 
-        A deletion of `config/ca` deletes each issuer. A change of the default issuer also changes a setting in `config/`.
+        The core fills each mapping into the patterns of `same_routes`, and skips a pattern if one of its values is missing or
+        empty. A `deny` on a resulting path holds for this request, too. There are three further cases:
+
+        * An import with `set_default` also counts as a write of `config/issuers`.
+        * A deletion of `config/ca` counts as a deletion of each issuer.
+        * A deletion of the default issuer also counts as a deletion of `config/ca`.
         """
         if path.startswith("issuers/import"):
             sets_default = ctx.request.parameters().get("set_default") not in (None, False, "false")

@@ -1,6 +1,7 @@
 """The certificate authorities of a mount. Several can exist at once, so that hosts can trust a new one before it signs.
 
-All share one record, `issuers`. A reference is an id, a name or "default". Private keys are never shown.
+The API calls each of them an *issuer*, and all share one record, `issuers`. A *reference* to an issuer is its id, its name or
+"default". Private keys are never shown.
 """
 
 import re
@@ -46,8 +47,8 @@ class Issuer(Struct, frozen=True, array_like=True, dict=True):
     id: str
     name: str
     private: bytes  # PKCS #8, DER
-    public_line: str
-    imported_text: str = ""  # the field `public_key` of its import
+    public_line: str  # its type, its Base64 and a line break; derived from the private key
+    imported_text: str = ""  # the field `public_key` of its import, as it was sent; empty for a generated key
 
     @property
     def public_text(self) -> str:
@@ -56,10 +57,14 @@ class Issuer(Struct, frozen=True, array_like=True, dict=True):
 
     @property
     def public_file(self) -> str:
-        """Its public key for sshd, which reads only complete lines, and would trust a second one."""
+        """Its public key for the file of CAs that sshd trusts.
+
+        sshd cannot read a key that is wrapped over several lines, and would trust a second key on a further line. So the
+        client's text is used only if it is one line that starts with the key; a comment may follow.
+        """
         text = self.public_text
-        words = self.public_line.split()
-        return text if text.split(maxsplit=2)[:2] == words and "\n" not in text.rstrip() else self.public_line
+        starts_with_key = text.split(maxsplit=2)[:2] == self.public_line.split()
+        return text if starts_with_key and "\n" not in text.rstrip() else self.public_line
 
     @cached_property
     def signer(self) -> Signer:
@@ -103,7 +108,8 @@ class Issuers(Struct, frozen=True, array_like=True):
             raise InvalidRequest("reserved keyword 'default' can not be used as issuer name")
         if issuer.name and not _NAME.fullmatch(issuer.name):
             raise InvalidRequest("issuer name contained invalid characters, or more than 128")
-        if issuer.name and (self.find(issuer.name) or issuer).id != issuer.id:
+        same_name = self.find(issuer.name) if issuer.name else None
+        if same_name is not None and same_name.id != issuer.id:
             raise InvalidRequest("issuer name already in use")
         by_id = {**self.by_id, issuer.id: issuer}
         if len(by_id) > ISSUERS_MAX:
@@ -179,7 +185,7 @@ class IssuerOperations(Engine):
         private = await ctx.in_thread(lambda: _private_key(body))
 
         def store(step: Context) -> Response:
-            _reject_replacement(step)
+            _reject_replacement(step)  # Another request may have added a default issuer while the thread ran.
             return _add(step, private, body.public_key, body.issuer_name, is_default=True)
 
         return store
@@ -284,6 +290,8 @@ def _reject_replacement(ctx: Context) -> None:
 
 
 def _private_key(body: NewAuthority) -> PrivateKey:
+    # Generate a key, or parse and check the request's pair. `generate_signing_key` is None if the request omits it; then a
+    # key is generated unless the request has one.
     reject_managed_key(body.managed_key_name, body.managed_key_id)
     has_keys = bool(body.private_key or body.public_key)
     if not has_keys and body.generate_signing_key is not False:
@@ -313,7 +321,7 @@ def _add(ctx: Context, private: PrivateKey, public_text: str, name: str, *, is_d
     else:
         ctx.warn("An issuer with the provided public key already exists, returning the existing issuer")
     issuer = replace(issuer, imported_text=public_text)
-    if is_default or not issuers.by_id:
+    if is_default or not issuers.by_id:  # The first issuer always becomes the default.
         issuers = replace(issuers, default_id=issuer.id)
     ctx.storage.put(ISSUERS_PATH, issuers.including(issuer))
     return _described(issuer)

@@ -1,7 +1,10 @@
 """Decides the content of a certificate from a role and a request. Nothing that the role forbids gets into it.
 
-Users can often influence the values of identity templates. So a value with a comma or a `*` is rejected, unless the role
-allows it. Requested extensions replace the role's defaults. Critical options restrict, so the role's always apply.
+* *Principals* are the user or host names for which a certificate is valid. A role can list them with *identity templates*,
+  such as `{{identity.entity.name}}`, whose values users can often influence. A comma in a value would add a principal, and a
+  `*` could allow all. So such a value is rejected, unless the role allows it.
+* *Extensions*, such as `permit-pty`, allow something. Requested ones replace the role's defaults.
+* *Critical options*, such as `force-command`, restrict something. So the role's always apply.
 """
 
 import hashlib
@@ -23,7 +26,7 @@ PRINCIPALS_MAX: Final = 256
 PRINCIPAL_CHARACTERS_MAX: Final = 1024
 """Four times the longest host name."""
 KEY_ID_CHARACTERS_MAX: Final = 64 << 10
-"""Twice the longest role, whose format can repeat a long display name."""
+"""Twice the size of the largest role. A limit is needed, because a role's `key_id_format` can repeat a long display name."""
 _KEY_ID_VARIABLE: Final = re.compile(r"\{\{(token_display_name|role_name|public_key_hash)\}\}")
 
 
@@ -50,7 +53,7 @@ class CertificateRequest(Struct):
 
 
 def grant_for(ctx: MountContext, role: Role, request: CertificateRequest) -> Grant:
-    """Return the rights for a request.
+    """Return the rights that the requested certificate will give.
 
     Raises:
         InvalidRequest: the role does not allow them.
@@ -64,17 +67,18 @@ def grant_for(ctx: MountContext, role: Role, request: CertificateRequest) -> Gra
         raise InvalidRequest(f"cert_type '{request.cert_type}' is not allowed by role")
     now = ctx.wall_ns // NANOSECONDS
     return Grant(
-        is_host,
-        _principals(ctx, role, request.valid_principals, is_host=is_host),
-        max(0, now - role.not_before_duration),
-        now + _ttl_seconds(ctx, role, request.ttl),
-        _critical_options(ctx, role, request.critical_options),
-        _extensions(ctx, role, request.extensions),
+        is_host=is_host,
+        principals=_principals(ctx, role, request.valid_principals, is_host=is_host),
+        valid_after=max(0, now - role.not_before_duration),
+        valid_before=now + _ttl_seconds(ctx, role, request.ttl),
+        critical_options=_critical_options(ctx, role, request.critical_options),
+        extensions=_extensions(ctx, role, request.extensions),
     )
 
 
 def key_problem(role: Role, kind: KeyKind) -> str:
     """Return why a role does not sign keys of a kind; empty if it does."""
+    # The role lists sizes in bits by the name of a key type. It may use a short name, such as "rsa", or OpenSSH's name.
     allowed = role.allowed_user_key_lengths
     if not allowed:
         return ""
@@ -83,7 +87,8 @@ def key_problem(role: Role, kind: KeyKind) -> str:
     if not listed_names:
         return f"key of type {known_names[0]} is not allowed"
     has_single_size = not kind.bits
-    is_listed_with_size = kind.name in listed_names and kind.name != "ssh-rsa"  # as in "ecdsa-sha2-nistp256"
+    # OpenSSH's name already fixes the size, as in "ecdsa-sha2-nistp256". Only "ssh-rsa" does not.
+    is_listed_with_size = kind.name in listed_names and kind.name != "ssh-rsa"
     if has_single_size or is_listed_with_size:
         return ""
     if any(kind.bits in allowed[name] for name in listed_names):
@@ -159,7 +164,7 @@ def _filled(ctx: MountContext, role: Role, field: str, listed: Iterable[str]) ->
     """Fill the identity templates in a role's list with the values of the client's entity.
 
     An entry whose template has no value becomes "". The results are not trimmed: otherwise an entity with the name " root"
-    would get the principal "root".
+    would get the principal "root". Only a space after a comma is removed, so that "a, b" gives two usable names.
     """
     templates = RoleTemplates(ctx, field)
     forbidden = "" if role.allow_commas_in_identity_templates else ","
@@ -170,6 +175,7 @@ def _filled(ctx: MountContext, role: Role, field: str, listed: Iterable[str]) ->
 def _is_allowed_host(role: Role, domains: frozenset[str], name: str) -> bool:
     if role.allow_bare_domains and name in domains:
         return True
+    # The parents of "db.example.com" are "example.com" and "com".
     parents = (name[at + 1 :] for at, character in enumerate(name) if character == ".")
     return role.allow_subdomains and not domains.isdisjoint(parents)
 
@@ -178,13 +184,15 @@ def _ttl_seconds(ctx: Context, role: Role, requested: int) -> int:
     longest = role.max_ttl or ctx.mount.max_lease_ttl_seconds
     if requested > longest:
         raise InvalidRequest(f"ttl is larger than maximum allowed {longest}")
-    return ctx.within_grant(requested or min(role.ttl or ctx.mount.default_lease_ttl_seconds, longest))
+    seconds = requested or min(role.ttl or ctx.mount.default_lease_ttl_seconds, longest)
+    # If a temporary `access grant` permits this request, the certificate ends with it. That is not this file's `Grant`.
+    return ctx.within_grant(seconds)
 
 
 def _critical_options(ctx: Context, role: Role, requested: Mapping[str, str]) -> bytes:
     if not requested:
         return role.encoded_critical_options
-    if role.allowed_critical_options:
+    if role.allowed_critical_options:  # An empty list allows every option. For extensions, it allows none.
         rejected = _unlisted(requested, role.allowed_critical_options)
         if rejected:
             raise InvalidRequest(f"critical options not on allowed list: {rejected}")

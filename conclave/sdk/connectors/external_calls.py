@@ -1,10 +1,11 @@
-"""Marks calls to external systems, which become spans on a node with traces.
+"""Marks calls to external systems. Before a call, the node confirms that it still leads. With traces, the call gets a span.
 
     async with external_call("ldap", "search"):
         ...
 
-It also works as the decorator of a coroutine function. Both names go to the collector, so they must be constants of the
-program: never an address, a path, a statement or a user's name. `HttpClient` marks its own calls.
+`external_call` also works as the decorator of a coroutine function. Its two arguments are sent to the collector of traces, so
+they must be constants of the program: never an address, a path, a statement or a user's name. `HttpClient` marks its own
+calls.
 """
 
 from collections.abc import AsyncIterator, Callable
@@ -24,7 +25,8 @@ class ExternalCall(Struct):
 
 
 observers: list[Callable[[ExternalCall], AbstractContextManager[None]]] = []
-"""Empty without traces. The last one is entered for each call of this process."""
+"""Functions that return the span for a call. `core/node/tracing.py` adds one while a node has traces; without traces, the
+list is empty. If several nodes in one process have added one, the last is used for all calls."""
 
 
 @asynccontextmanager

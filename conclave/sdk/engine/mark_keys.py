@@ -1,4 +1,11 @@
-"""The keys in `Meta.extra` of the marks that guard policies and upgrades. `fields/marks.py` creates and explains them."""
+"""The keys of the marks that policies and upgrades rely on, and a check that those marks are in the right place.
+
+A *mark* is a `msgspec.Meta` in the `Annotated` of a request's field. Its entry in `Meta.extra` tells the core how to treat
+the field, for example to reject it until all members are upgraded. `fields/marks.py` creates and explains the marks.
+
+The core looks for marks only on a whole field. It would silently ignore one on a part, such as a list's item, and the guard
+would be missing. So `checks.py` rejects such a declaration.
+"""
 
 from collections.abc import Iterable
 from typing import Any, Final
@@ -18,9 +25,12 @@ _GUARDS: Final = frozenset({NEEDS, DROPPED, NORMALIZED, DENIED_AS, IMPLIED_BY, O
 
 
 def has_misplaced_mark(annotation: Any) -> bool:
-    """Tell whether such a mark is on a part of a field, such as a list's item. Nothing reads it there."""
-    guards = _guards_in(all_metadata_of(annotation))
-    return bool(guards) and len(guards) > len(_guards_in(metadata_of(annotation)))
+    """Tell whether a field's annotation has one of these marks on a part, as in `list[Annotated[str, mark]]`."""
+    at_any_depth = _guards_in(all_metadata_of(annotation))
+    if not at_any_depth:
+        return False
+    on_whole_field = _guards_in(metadata_of(annotation))
+    return len(at_any_depth) > len(on_whole_field)
 
 
 def _guards_in(metadata: Iterable[Any]) -> list[Meta]:

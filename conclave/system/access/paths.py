@@ -1,4 +1,9 @@
-"""The request that a question means. People spell a kv path as for `kv get`, and a misspelt path must not look safe."""
+"""Turns the path and the operation in a question about access, such as "who can read secret/db?", into a request.
+
+Policies judge API paths, but people spell a kv-v2 path as for `kv get`. So `secret/db` becomes `secret/data/db`, and the
+result has a `correction` that says so. A misspelt path would get the answer "nobody", and look safe. So if no mount or route
+serves the path, the result has a `problem`.
+"""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -26,12 +31,14 @@ class Resolved(Struct, frozen=True):
     declaration: Declaration | None = None
     correction: str = ""  # a sentence, if the path was spelt as for `kv get`
     problem: str = ""  # a sentence, if no route serves it
-    fields: Mapping[str, str] = {}  # name the object, if the path does not
-    besides: tuple[str, ...] = ()  # whole paths that a last "+" does not stand for, because they have their own routes
+    # `objects/routes.py` sets the next two, for the other requests that reach the same object.
+    fields: Mapping[str, str] = {}  # the fields of the body that name the object, if the path does not
+    # Whole paths that a last "+" does not stand for, because they have their own routes: `keys/import` for `keys/+`.
+    besides: tuple[str, ...] = ()
 
 
 def resolve(ctx: RequestContext, given: str, operation: str = "read", *, is_exact: bool = False) -> Resolved:
-    """Return the request for a path in the client's namespace or below it; with `is_exact`, only for an API path.
+    """Return the request for a path in the client's namespace or below it. With `is_exact`, a kv-v2 path is not corrected.
 
     Raises:
         InvalidRequest: the path is missing or too long, or the operation is unknown.
@@ -50,8 +57,11 @@ def resolve(ctx: RequestContext, given: str, operation: str = "read", *, is_exac
         relative = ("metadata/" if requested.is_listing else "data/") + relative
         path = start + relative
         correction = f"{start} is a kv-v2 mount, so policies see the API path: {path}"
-    exists = judged(ctx, path, requested, {})[2]  # It also waits for the engine.
-    with suppress(RequestError):  # Only a route that looks for the record can reject its name.
+    # `judged` also makes sure that the mount's engine is loaded, which `_route` needs. `exists` is None if no route serves
+    # the request. `exists()` returns None if the route does not tell a creation from an update.
+    _, _, exists = judged(ctx, path, requested, {})
+    # `exists()` raises if the record's name is invalid. A route that looks for the record does tell the two apart.
+    with suppress(RequestError):
         if requested is Operation.CREATE and exists is not None and exists() is None:
             ctx.warn('at this path, every write counts as "update", even one that creates something')
             requested = Operation.UPDATE
@@ -67,12 +77,15 @@ def _route(view: StateView, mount: Mount, relative: str, requested: Operation) -
     match = match_of(engine, relative, operation) if engine else None
     if match is None or match.declaration.operation is not operation:
         return None
+    # kv-v2 has a route for all remaining paths, which only responds that the path is wrong.
     only_rejects = mount.engine_key == "kv-v2" and match.declaration.pattern == "{path...}"
     return None if only_rejects else match.declaration
 
 
 def _is_name_of_secret(relative: str, requested: Operation) -> bool:
-    """Whether a path in a kv-v2 mount is no API path. A folder may have the name of a route that cannot be meant."""
+    # Tell whether a path in a kv-v2 mount is the name of a secret, such as "shop/db", and no API path, such as
+    # "data/shop/db". A secret's folder may be named like a route. But `config` has no paths below it, and `delete/`,
+    # `destroy/` and `undelete/` serve only writes. So a read of "delete/old" must mean the secret of that name.
     is_write = requested in (Operation.CREATE, Operation.UPDATE)
     folders = ("config/",) if is_write else ("config/", "delete/", "destroy/", "undelete/")
     return relative.startswith(folders) or not may_be_kv_path(relative, is_open=False)

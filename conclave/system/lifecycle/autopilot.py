@@ -1,4 +1,9 @@
-"""Passes the stored rules of autopilot to this node's part in the cluster."""
+"""Passes the stored rules of autopilot to this node's consensus layer.
+
+*Autopilot* is the part of the leader that judges the members' health, promotes new members and removes dead ones. Its rules
+are an encrypted record, which the consensus layer cannot read. So each unsealed node reads the record, and passes the rules
+to `node.membership` whenever they change.
+"""
 
 from conclave.cluster.replica import AutopilotRules
 from conclave.core.local_node import LocalNode
@@ -20,9 +25,12 @@ class Autopilot:
         self._node = node
 
     def follow_rules(self, scope: Scope) -> None:
-        """Apply the stored rules of autopilot."""
+        """Apply the stored rules now, and after each change until the scope ends."""
+        # The rules are in `AREA_CLUSTER`, the storage directory of the cluster's own records. A committed write of any
+        # record there makes this node read the rules again.
         prefix = area_id(self._node.reading().barrier, AREA_CLUSTER)
-        scope.defer(self._node.store.overlay.subscribe(prefix, lambda _index, _key: self._use_rules()))
+        unsubscribe = self._node.store.overlay.subscribe(prefix, lambda _index, _key: self._use_rules())
+        scope.defer(unsubscribe)
         self._use_rules()
 
     def _use_rules(self) -> None:
@@ -31,7 +39,9 @@ class Autopilot:
             return
         try:
             rules = read_rules(view)
-        except StorageError as error:  # called by the feed, which must not be blocked; the old rules remain
+        except StorageError as error:
+            # A subscription's callback runs while an entry is applied, and must not raise. So the error is only reported,
+            # and the old rules remain.
             self._node.failure(error)
             return
         if rules != self.rules:

@@ -1,4 +1,8 @@
-"""Relays between a server and its external systems, which count the calls and can hold one of them.
+"""Relays for contract tests: TCP proxies between a server and its external systems, such as a database.
+
+A test wants to cause a fault at an exact point, such as "the system has performed the second call, but its response is
+lost". So the relays count the calls, and can hold one of them, before or after its effect. The test then cuts, throttles or
+releases that call. In this file, the *client* is the server under test, and the *system* is the external one.
 
 In HTTP, a call is a request. In any other protocol, it is what a client sends before the system responds. A call has had
 its effect when the first bytes of the response arrive.
@@ -23,7 +27,13 @@ _CONTENT_LENGTH: Final = re.compile(rb"\r\ncontent-length: *(\d+)", re.IGNORECAS
 
 
 class Route(Struct, frozen=True):
-    """An external system; see `ContractServer.relay`."""
+    """An external system, as `ContractServer.relay` describes it.
+
+    Attributes:
+        throttled: returns the HTTP response with which the system rejects a request because there are too many.
+        ignores: tells whether a message, such as a heartbeat, is passed on without counting as a call.
+        system_tls: the context for connections to the system.
+    """
 
     host: str
     port: int
@@ -40,6 +50,7 @@ class Call:
     it just before or just after its time in the system.
 
     Attributes:
+        released: set it to let a held call go on.
         sent_at: when the system got it, in monotonic seconds; 0 unless the system is working on it.
         is_over: its response was passed on, or its connection has ended.
     """
@@ -54,6 +65,7 @@ class Call:
         self.is_over = False
 
     def __str__(self) -> str:
+        """Return the start of its printable text, without HTTP headers."""
         text = re.sub(rb"(?s) HTTP/1.1\r\n.*?\r\n\r\n", b" ", self.data, count=1)
         return re.sub(rb"[^!-~]+", b" ", text)[:SHOWN_BYTES_MAX].decode().strip()
 
@@ -112,7 +124,10 @@ class Relays:
         return int(self._listeners[-1].sockets[0].getsockname()[1])
 
     def hold(self, number: int, *, is_after_effect: bool = False) -> None:
-        """Count calls from 1, and hold that with this number, or its response, until it is released; 0 for none."""
+        """Start counting calls from 1, and hold the call with this number until it is released; 0 holds none.
+
+        With `is_after_effect`, the call reaches the system, and its response is held instead.
+        """
         self.calls = []
         self.held = None
         self._wanted_number = number
@@ -145,7 +160,7 @@ class Relays:
             self._connections.add(asyncio.create_task(self._serve(route, requests, client)))
 
     async def _serve(self, route: Route, requests: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
-        calls: list[Call] = []
+        calls: list[Call] = []  # those of this connection; `self.calls` has those of all connections
         try:
             responses, system = await asyncio.open_connection(route.host, route.port, ssl=route.system_tls)
             self._writers.append(system)
@@ -153,7 +168,9 @@ class Relays:
                 group.create_task(self._pass_responses(responses, client, calls))
                 while data := await _next_message(requests, is_http=route.is_http):
                     await self._pass_request(Call(data, route, client, system), system, calls)
-                while _call_in_system(calls):  # noqa: ASYNC110  # A system may cancel the call of a lost client.
+                # The client is gone. A system may cancel a call when its connection closes, so the relay keeps that
+                # connection until the call has had its effect.
+                while _call_in_system(calls):  # noqa: ASYNC110  # There is no event for the start of a response.
                     await asyncio.sleep(0.001)
                 system.transport.abort()
         finally:
@@ -162,12 +179,13 @@ class Relays:
                 call.end()
 
     async def _pass_request(self, call: Call, system: asyncio.StreamWriter, calls: list[Call]) -> None:
+        # What the client sends before the system has responded belongs to the earlier call.
         is_continuation = _call_in_system(calls) is not None
         if not (is_continuation or call.route.ignores(call.data)):
             calls.append(call)
             self.calls.append(call)
             await self._wait_if_wanted(call, is_after_effect=False)
-            if call.is_over or system.is_closing():
+            if call.is_over or system.is_closing():  # The test may have cut or throttled the call while it was held.
                 return
             call.sent_at = time.monotonic()
         if not system.is_closing():

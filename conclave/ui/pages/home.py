@@ -1,4 +1,7 @@
-"""The start page: open requests for approval, first steps on a new server, recent secrets, and the secrets engines."""
+"""The start page: open requests for approval, first steps on a new server, recent secrets, and the secrets engines.
+
+The recent secrets are kept in a cookie, not on the server. The page of a secret adds itself to it with `note_recent`.
+"""
 
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
@@ -19,9 +22,9 @@ from conclave.ui.routing import page
 from conclave.ui.rules import granted_below, starting_point
 
 REQUESTS_MAX: Final = 5
-"""Of each kind; the inbox has all."""
+"""The page shows this many of the requests that wait for the person, and as many of their own. The inbox has all."""
 FOLDERS_MAX: Final = 12
-"""The page of each mount has all."""
+"""The links to folders and secrets that the token's policies name. The page of each mount has all."""
 RECENT_MAX: Final = 6
 RECENT_BYTES_MAX: Final = 700
 """All cookies of a response must fit into a proxy's buffer, which is often 4 KiB."""
@@ -32,17 +35,21 @@ _COOKIE: Final = "recent"
 class Recent(Struct, frozen=True, array_like=True):
     """The content of the cookie: the namespace and the API path of each secret, the newest first."""
 
-    person: bytes
+    person: bytes  # `Session.person`. If somebody else logs in with this browser, the list is ignored.
     places: list[tuple[str, str]]
 
 
 class Row(NamedTuple):
+    """A recent secret, with its name as `kv get` takes it, its API path, and the time of its last change."""
+
     name: str
     path: str
     changed: str  # empty if the token may not know
 
 
 class Step(NamedTuple):
+    """One of the first steps on a new server: a link to the page at `path`, with that `view`."""
+
     label: str
     icon: str
     path: str
@@ -58,7 +65,7 @@ _BACKUPS: Final = Step("Back up this server", "history", navigation.BACKUPS_PATH
 
 @page("")
 async def home(ctx: PageContext) -> Response:
-    ctx.follow()
+    ctx.follow()  # The open page is updated when the mounts change.
     # One mount beyond the page shows that another page follows, and the hidden mounts are dropped after the fetch.
     fetched = await ctx.mounts.page("secret", ctx.query.get("after", ""), PAGE_NAMES + 1 + len(navigation.HIDDEN_KINDS))
     mounts = navigation.secrets_engines(fetched)
@@ -66,7 +73,7 @@ async def home(ctx: PageContext) -> Response:
         ["sys/mounts", *(step.written_path for step in (_ENGINE, _LOGIN, _TEAM, _BACKUPS))]
     )
     can_list = permissions.allows("sys/mounts", "read")
-    can_enable = permissions.allows("sys/mounts/new", "update")
+    can_enable = permissions.allows("sys/mounts/new", "update")  # "new" stands for the path of any new mount.
     shown = sorted(mounts[:PAGE_NAMES], key=lambda mount: mount.kind == "cubbyhole")  # The cubbyhole is last.
     return ctx.render(
         "home.html",
@@ -113,15 +120,17 @@ def _api_path(mount: Mount, name: str) -> str:
 
 
 async def _requests(ctx: PageContext) -> list[dict[str, Any]]:
-    """Return the requests that wait for the person, and their own. Most people have none, and need no call."""
+    """Return the requests that wait for the person's approval, and those that the person has filed."""
     found: list[dict[str, Any]] = []
+    # Most people have neither, and need no call. `approvals` is the number of waiting requests, which came with the mounts;
+    # it is None unless the person is an approver.
     if ctx.mounts.approvals or held_requests.has_filed(ctx):
         with suppress(RequestError):  # The page works without them.
             found = await held_requests.open_requests(ctx)
     shown = [each for each in found if each["is_own"] or _awaits_person(each)]
     is_approver = ctx.mounts.approvals is not None
     if shown or is_approver:
-        ctx.poll()
+        ctx.poll()  # The open page reloads itself at intervals, to show new requests and decisions.
     return shown
 
 
@@ -156,9 +165,9 @@ def note_recent(ctx: PageContext, *, exists: bool = True) -> None:
     if exists:
         places.insert(0, place)
     del places[RECENT_MAX:]
-    while len(msgspec.msgpack.encode(places)) > RECENT_BYTES_MAX:
+    while len(msgspec.msgpack.encode(places)) > RECENT_BYTES_MAX:  # The longest entries are dropped first.
         places.remove(max(places, key=lambda each: len("".join(each))))
-    if places != before and not ctx.is_background:
+    if places != before and not ctx.is_background:  # A script's refresh of an open page is no new visit.
         ctx.cookies.set(_COOKIE, Recent(ctx.session.person, places), RECENT_SECONDS_MAX)
 
 
@@ -169,6 +178,7 @@ def _places(ctx: PageContext) -> list[tuple[str, str]]:
 
 async def _rows(ctx: PageContext) -> list[Row]:
     """Return the recent secrets that the token may still read. Only metadata is read, so this is no use of them."""
+    # Both are keyed by the secret's API path. Only a kv-v2 secret has metadata.
     names = {}
     metadata_paths = {}
     for namespace, path in _places(ctx):
@@ -189,5 +199,6 @@ async def _rows(ctx: PageContext) -> list[Row]:
         except RequestError:  # such as a secret that was moved or deleted
             continue
         rows.append(Row(names[path], path, changed))
-    ctx.api.withheld.clear()  # the person has not asked for these reads
+    # The page's layout names each read that needs an approval (`withheld`). But the person has not asked for these reads.
+    ctx.api.withheld.clear()
     return rows

@@ -1,4 +1,11 @@
-"""The messages between a worker and the main process. Both run the same program, so these types have no versions."""
+"""The messages between a worker and the main process. Both run the same program, so these types have no versions.
+
+`channel.py` carries them. Each message but `Reply` is a request, and its docstring says what the receiver is to do. It gets
+one `Reply`, unless it says otherwise. `workers/pool/host.py` has the handlers of the main process.
+
+An *outcome* is the encoded response or error for a client. A *stream* is an upload or a download that is too large for one
+message: its sender gives it a number, and the receiver fetches its pieces with `Pull` (`streams.py`).
+"""
 
 from enum import IntEnum
 from typing import Final
@@ -20,7 +27,7 @@ class Verdict(IntEnum):
 
     DONE = 0
     REJECTED = 1  # the data is an encoded error for the client
-    REDO = 2  # nothing has happened; relay the request
+    REDO = 2  # nothing has happened; the worker must send the client's whole request as a `Relay`
 
 
 class Reply(_Message):
@@ -28,7 +35,7 @@ class Reply(_Message):
 
     verdict: Verdict
     data: bytes = b""
-    stream: int = 0  # more data can be pulled under this number
+    stream: int = 0  # the number of the stream with more data; 0 for none
     clock_shift_ns: int = 0  # after a `Commit`: the leader's time minus this node's
 
 
@@ -52,16 +59,18 @@ class Count(_Message):
 
 
 class Barrier(_Message):
-    """Reply once the ring has every write that was acknowledged before."""
+    """A read barrier: reply once the log entries in shared memory (`ring.py`) include every write acknowledged so far."""
 
 
 class Record(_Message):
     """Write the audit records of reads. The reply has the encoded errors of the rejected ones, by their positions."""
 
+    # The number of the configuration under which the worker has made the records (`config_sync.py`). If it is outdated, the
+    # audit devices may have changed, and the reply is `REDO`.
     generation: int
     lines: BatchLines
     read_count: int
-    is_taken: bool  # by a device that the worker writes itself
+    is_taken: bool  # whether a device that the worker writes itself has already accepted the records
 
 
 class Commit(_Message):
@@ -71,7 +80,7 @@ class Commit(_Message):
 
 
 class Borrow(_Message):
-    """Send a copy of an engine's resource."""
+    """Send the leader's copy of an engine's resource, which a prepared write needs (`core/prepared/runtime.py`)."""
 
     mount_uuid: str
     name: str
@@ -93,17 +102,17 @@ class Log(_Message):
 
 
 class Used(_Message):
-    """Add these notes of reads to the uses that the node records for its reports."""
+    """Record that these secrets and roles were used, for the node's reports (`core/uses/`)."""
 
     notes: list[Note]
-    dropped: int
+    dropped: int  # the number of further uses, for which the worker had no room
 
 
 # -- to a worker --
 
 
 class Poll(_Message):
-    """Send a `reports.Report`."""
+    """Send a `reports.Report`: the worker's activity since the last one."""
 
 
 # -- in both directions --

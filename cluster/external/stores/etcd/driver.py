@@ -1,6 +1,10 @@
 """A store in etcd: a read is a linearizable range, and a change is one transaction.
 
 Neither uses a watch, lease or past revision, so compaction by others does not affect them.
+
+`stores/store.py` defines the interface. A `Change` compares and replaces one key, and may put and delete others with it. That
+key is usually the *head*, the record that describes the log. The others hold *batches* of log entries, and *chunks* of a
+checkpoint of the state (`cluster/external/log.py`).
 """
 
 import contextlib
@@ -22,7 +26,7 @@ log = logging.getLogger(__name__)
 REQUEST_BYTES_MAX: Final = CHANGE_BYTES_MAX + (16 << 10)
 """The largest change, with its keys, and the head before and after it."""
 OPERATIONS_MAX: Final = 4
-"""The head, a batch, a chunk, and a range to delete."""
+"""The operations of the largest transaction: puts of the head, a batch and a chunk, and the deletion of a range."""
 REVISION_OVERHEAD_BYTES: Final = 200
 """What etcd needs for a revision of a key besides its value."""
 
@@ -31,7 +35,7 @@ class EtcdStore(Store):
     """The driver. It connects at its first call.
 
     Args:
-        report: see `Compactor`.
+        report: gets a message when nobody compacts etcd's history, and an empty text when that is over.
     """
 
     has_history = True
@@ -63,15 +67,19 @@ class EtcdStore(Store):
         return bool(response.succeeded)
 
     async def _renew(self, change: Change) -> bool:
-        """Read the key in a transaction whose put never runs. etcd commits and checks it as a write, but adds no revision."""
+        # A renewal changes nothing, but must succeed only while etcd accepts writes. A real put would add a revision to the
+        # history each time. So this transaction has a put that never runs, because no version is below 0. etcd still commits
+        # and checks it as a write. The `failure` branch always runs, and reads the key for the comparison with `change.old`.
         request = rpc.TxnRequest()
         key = self._key(change.key)
         request.compare.add(key=key, target=rpc.Compare.VERSION, result=rpc.Compare.LESS, version=0)
         request.success.add().request_put.key = key
         request.failure.add().request_range.key = key
         response = await self._members.call(TXN, request)
-        self._compactor.written(response.header.revision, 0)
-        return next((pair.value for pair in response.responses[0].response_range.kvs), None) == change.old
+        self._compactor.written(response.header.revision, size_bytes=0)
+        found = response.responses[0].response_range.kvs
+        stored = found[0].value if found else None
+        return stored == change.old
 
     @override
     async def compaction_problem(self) -> str:
@@ -88,24 +96,31 @@ class EtcdStore(Store):
     def _transaction(self, change: Change) -> rpc.TxnRequest:
         request = rpc.TxnRequest()
         key = self._key(change.key)
-        if change.old is None:
+        if change.old is None:  # The key must be absent. In etcd, an absent key has the version 0.
             request.compare.add(key=key, target=rpc.Compare.VERSION, result=rpc.Compare.EQUAL, version=0)
         else:
             request.compare.add(key=key, target=rpc.Compare.VALUE, result=rpc.Compare.EQUAL, value=change.old)
         if change.new is None:
             request.success.add().request_delete_range.key = key
-        for name, value in change.puts if change.new is None else (*change.puts, (change.key, change.new)):
+            puts = change.puts
+        else:
+            puts = (*change.puts, (change.key, change.new))
+        for name, value in puts:
             put = request.success.add().request_put
             put.key = self._key(name)
             put.value = value
-        if change.deleted is not None and change.deleted[0] < change.deleted[1]:
-            deleted = request.success.add().request_delete_range
-            deleted.key, deleted.range_end = map(self._key, change.deleted)
+        if change.deleted is not None:
+            start, end = change.deleted
+            if start < end:
+                deletion = request.success.add().request_delete_range
+                deletion.key = self._key(start)
+                deletion.range_end = self._key(end)
         return request
 
     async def _check_server(self, connection: Connection) -> None:
         """Find out at the start what would otherwise fail under load: the permission to write, and the limits."""
-        for size_bytes in (0, REQUEST_BYTES_MAX):  # etcd logs a request before it checks the permission.
+        # etcd logs a request before it checks the permission. So a small request tests the permission first.
+        for size_bytes in (0, REQUEST_BYTES_MAX):
             await connection.call(TXN, self._idle_transaction(size_bytes))
         keyring = rpc.RangeRequest(key=self._settings.vault_prefix + b"core/keyring", count_only=True)
         with contextlib.suppress(Denied):  # The role may cover only our own keys.
@@ -117,7 +132,8 @@ class EtcdStore(Store):
                 )
 
     def _idle_transaction(self, size_bytes: int) -> rpc.TxnRequest:
-        """Return one without effect: no version is negative. It has no put, so a full etcd accepts it, too."""
+        # This transaction tests etcd's limits: a value of `size_bytes` pads it, and it has `OPERATIONS_MAX` operations. They
+        # never run, because no version is below 0. None of them is a put, so a full etcd accepts the transaction, too.
         request = rpc.TxnRequest()
         request.compare.add(key=self._prefix, target=rpc.Compare.VERSION, result=rpc.Compare.LESS, version=0)
         request.compare.add(key=self._prefix, target=rpc.Compare.VALUE, value=bytes(size_bytes))

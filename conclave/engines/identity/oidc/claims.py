@@ -1,4 +1,6 @@
-"""Templates of claims: JSON in which each `{{placeholder}}` stands for a whole value. Pure.
+"""Templates that add claims to an identity token: JSON in which each `{{placeholder}}` stands for a whole value. Pure.
+
+For example, `{"user": {{identity.entity.name}}}` gives the claim `"user": "alice"`. These are the placeholders:
 
     identity.entity.id | name | metadata | metadata.<key> | groups.ids | groups.names
     identity.entity.aliases.<mount accessor>.id | name | metadata[.<key>] | custom_metadata[.<key>]
@@ -47,8 +49,9 @@ _PAIR: Final = re.compile(r"(?P<claim> [^={}]+ ) = \s* (?P<placeholder> \{\{ [^{
 _ONLY_A_VALUE: Final = '{"":0}'
 """Replaces each placeholder when a template is checked. It is valid JSON only as a whole value, so a placeholder within a
 string or in the place of a key causes a syntax error."""
-_NOBODY: Final = TemplateEntity(Entity("", "", 0, 0), list, list)
-_NO_ALIAS: Final = Alias("", "", "", "", 0, 0)
+_NOBODY: Final = TemplateEntity(Entity(id="", name="", created_ns=0, updated_ns=0), aliases=list, groups=list)
+_NO_ALIAS: Final = Alias(id="", name="", mount_accessor="", entity_id="", created_ns=0, updated_ns=0)
+"""Stands in if the entity has no alias at the placeholder's mount, so that all its values are empty."""
 
 
 def checked_template(text: str) -> str:
@@ -62,7 +65,7 @@ def checked_template(text: str) -> str:
         if name in RESERVED:
             raise InvalidRequest(f'top level key "{name}" not allowed. Restricted keys: {", ".join(RESERVED)}')
     # A trial with an empty entity rejects unknown placeholders.
-    filled([template], _NOBODY, 0)
+    filled([template], _NOBODY, now_ns=0)
     return template
 
 
@@ -93,6 +96,7 @@ def _unquoted(template: str) -> str:
 def claim_names(template: str) -> list[str]:
     """Return the names of a template's claims."""
     claims = _parsed(_PLACEHOLDER.sub(_ONLY_A_VALUE, _unquoted(template)))
+    # If the whole template is one placeholder, the only key is the "" of `_ONLY_A_VALUE`.
     return [name for name in claims if name]
 
 
@@ -112,6 +116,7 @@ def filled(templates: Iterable[str], template_entity: TemplateEntity, now_ns: in
                 raise InvalidRequest(f"the claims of a token have at most {CLAIMS_BYTES_MAX >> 10} KiB")
             pieces.append(piece)
         claims |= _parsed("".join(pieces))
+    # `checked_template` cannot see the names of a template that is one placeholder, such as `{{identity.entity.metadata}}`.
     return {name: value for name, value in claims.items() if name not in RESERVED}
 
 
@@ -153,7 +158,7 @@ def _parsed(text: str) -> dict[str, Any]:
 
 
 def _value(name: str, template_entity: TemplateEntity, now_seconds: int) -> object:
-    value: object = None
+    value: object = None  # It stays None if the placeholder is unknown or has an invalid duration.
     match name.split("."):
         case ["identity", "entity", "groups", "ids"]:
             value = [group.id for group in template_entity.groups()]
@@ -175,6 +180,7 @@ def _value(name: str, template_entity: TemplateEntity, now_seconds: int) -> obje
 
 
 def _attribute(record: Entity | Alias, path: list[str]) -> object:
+    # `path` is the rest of a placeholder, split at its dots: ["metadata", "team"]. Return None if it names no attribute.
     match path:
         case ["id" | "name" as name]:
             return getattr(record, name)

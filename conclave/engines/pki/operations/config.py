@@ -1,4 +1,8 @@
-"""The operations on a mount's settings and defaults. A write changes only the fields that it contains."""
+"""The operations on a pki mount's settings, and on its default issuer and default key.
+
+A write changes only the fields that it contains: `merged` takes those from the body, and the others from the stored settings.
+The two defaults are stored in the *catalog*, with the mount's issuers and keys (`store/catalog.py`).
+"""
 
 from typing import Annotated
 
@@ -51,9 +55,8 @@ class ConfigOperations(Engine):
     @operation("config/cluster", update=Cluster)
     def write_cluster(self, ctx: Context, body: Cluster) -> Response:
         """Change the addresses of this mount, for ACME and for templates in URLs."""
-        cluster = merged(
-            ctx, settings.cluster_of(ctx.storage), Cluster(clean_value(body.path), clean_value(body.aia_path))
-        )
+        sent = Cluster(path=clean_value(body.path), aia_path=clean_value(body.aia_path))
+        cluster = merged(ctx, settings.cluster_of(ctx.storage), sent)
         for name, url in structs.asdict(cluster).items():
             if url:
                 settings.check_url(url, name)
@@ -105,8 +108,9 @@ class ConfigOperations(Engine):
         catalog = editable_catalog(ctx.storage)
         if body.default_follows_latest_issuer is not None:
             catalog.default_follows_latest_issuer = body.default_follows_latest_issuer
+        # A request with neither field enters this branch, too, so that `_reference` rejects it.
         if body.default or body.default_follows_latest_issuer is None:
-            issuer = catalog.issuer(_reference(body, "issuer"), InvalidRequest)
+            issuer = catalog.issuer(_reference(body, "issuer"), InvalidRequest)  # the error for an unknown issuer
             catalog.default_issuer = issuer.id
             if not issuer.key_id:
                 ctx.warn("the default issuer has no key; it cannot sign certificates or CRLs until its key is imported")
@@ -117,7 +121,7 @@ class ConfigOperations(Engine):
     @hints(title="Replace the default issuer", destroys="")
     def replace_root(self, ctx: Context, body: SetDefault) -> Response:
         """Make an issuer the default. Without the field `default`, that is the issuer named `next`."""
-        return self.write_default_issuer(ctx, SetDefaultIssuer(body.default or "next"))
+        return self.write_default_issuer(ctx, SetDefaultIssuer(default=body.default or "next"))
 
     @operation("config/keys", read=True)
     @hints(title="Default key")

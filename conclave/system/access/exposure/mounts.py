@@ -4,7 +4,15 @@ This is for a person who is leaving; "they" in the messages is that person. The 
 logs (`Row`). Each is compared with the mount's present state: a static role's password, for example, is still good unless it
 was rotated after the request. The output is one `Left` for each credential that remains.
 
-A credential counts as good unless its end is certain. The audit search has already shown the client each path.
+A credential counts as good unless its end is certain. For some, the server cannot tell whether they were replaced. Those stay
+in the output until the client names their paths in the request's `replaced` (`remaining.py`).
+
+The log has most values only as keyed hashes. A row's *handle* is the id of the credential that its request has created, such
+as an accessor or a serial number, in the form in which it was logged. Its *fingerprints* are digests of the logged data
+(`audit_logs/search/fingerprints.py`). To compare a present value with either, it is hashed like the log (`_logged_forms`).
+
+The mount's state is read with the client's own rights (`_ask`). The paths of the rows need no such check, because the audit
+search has already shown them to the client.
 """
 
 import re
@@ -44,6 +52,7 @@ _GONE_VERSION: Final = 0
 _REWRAP: Final = "rotate the key, and rewrap its data"
 _UNLIMITED: Final = None
 _MOUNT_MAX_TTL: Final = 0
+"""This and `_UNLIMITED` are the special values of `_ByHand.hours_max`."""
 
 
 class _StaticFolders(NamedTuple):
@@ -138,7 +147,7 @@ _BY_HAND: Final = (
 
 
 class Left(Struct, frozen=True):
-    """A row of the response. The command is empty if there is none.
+    """A credential that remains, as a row of the response. `command` replaces or ends it, and is empty if there is none.
 
     Attributes:
         needs_naming: whether only the client can tell that it is replaced, so that it stays until `replaced` names it.
@@ -159,8 +168,8 @@ class Left(Struct, frozen=True):
 
 
 def without_mount(row: Row) -> Left | None:
-    """Return what may remain of a response whose mount is no longer at its path. The log does not say where that ended."""
-    # The path within the mount may start after any slash.
+    """Return what may remain of a request whose mount has since been moved or removed; None if it gave nothing lasting."""
+    # The row does not say where the mount's path ended, so the path within the mount may start after any slash.
     paths = [row.path[slash.end() :] for slash in re.finditer("/", row.path)]
     engine = row.mount_type
     is_without_values = bool(paths) and _WITHOUT_VALUES.match(paths[0]) is not None
@@ -215,10 +224,11 @@ class _Collected(Struct):
 
 
 class Exposure:
-    """One mount.
+    """Checks the person's requests to one mount against its present state.
 
     Args:
-        own_logins: the mount accessor and the name of each login of the person. Those are blocked.
+        own_logins: the mount accessor and the name of each login of the person. Those are blocked, so a password that the
+            person has set for one of them is not reported.
     """
 
     def __init__(self, reader: Reader, mount: Mount, own_logins: Collection[tuple[str, str]]) -> None:
@@ -235,9 +245,9 @@ class Exposure:
             path = row.path.removeprefix(self._mount.path)
             is_collected = collected.take(self._mount.engine_key, row, path)
             if not is_collected:
-                password = await self._of_role(row, path)
-                if password:
-                    yield password
+                of_role = await self._of_role(row, path)
+                if of_role:
+                    yield of_role
             for each in self._others(row, path):
                 yield each
             async for each in self._entered(row, path):
@@ -251,6 +261,7 @@ class Exposure:
             yield each
 
     async def _of_role(self, row: Row, path: str) -> Left | None:
+        # Check the two credentials that belong to a role: the password of a static role, and the role id of an AppRole.
         engine = self._mount.engine_key
         folder, _, name = path.partition("/")
         if engine in _STATIC and folder == _STATIC[engine].credentials:
@@ -262,9 +273,10 @@ class Exposure:
                 return self._left("secret", row, "the password of a static role", "write", "-f", rotation)
         if role_path := role_of_id(engine, row, path):
             role = await self._ask(role_path)
-            if role is None or role.get("bind_secret_id"):
+            if role is None or role.get("bind_secret_id"):  # The role is gone, or its role id alone cannot log in.
                 return None
             role_id = await self._ask(f"{role_path}/role-id")
+            # The role id still counts if it cannot be compared with the logged one, or if it is the same.
             if not (role_id and row.fingerprints) or since_records([row], role_id, self._logged_forms) == UNCHANGED:
                 return self._unchecked_credential(row, "the role needs no secret id; give it a new role id")
         return None
@@ -283,6 +295,7 @@ class Exposure:
         return _Verdict(self._by_log(uses, data), "kv edit")
 
     def _by_log(self, uses: list[Row], data: dict[str, Any]) -> str:
+        # Say which keys of a secret's present data have changed, by comparing it with the fingerprints in the log.
         if not (data and all(row.fingerprints for row in uses)):
             return _unchecked(_NOT_COMPARED)
         return since_records(uses, data, self._logged_forms)
@@ -303,6 +316,8 @@ class Exposure:
             return _Verdict(UNCHANGED, "kv rotate" if metadata.get("generate") else "kv edit")
         if _is_created_after(metadata["created_time"], uses):
             return _Verdict(_unchecked("it was moved or deleted in between; replace it where it is used"), "kv edit")
+        # The secret has a newer version than those that they saw. To name the changed keys, compare it with those versions
+        # if all can still be read, and otherwise with the log.
         if current and seen <= versions.keys():
             earlier = await self._data_of(name, seen)
             if earlier is not None:
@@ -320,6 +335,7 @@ class Exposure:
         return found
 
     async def _entered(self, row: Row, path: str) -> AsyncIterator[Left]:
+        # Yield the credentials that they know because this request has set them, such as another user's password.
         engine = self._mount.engine_key
         for advice in entered(engine, row, path):
             if user := user_of(engine, path):
@@ -329,9 +345,10 @@ class Exposure:
             yield self._unchecked_credential(row, advice)
 
     def _others(self, row: Row, path: str) -> Iterator[Left]:
+        # Yield a lease that still exists, a batch token that may still work, and the credentials of `_BY_HAND`.
         if row.created == "lease" and leases_of(self._view).lookup(row.handle):
             yield self._left("lease", row, "its account still exists", "lease revoke", "-sync", row.handle)
-        is_batch_token = row.created == "token" and not row.handle
+        is_batch_token = row.created == "token" and not row.handle  # A batch token has no accessor.
         if is_batch_token and self._may_last(row) and _accepts_batch_token(self._view, row):
             detail = "a batch token; if it is an orphan, it works until it expires. The command ends ALL batch tokens"
             yield Left("token", row.namespace + row.path, detail, "conclave operator rotate -revoke-batch-tokens")
@@ -343,6 +360,7 @@ class Exposure:
                 yield self._left(kind, row, credential.advice)
 
     async def _secret_ids(self, role: str, rows: dict[str, Row]) -> AsyncIterator[Left]:
+        # Yield those of the role's present secret ids that they have created. `rows` is by the logged form of the accessors.
         show = command_in(self._view, "access show", self._mount.path + role)
         self._reader.note(f"Tokens from their secret ids look like the application's own. Review them: {show}")
         async for accessor in self._listed(f"{role}/secret-id/"):
@@ -363,6 +381,7 @@ class Exposure:
         async for serial in self._listed("certs/"):
             for handle in self._logged_forms(serial) & unmatched.keys():
                 stored[serial] = unmatched.pop(handle)
+        # The engine declares for reports how to find the valid certificates that it has issued. That is reused here.
         issued = next(each for each in engine.reported if isinstance(each, Certificates) and each.area == "cert/")
         certificates = issued.find(view.mount_storage(self._mount.uuid), "", view.wall_ns, NEVER_NS)
         async for valid in cooperatively(certificates, PIECE):
@@ -381,6 +400,7 @@ class Exposure:
         return structs.replace(self._left("credential", row, _unchecked(advice)), needs_naming=True)
 
     def _may_last(self, row: Row, hours: int = _MOUNT_MAX_TTL) -> bool:
+        # Tell whether a credential from this request is still valid, if it lasts for `hours`.
         if hours == _MOUNT_MAX_TTL:
             seconds = self._reader.ctx.for_mount(self._mount).mount.max_lease_ttl_seconds
         else:
@@ -393,7 +413,11 @@ class Exposure:
             yield name
 
     async def _ask(self, path: str, requested: Operation = Operation.READ, **fields: object) -> dict[str, Any] | None:
-        """Return the data of a request that changes nothing. It is None for a missing object, and empty if unknown."""
+        """Return the data of a request to the mount that changes nothing.
+
+        The result is None if the object does not exist. It is `{}` if the client may not send the request, or if that has
+        failed; the response then gets a note that the check is incomplete.
+        """
         runtime = self._reader.ctx.runtime
         read = InnerRead(self._view, runtime, self._mount, path.removesuffix("/"), requested, fields=fields)
         try:
@@ -428,12 +452,16 @@ def _seen(row: Row, created: str, versions: dict[int, dict[str, Any]]) -> set[in
     if len(row.versions) == Row.VERSIONS_MAX:  # The row has only its lowest versions, and its highest one.
         seen.add(_GONE_VERSION)
         seen.update(each for each in versions if row.versions[-1] < each < row.version)
-    if not (row.version and row.operation == "read"):  # Only the time tells.
+    # Unless the row is a read that names its version, only the time tells what they saw: each version that was the newest
+    # at some time between the group's first and last request.
+    if not (row.version and row.operation == "read"):
         first = max(_versions_until(versions, row.first_ns or row.time_ns), default=_GONE_VERSION)
         last = max(_versions_until(versions, row.time_ns), default=_GONE_VERSION)
         seen.add(first)
         seen.update(each for each in versions if first <= each <= last)
-    if _is_created_after(created, [row]):  # Its numbers have a new meaning.
+    # If the secret was created again since the first request, the logged numbers may be those of the former secret. Then
+    # only versions count that existed at the last request.
+    if _is_created_after(created, [row]):
         return {_GONE_VERSION} | (seen & _versions_until(versions, row.time_ns))
     return seen
 
@@ -461,6 +489,8 @@ def _is_after(time: str | None, time_ns: int) -> bool:
 
 
 def _accepts_batch_token(view: StateView, row: Row) -> bool:
+    # A batch token is encrypted with the key of one term of the keyring, and works only while that key validates tokens
+    # (`core/seal/batch_keys.py`). The log does not name the term, so each key counts that existed at the request.
     terms = view.barrier.keyring.terms
     earlier = (term for term, key in terms.items() if view.to_wall(key.install_time_ns) <= row.time_ns)
     return any(accepted_until_ns(view, term) > view.now_ns for term in earlier)

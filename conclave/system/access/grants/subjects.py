@@ -1,4 +1,12 @@
-"""Who gets a grant or joins a group: a group, a person or an application, or a role that many share."""
+"""Finds who is meant by the name in a request that gives a grant, or adds a member to a group.
+
+A *grant* gives access to one object (`core/grants/`). Its stored *subject* is a group, the entity of a person or an
+application, or a role of an auth method that many share. A `Grantee` is what the name has been resolved to, which may not be
+a subject yet: a person has no entity before the first login, so `Grantee.creation` creates one.
+
+A *login* is a way to get a token, such as a user or a role at an auth mount (`logins.py`). A *holder* is a set of policies
+and grants that apply together, such as those of one login (`holders.py`).
+"""
 
 import re
 from collections.abc import AsyncIterator
@@ -34,7 +42,7 @@ _WITH_NAMED_USERS: Final = frozenset({"github", "jwt", "ldap", "oidc", "okta", "
 
 
 class Grantee(Struct, frozen=True):
-    """A subject as a request names it. A person has no entity before the first login."""
+    """A subject as a request names it. Either `group` or `person` is set; a shared role is a `person` without an entity."""
 
     name: str
     group: GroupHead | None = None
@@ -57,7 +65,10 @@ class Grantee(Struct, frozen=True):
         return login if is_shared else None
 
     def subjects(self, ctx: RequestContext) -> list[Subject]:
-        """Return it as grants name it now, and then the entities that were merged into it. Empty before the first login."""
+        """Return the subjects whose grants it has: its own, and then those of the entities that were merged into it.
+
+        The result is empty for a person before the first login, and for a group that was deleted meanwhile.
+        """
         if self.person is None:
             group = Identities.of(ctx.view).groups.head(self.group.id) if self.group else None
             return [Subject(SubjectKind.GROUP, group.id)] if group else []
@@ -67,7 +78,7 @@ class Grantee(Struct, frozen=True):
         return [Subject(SubjectKind.ENTITY, each) for each in (entity.id, *entity.merged_entity_ids)] if entity else []
 
     def creation(self, ctx: RequestContext) -> list[Planned]:
-        """Return the write that gives a user or an AppRole its entity before its first login."""
+        """Return the write that gives a user or an AppRole its entity before its first login; none if it needs no entity."""
         if self.person is None or self.role or entity_id_of(self.person, ctx):
             return []
         login = self.person.logins[0]
@@ -76,12 +87,13 @@ class Grantee(Struct, frozen=True):
         fields: dict[str, Any] = {"name": login.alias_name, "mount_accessor": login.mount.accessor}
         if login.alias_metadata:
             fields["custom_metadata"] = login.alias_metadata
-        role = AliasOfRole(login.name) if login.kind == "role" else None
-        # The route creates the entity in the same step. After a first login meanwhile, it keeps that alias and its entity.
-        return [fixed(Write("identity/entity-alias", fields, role))]
+        supplement = AliasOfRole(login.name) if login.kind == "role" else None
+        # The route creates the entity together with the alias. If the first login has happened meanwhile, the route keeps
+        # that login's alias and entity.
+        return [fixed(Write("identity/entity-alias", fields, supplement))]
 
     async def holders(self, reader: Reader) -> list[Holder]:
-        """Return its logins; for a group, the group itself and the logins of its first members."""
+        """Return a holder for each of its logins; for a group, the group itself and the logins of its first members."""
         if self.person is not None:
             return await holders_of(reader, self.person)
         assert self.group is not None, "a grantee is a person or a group"
@@ -104,16 +116,23 @@ async def _members(reader: Reader, group_id: str) -> AsyncIterator[str]:
     groups = reader.identities.groups
     waiting = [group_id]
     seen = {group_id}
-    async for group in cooperatively(filter(None, map(groups.find, waiting)), 1):  # The list grows meanwhile.
+    # `map` reads `waiting` lazily, so the loop also visits the subgroups that its body appends.
+    async for group in cooperatively(filter(None, map(groups.find, waiting)), at_once=1):
         waiting += [each for each in group.member_group_ids if each not in seen]
         seen.update(group.member_group_ids)
-        async for piece in cooperatively(groups.members(group), 1):
-            async for entity_id in cooperatively(piece, 4):
+        async for piece in cooperatively(groups.members(group), at_once=1):
+            async for entity_id in cooperatively(piece, at_once=4):
                 yield entity_id
 
 
 async def find_grantee(reader: Reader, name: str, group: str, *, may_be_new: bool = False) -> Grantee:
-    """Return the subject with one of two names; raises `InvalidRequest`. See `find_member` for `may_be_new`."""
+    """Return the person, application or role called `name`, or else the group called `group`.
+
+    With `may_be_new`, `name` may also be a user that only an external provider knows so far (`find_member`).
+
+    Raises:
+        InvalidRequest: both names are given, or the name means nobody who can get a grant.
+    """
     name = name.strip()
     if name and group.strip():
         raise InvalidRequest("give a name or a group, not both")
@@ -135,7 +154,11 @@ async def find_grantee(reader: Reader, name: str, group: str, *, may_be_new: boo
 
 
 async def find_member(reader: Reader, name: str) -> Person:
-    """Return a person who can get access. With its mount, the name may be one that only a provider knows so far."""
+    """Return a person who can get access.
+
+    A name with its mount, such as "ldap/kate", is also accepted for a user who has never logged in, if that mount's users
+    are kept by an external provider. Its spelling cannot be checked then, so the response gets a note.
+    """
     for mount in list(reader.view.router.auth_mounts.values()):
         user = _user_at(mount, name)
         if user and not reader.identities.alias_named(mount.accessor, user) and not await people_named(reader, name):
@@ -143,7 +166,8 @@ async def find_member(reader: Reader, name: str) -> Person:
                 f"Nobody has logged in at {mount.path} as {user!r} yet, and it has no such role. "
                 "This applies to whoever does, so check the spelling."
             )
-            return Person(user, None, [Login(mount, "user", user, "", alias_name=user)])
+            login = Login(mount, kind="user", name=user, path="", alias_name=user)
+            return Person(name=user, entity=None, logins=[login])
     person = await find_person(reader, name)
     entity = person.entity
     if entity and entity.retired_aliases and not entity.alias_ids:  # All its logins are deleted.
@@ -159,15 +183,15 @@ def _user_at(mount: Mount, name: str) -> str:
     if not start or mount.type not in _WITH_NAMED_USERS:
         return ""
     user = name.removeprefix(start)
-    is_api_path = re.match(r"(map/)?(users|role)/", user)
+    is_api_path = re.match(r"(map/)?(users|role)/", user)  # "auth/ldap/users/kate" names a record of the mount.
     return "" if is_api_path else user
 
 
 async def find_group(reader: Reader, name: str, advice: str = "") -> Grantee:
-    """Return the group with a name; raises `InvalidRequest`."""
+    """Return the group with a name; raises `InvalidRequest`. `advice` ends that message if no group has a similar name."""
     found = reader.identities.groups.named(name.strip())
     head = found and reader.identities.groups.head(found.id)
-    if head and is_carrier(head):
+    if head and is_carrier(head):  # Release 0.6.0 has created such groups to assign grants.
         raise InvalidRequest(f"the group {head.name} only holds the grants of its member; name that member")
     if head and reader.may("groups", f"identity/group/name/{head.name}"):
         return Grantee(head.name, head)
@@ -179,5 +203,9 @@ async def find_group(reader: Reader, name: str, advice: str = "") -> Grantee:
 
 
 def new_name(start: str, words: str, random: bytes) -> str:
-    """Return a readable name for a grant or a group. Its random end keeps it from meeting a former one's holders."""
-    return f"{start}{re.sub('[^a-z0-9]+', '-', words.lower())[:80].strip('-')}-{random.hex()}"
+    """Return a readable name for a grant or a group: the words "ldap Ops" give "ldap-ops-1f2e3d4c".
+
+    Tokens and roles may still have the name of a former grant. The random end keeps them from getting the new one.
+    """
+    readable = re.sub("[^a-z0-9]+", "-", words.lower())[:80].strip("-")
+    return f"{start}{readable}-{random.hex()}"

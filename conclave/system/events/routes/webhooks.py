@@ -1,7 +1,11 @@
 """sys/events/webhooks: the settings of webhooks, their status, their secrets, and test deliveries.
 
-A webhook outlives the token that writes it, so writing needs `sudo`, as an orphan token does. `webhooks/permissions.py` has
-the rules for its events.
+A webhook posts events to a URL, the *receiver*, and signs them with its secrets. These handlers change the stored settings;
+the leader's service in `webhooks/` reads the event log and delivers. A *gap* is a period whose events the receiver has
+missed.
+
+A webhook outlives the token that writes it, so writing needs `sudo`, as an orphan token does. The webhook remembers its
+*writers*, and gets only the events that all of them may see (`webhooks/permissions.py`).
 """
 
 import base64
@@ -46,9 +50,9 @@ NAME_CHARACTERS_MAX: Final = 128
 CA_CHARACTERS_MAX: Final = 64 * 1024
 OVERLAP_SECONDS_MAX: Final = 30 * 24 * 3600
 TIMEOUT_SECONDS_MAX: Final = 300
-"""A change of a webhook takes effect only after its current attempt."""
+"""An attempt of a delivery must not last longer, because a change of the webhook takes effect only after that attempt."""
 SECRETS_MAX: Final = 4
-"""That sign at the same time."""
+"""The secrets that sign at the same time: the current one, and earlier ones during the overlap of their rotations."""
 KEY_BYTES: Final = 32
 _NAME: Final = re.compile(rf"\w[\w.-]{{0,{NAME_CHARACTERS_MAX - 1}}}", re.ASCII)
 
@@ -146,9 +150,12 @@ class WebhookOperations:
             raise InvalidRequest(
                 f"a webhook's name has at most {NAME_CHARACTERS_MAX} letters, digits, `_`, `-` and `.`"
             )
+        # This result only serves the checks. Other requests may run during the waits below, so `_store_webhook` applies the
+        # body again, to the webhook as it is then.
         checked = self._changed(ctx, WebhookStore(ctx.view).get(name), body)
         if body.ca_cert and checked.ca_cert:
             await ctx.in_thread(lambda: check_authorities(checked.ca_cert))
+        # A new webhook starts at the *head*, the newest position in the event log. An empty log has none.
         if EventLog(ctx.view).head() is None:
             await ctx.atomically(_start_recording)
         return lambda step: self._store_webhook(core_context(step), name, body)
@@ -165,7 +172,7 @@ class WebhookOperations:
         if head is None:
             raise Unavailable("the event log has just been emptied; try again")
         store.create(name, webhook, head)
-        return Response({"secret": _shown(webhook.secrets[0])})
+        return Response({"secret": _shown(webhook.secrets[0])})  # The first secret is the current one.
 
     def _warn_of_permissions(self, ctx: RequestContext, webhook: Webhook) -> None:
         policies = PolicyStore.of(ctx.view)
@@ -179,7 +186,7 @@ class WebhookOperations:
     def _changed(self, ctx: RequestContext, before: Webhook | None, body: WebhookWrite) -> Webhook:
         """Return a webhook with the fields of a request, or raise `InvalidRequest`."""
         assert ctx.token_record is not None, "the operation needs a token"
-        before = before or Webhook(ctx.random(16).hex(), [Secret(ctx.random(KEY_BYTES))], [])
+        before = before or Webhook(id=ctx.random(16).hex(), secrets=[Secret(ctx.random(KEY_BYTES))], writers=[])
         url = _changed_url(before.url, body.url)
         Url.parse(url).check(self.webhooks.rules)
         keeps_writers = url == before.url and not body.replace_writers
@@ -213,16 +220,18 @@ class WebhookOperations:
         """Show the state of a webhook's deliveries, as the leader has saved it about a second ago."""
         webhook = _existing(ctx, name)
         progress = progress_of(ctx.view, webhook.id)
-        revision = WebhookStore(ctx.view).registration(webhook).revision
+        revision = WebhookStore(ctx.view).registration(webhook).revision  # It rises with each change of the webhook.
         state = "retrying" if progress.failures else "active"
         error = progress.error
         try:
-            acls_of(webhook, ctx.view)
+            acls_of(webhook, ctx.view)  # It raises if the entity of a writer is disabled or deleted.
         except PermissionDenied as rejection:
             state = "blocked"
             error = str(rejection)
-        if webhook.is_paused or progress.is_gone(revision):
-            state = "paused" if webhook.is_paused else "disabled"
+        if webhook.is_paused:
+            state = "paused"
+        elif progress.is_gone(revision):  # The receiver has responded with 410, and the webhook is unchanged since.
+            state = "disabled"
         return Response(
             {
                 "consecutive_failures": progress.failures,
@@ -268,7 +277,8 @@ class WebhookOperations:
             raise InvalidRequest(f"overlap is at most {OVERLAP_SECONDS_MAX // 3600}h")
         webhook = _existing(ctx, name)
         end_ns = ctx.now_ns + body.overlap * NANOSECONDS
-        earlier = [Secret(each.key, min(each.expires_ns or end_ns, end_ns)) for each in webhook.secrets]
+        # Each existing secret ends with the overlap, unless it ends sooner. The current one has 0, for no end.
+        earlier = [Secret(each.key, expires_ns=min(each.expires_ns or end_ns, end_ns)) for each in webhook.secrets]
         secrets = [Secret(ctx.random(KEY_BYTES)), *(each for each in earlier if each.expires_ns > ctx.now_ns)]
         if len(secrets) > SECRETS_MAX:
             raise InvalidRequest(f"at most {SECRETS_MAX} secrets sign at a time; wait, or rotate with overlap=0")
@@ -287,6 +297,7 @@ class WebhookOperations:
     @hints(title="Resume")
     def resume_webhook(self, ctx: RequestContext, name: str) -> Response:
         """Continue the deliveries of a paused or disabled webhook, or retry a failed one now."""
+        # Each update raises the webhook's revision. That ends the state "disabled", and the wait before the next attempt.
         WebhookStore(ctx.view).update(name, structs.replace(_existing(ctx, name), is_paused=False))
         return Response()
 
@@ -354,6 +365,7 @@ def _shown(secret: Secret) -> str:
 
 
 def _overlap_end(ctx: RequestContext, webhook: Webhook) -> str | None:
+    # Return when the last earlier secret stops signing. If only the current secret signs, its 0 gives None.
     return _time(ctx, max(secret.expires_ns for secret in webhook.secrets_at(ctx.now_ns)))
 
 

@@ -1,7 +1,7 @@
 """Tokens: list, look up, create, renew and revoke.
 
-A token's address has its accessor, which is useless without a policy for it. The token itself is never in an address, and
-only in the page that has just created it.
+The URL of a token's page has its accessor, which is useless without a policy for it. The token itself is never in a URL, and
+is shown only on the page that has just created it.
 """
 
 from typing import Any, Final
@@ -52,18 +52,18 @@ async def list_tokens(ctx: PageContext) -> Response:
     after = ctx.query.get("after", "")
     name = clean_value(ctx.query.get("name", ""))
     person = answers.Answer()
-    if name:
+    if name:  # The list is filtered to one person's tokens, which `PERSON` (`sys/access/show`) returns.
         person = await answers.ask(ctx, PERSON, {"name": name})
         accessors, next_after = related.page_of(ctx, (each["accessor"] for each in person.data.get("tokens", ())))
-        listing = Listing(accessors, {}, next_after)
+        listing = Listing(accessors, {}, next_after=next_after)
     elif can_list:
         listing = await ctx.api.listing(_ACCESSORS, after, related.ROWS_MAX)
     else:
-        listing = Listing([], {}, "")
+        listing = Listing([], {}, next_after="")
     can_open = permissions.allows(_LOOKUP_ACCESSOR, "update")
     return ctx.render(
         "access/tokens.html",
-        status=max(form.status, person.status),
+        status=max(form.status, person.status),  # An error of the form or of the filter outranks 200.
         name=name,
         person=person,
         form=form,
@@ -90,7 +90,7 @@ async def _find(ctx: PageContext, permissions: Permissions, text: str) -> Detail
     if not text:  # Without a text, the API would look up the caller's token.
         return None
     for path, field in lookups:
-        if found := await related.look_up_all(ctx, path, field, [text]):
+        if found := await related.look_up_all(ctx, path, field, [text]):  # A failed lookup gives an empty result.
             return found[text] | {"id": ""}  # The id is the token itself, which the page must not have.
     return None
 
@@ -132,7 +132,8 @@ async def _render_token(ctx: PageContext, token: Details, form: Form) -> Respons
     else:  # The token's policies are in its own namespace; here, the same names mean other policies.
         links = [related.Link(name) for name in names]
     has_accessor = bool(token["accessor"])
-    has_address = has_accessor and permissions.allows(_LOOKUP_ACCESSOR, "update")
+    # The renewal form is handled by `show_token`, so it works only if the viewer can open the token's own page.
+    has_own_page = has_accessor and permissions.allows(_LOOKUP_ACCESSOR, "update")
     return ctx.render(
         "access/token.html",
         status=form.status,
@@ -143,7 +144,7 @@ async def _render_token(ctx: PageContext, token: Details, form: Form) -> Respons
         entity=entity_link,
         person_address=answers.person_address(ctx, permissions, token["entity_id"] if is_local else ""),
         is_own=has_accessor and token["accessor"] == await _own_accessor(ctx),
-        can_renew=has_address and token.get("renewable") and permissions.allows(_RENEW, "update"),
+        can_renew=has_own_page and token.get("renewable") and permissions.allows(_RENEW, "update"),
         can_revoke=has_accessor and permissions.allows(_REVOKE, "update"),
     )
 
@@ -178,6 +179,8 @@ async def create_token(ctx: PageContext, role: str = "") -> Response:
 
 
 async def _creation_form(ctx: PageContext, permissions: Permissions, role: str) -> Form:
+    # The form has the fields of `auth/token/create`. Unless the URL already names a role, it gets two fields of its own,
+    # `orphan` and `role`, by which `_creation_path` chooses the route.
     extra = []
     if not role:
         orphan = "It has no parent, so it outlives your token. With a role, the role decides."
@@ -189,7 +192,10 @@ async def _creation_form(ctx: PageContext, permissions: Permissions, role: str) 
 
 
 async def _role_field(ctx: PageContext, permissions: Permissions) -> Field | None:
-    """Return the field for a token role; None if there are no roles. Unless all roles are known, the name is typed."""
+    """Return the field for a token role; None if there are no roles.
+
+    It offers a choice if one page of the listing has all roles. Otherwise the person types the name.
+    """
     choices: tuple[str, ...] = ()
     if permissions.is_known and permissions.allows(_ROLES, "list"):
         roles = await ctx.api.listing(_ROLES)

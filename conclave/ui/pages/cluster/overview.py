@@ -3,13 +3,13 @@
 It also works without a quorum and on a secondary, where no session can be checked or begun. There it shows only what the API
 tells every client. So it is declared without authentication, and resumes the session itself.
 
-A refresh makes two audited calls at most: the status and the metrics. The page passes the token's rights on in the query's
-`may`, so that they are not queried again; they only select what is tried and offered. A refresh does not extend the
-session.
+A *right* is a name in `reading.RIGHTS`: a part or a button of the page that the token may use. The whole page asks the API
+for the token's rights, and puts them into the URL of its refreshes: `may=audit metrics status`. So a refresh need not ask
+again, and makes two audited calls at most: the status and the metrics. A forged `may` gains nothing, because it only selects
+what is tried and offered. A refresh does not extend the session.
 
-A *right* is a name in `reading.RIGHTS`: a part or a button of the page that the token may use. So `may=audit metrics status`
-lets a refresh read those three. The set differs from the token's rights in two cases: it is only the marker `UNCHECKED` if
-the session could not be checked, and a refresh gets it without "audit" once an audit device has been seen.
+`may` differs from the token's rights in two cases: it is only the marker `UNCHECKED` if the session could not be checked, and
+it lacks "audit" once an audit device has been seen.
 """
 
 import time
@@ -50,20 +50,22 @@ _LONE_SIDEBAR: Final = {"System": [entry for entry in navigation.SECTIONS["Syste
 async def cluster_page(ctx: PageContext) -> Response:
     api = ctx.api.using(namespace="")
     status = await public_status(api)
-    rights: set[str] | None = None
+    rights: set[str] | None = None  # It stays None if the session cannot be checked.
     if status.accepts_sessions:
         if ctx.session is None:
             raise SignedOut
         if not ctx.session.reaches(ctx.namespace):
             return ctx.redirect(address_of(CLUSTER_PATH, ctx.session.namespace))
         with suppress(Unavailable):  # the quorum was lost a moment ago
-            await ctx.load_mounts()
+            await ctx.load_mounts()  # This checks the session's token, and fills the sidebar.
             ctx.session = await session.keep_alive(ctx.session, ctx.api, ctx.cookies)
             rights = await rights_of(api)
     if rights is None:
         rights = {UNCHECKED}
         ctx.sidebar = _LONE_SIDEBAR if ctx.session else {}
     status = await with_details(api, status, rights)
+    # `capabilities.lacking` in the template explains each action that is not allowed. It takes these tuples: whether the
+    # action is allowed, its purpose, the capabilities that it needs, and their path.
     actions = []
     if UNCHECKED not in rights:
         actions = [

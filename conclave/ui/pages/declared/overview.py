@@ -1,4 +1,9 @@
-"""The overview of a mount: its collections with their first names, its settings, and its operations."""
+"""The overview of a mount, generated from its engine's declarations. It shows only what the token may use.
+
+`outline.py` sorts the engine's paths into *collections* (`roles`), *settings* (`config/urls`) and *operations* (`tidy`). The
+page has a preview of each collection, with its first few names, and links to the settings and operations. A `Place` is the
+mount of the request, with that outline and the token's permissions (`places.py`).
+"""
 
 from typing import Final, NamedTuple
 
@@ -25,13 +30,13 @@ _PURPOSES: Final = {
 
 
 class Preview(NamedTuple):
-    """The start of a collection; `entries` is None if the token may only add to it."""
+    """The first few items of a collection."""
 
     title: str
     noun: str
-    entries: list[lists.Entry] | None
-    address: str
-    new_address: str
+    entries: list[lists.Entry] | None  # None if the token may not list it, or the listing has failed
+    address: str  # of the whole list; empty if `entries` is None
+    new_address: str  # of the form that adds an item; empty if the token may not
     has_more: bool
 
 
@@ -39,8 +44,9 @@ async def overview_page(place: Place) -> Response:
     outline = place.outline
     collections = [each for each in outline.collections if each.is_offered]
     settings = [each for each in outline.settings if each.pattern in outline.offered]
-    operations = {each: each.path({}) for each in outline.operations}
+    operations = {each: each.path({}) for each in outline.operations}  # their paths, without values for placeholders
     paths = [*map(listed_path, collections), *(each.pattern for each in settings), *operations.values()]
+    # An operation may be a listing, which policies name with a last slash.
     paths += [f"{path}/" for path in operations.values()]
     await place.load_permissions(paths)
     # sys/ has many lists, and most stay empty. So each gets a description instead of a preview.
@@ -48,13 +54,15 @@ async def overview_page(place: Place) -> Response:
     if place.ctx.mount.path == "sys/":
         described = [each for each in collections if place.allows_list(each)]
     listings = {each: await _first_names(place, each) for each in collections if each not in described}
+    # The previews also need the permissions of the listed items. `load_permissions` forgets those of its earlier call, so
+    # it gets all paths again.
     for each, listing in listings.items():
-        paths += lists.needed_paths(each, listing or Listing([], {}, ""))
+        paths += lists.needed_paths(each, listing or Listing([], {}, next_after=""))
     await place.load_permissions(paths)
     return place.render(
         "overview",
         title=place.title,
-        trail=place.trail()[:-1],
+        trail=place.trail()[:-1],  # the breadcrumbs, without the link to this page itself
         previews=_previews(place, listings),
         described=sorted(_described_link(place, each) for each in described),
         settings=_setting_links(place, settings),

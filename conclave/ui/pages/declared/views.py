@@ -5,6 +5,9 @@ The engine's *outline* (`outline.py`) sorts those paths into kinds, and the kind
 * A *collection*, such as `roles`, gets a list.
 * An *item* of a collection, such as `roles/web`, and a *setting*, such as `config/urls`, are both shown as a *record*.
 * Every other path is an *operation*, such as `tidy` or `creds/web`.
+
+`@page` declares a GET, which the query's `view` selects, and `@action` a POST of a form (`ui/routing.py`). A `Place` is the
+mount of the request, with its outline and the path below the mount. So most handlers ignore their argument `path`.
 """
 
 from typing import Final
@@ -33,9 +36,11 @@ async def show(ctx: PageContext, path: str) -> Response:
         return await overview_page(place)
     if record := _record(place):
         return await records.record_page(record)
-    return await operation_page(place, *_endpoint(place))
+    endpoint, arguments = _endpoint(place)
+    return await operation_page(place, endpoint, arguments)
 
 
+# An engine with pages of its own shows one of them at the mount's root. This view still leads to the generated overview.
 @page("", view="api", engine=ANY_ENGINE)
 async def show_overview(ctx: PageContext) -> Response:
     return await overview_page(Place(ctx))
@@ -43,7 +48,7 @@ async def show_overview(ctx: PageContext) -> Response:
 
 @page(_ANY_PATH, view="open", engine=ANY_ENGINE)
 async def open_chosen(ctx: PageContext, path: str) -> Response:
-    """Lead to the page that was chosen in a select."""
+    """Redirect to the page that was chosen in a `<select>`; to `path` if the choice is not an address of this interface."""
     return ctx.redirect(own_address(ctx.query.get("page", ""), Place(ctx).url(path)))
 
 
@@ -77,10 +82,12 @@ async def reveal(ctx: PageContext, **_: str) -> Response:
 @action(_ANY_PATH, "run-operation", engine=ANY_ENGINE)
 async def run(ctx: PageContext, **_: str) -> Response:
     place = Place(ctx)
-    return await operation_page(place, *_endpoint(place))
+    endpoint, arguments = _endpoint(place)
+    return await operation_page(place, endpoint, arguments)
 
 
 def _endpoint(place: Place) -> tuple[Endpoint, dict[str, str]]:
+    # Return the declared pattern that matches the request's path, and the values of its placeholders.
     found = place.outline.endpoint_at(place.path)
     if found is None:
         raise NotFound("the mount's engine has no such path")

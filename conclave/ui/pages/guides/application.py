@@ -1,4 +1,9 @@
-"""The page of `client/applications/`, which sets up an application. Its result has the text that logs in."""
+"""The guide that sets up an application: an auth method, a role, and access to one folder of secrets.
+
+`client/applications/` plans and performs the writes, for this page and for `conclave application create`. The *platform*
+(`kind`) is where the application runs or how it logs in, such as "approle"; each adds its own questions to the form. The page
+with the result shows how the application logs in, and the command that would have done the same.
+"""
 
 from typing import Final
 lazy import shlex
@@ -20,6 +25,7 @@ from conclave.ui.routing import action, page
 
 PATH: Final = "sys/guides/application"
 _NO_FLAGS: Final = ("name", "address", "ca_certificate")
+"""The fields of the form that do not become flags of the shown command."""
 
 
 @page(PATH)
@@ -33,7 +39,7 @@ async def onboard(ctx: PageContext) -> Response:
         with_namespace = values | {"namespace": ctx.namespace}
         filled = {name: value for name, value in with_namespace.items() if value}
         try:
-            return await _create(PageApi(ctx, []), form, kind, filled)
+            return await _create(PageApi(ctx, warnings=[]), form, kind, filled)
         except InvalidRequest as error:
             form.reject(error)
         except (Refused, UsageError) as error:
@@ -47,9 +53,9 @@ async def _form(ctx: PageContext, kind: str) -> Form:
     if ctx.origin.startswith("https:"):
         ca = await ctx.api.using(token="", namespace="").try_read("sys/tls/ca")
     auth_path_hint = "The auth method is enabled here, unless it exists."
-    default = ""
+    default_auth_path = ""
     try:
-        default = default_path(kind, await types_of_methods(PageApi(ctx, [])))
+        default_auth_path = default_path(kind, await types_of_methods(PageApi(ctx, warnings=[])))
     except UsageError as error:
         # The error's message starts with the field's name, which the hint replaces with "This".
         auth_path_hint += f" This{str(error).removeprefix('auth_path')}."
@@ -65,7 +71,7 @@ async def _form(ctx: PageContext, kind: str) -> Form:
         Field("address", description="Where the application reaches Conclave.", is_required=True),
         Field("ca_certificate", description="The CA of that address. Leave it empty if the CA is a public one."),
     ]
-    proposed = {"engine": engines[0] if engines else "", "auth_path": default, **PLATFORMS[kind].defaults}
+    proposed = {"engine": engines[0] if engines else "", "auth_path": default_auth_path, **PLATFORMS[kind].defaults}
     proposed |= {"address": ctx.origin, "ca_certificate": ca["certificates"] if ca else ""}
     return Form(fields, first=[field.name for field in fields], proposed=proposed)
 
@@ -73,9 +79,9 @@ async def _form(ctx: PageContext, kind: str) -> Form:
 async def _create(api: PageApi, form: Form, kind: str, values: dict[str, str]) -> Response:
     setup = await plan(api, kind, values)
     app = setup.app
-    if setup.writes:
+    if setup.writes:  # The plan has only the missing writes. Without any, nobody gains access to the folder.
         await _check_place(api, form, setup, values["engine"])
-    options = f" -namespace={api.ctx.namespace}" if api.ctx.namespace else ""
+    options = f" -namespace={api.ctx.namespace}" if api.ctx.namespace else ""  # for the commands in the hints
     api.warnings.extend(await hints_on(api, app, setup.folder, values["engine"], options))
     await perform(api, setup)
     audience = values.get("audience", AUDIENCE)
@@ -97,7 +103,9 @@ async def _create(api: PageApi, form: Form, kind: str, values: dict[str, str]) -
 
 
 async def _check_place(api: PageApi, form: Form, setup: Setup, engine: str) -> None:
-    """Reject a folder that has secrets, or that leaves out the secret of its name, until the person has accepted that."""
+    # Two cases may surprise the person. The folder `secret/shop/` may already have secrets, which the application would get.
+    # Or there is a secret `secret/shop` beside the folder, which it would not get. In both cases the form is rejected, and
+    # returns with a *waiver*: a checkbox with which the person accepts that.
     secret = await secret_beside(api, setup.folder, engine)
     if not secret:
         await check_folder(api, form, setup.folder, engine)

@@ -1,7 +1,12 @@
-"""The declared forms of new connections and roles, with proposals that work as they are. The API's defaults often do not.
+"""Fills the forms for new database connections and new roles with values that work as they are.
+
+These forms are generated from the engines' declarations (`pages/declared/`). But the API's defaults often give a connection
+or a role that cannot be used. So these routes replace the generated ones, and pass *proposals*: initial values of the
+fields.
 
 In some forms, one field decides which other fields and proposals apply, such as the `plugin_name` of a connection. These use
-the template `_VARYING`, and name that field in `deciding`.
+the template `_VARYING`, and name that field in `deciding`. When the person changes it, a script fetches the form again, and
+keeps the fields that the person has edited. The template gets the proposals as `samples`, to tell which fields those are.
 """
 
 import time
@@ -28,7 +33,8 @@ from conclave.ui.routing import action, page
 lazy from conclave.engines.database.fields import OWN_FIELDS
 
 CERTIFICATE_SECONDS: Final = (30 * 86_400, 7 * 86_400, 86_400, 3600, 60)
-"""A pki role gets the first of these lifetimes that fits twice into the rest of its issuer's."""
+"""The proposed `ttl` of a pki role is the first of these that is at most half of the default issuer's remaining lifetime, and
+within the mount's default and maximum lifetimes."""
 _VARYING: Final = "engines/form.html"
 
 
@@ -39,7 +45,7 @@ async def new_connection(ctx: PageContext) -> Response:
     name = _chosen(ctx, "plugin_name")
     name = name if name in DATABASES else next(iter(DATABASES))
     plugin = await _plugin(name)
-    fields = _fields_for(plugin, declared, {})
+    fields = _fields_for(plugin, declared, saved={})
     proposed = {**plugin.samples, "plugin_name": name, "allowed_roles": "*"}
     return await lists.new_page(
         place, connections, fields, proposed, _VARYING, samples=proposed, deciding="plugin_name"
@@ -64,6 +70,8 @@ async def edit_connection(ctx: PageContext, name: str) -> Response:
 @action("static-roles", "create-record", engine="database")
 async def new_database_role(ctx: PageContext) -> Response:
     place, roles, declared = _collection(ctx, ctx.path.removeprefix(ctx.mount.path))
+    # The proposed statements depend on the plugin of the role's connection: the chosen one, or else the mount's first. If
+    # the token cannot read that connection, the form has no proposals of a plugin.
     name = _chosen(ctx, "db_name")
     connection = None
     with suppress(InvalidRequest, PermissionDenied):
@@ -88,7 +96,8 @@ async def new_pki_role(ctx: PageContext) -> Response:
     longest = min(longest, mount["config"]["default_lease_ttl"], mount["config"]["max_lease_ttl"])
     ttl = next((each for each in CERTIFICATE_SECONDS if each <= longest), CERTIFICATE_SECONDS[-1])
     proposed = {"ttl": ttl, "allowed_domains": "example.com", "allow_subdomains": True, "allow_bare_domains": True}
-    return await lists.new_page(*_collection(ctx, "roles"), proposed)
+    place, roles, declared = _collection(ctx, "roles")
+    return await lists.new_page(place, roles, declared, proposed)
 
 
 @page("roles", view="new", engine="ssh")
@@ -102,6 +111,7 @@ async def new_ssh_role(ctx: PageContext) -> Response:
     proposed: dict[str, Any] = {"key_type": key_type, "default_user": "deploy"}
     if key_type == "otp":
         otp_fields = ("key_type", "default_user", "allowed_users", "cidr_list", "exclude_cidr_list", "port")
+        # A `common_place` above 0 makes a field one of the common ones, which a form shows first. Here all six are.
         declared = tuple(
             structs.replace(field, common_place=1, is_required=field.name in ("key_type", "cidr_list"))
             for field in declared
@@ -134,6 +144,7 @@ async def new_jwt_role(ctx: PageContext) -> Response:
 
 
 def _collection(ctx: PageContext, path: str) -> tuple[Place, Collection, tuple[Field, ...]]:
+    # Return the request's mount, its list at `path`, and the declared fields of the write that adds an item to that list.
     place = Place(ctx)
     collection = place.outline.collection_at(path)
     assert collection is not None, "the engine declares it"
@@ -141,7 +152,7 @@ def _collection(ctx: PageContext, path: str) -> tuple[Place, Collection, tuple[F
 
 
 def _chosen(ctx: PageContext, name: str) -> str:
-    """Return the field that the rest of a form depends on. `engines.js` fetches the form again when it changes."""
+    """Return the deciding field's value from the submitted form, or from the query that `engines.js` sends; "" if none."""
     return (ctx.form if ctx.is_post else ctx.query).get(f"field.{name}", "").strip()
 
 

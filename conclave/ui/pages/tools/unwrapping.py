@@ -1,6 +1,7 @@
 """Unwraps a response, with or without a session: the receiving end of a link that can be opened once.
 
-Following the link only looks its token up, because chat programs and mail scanners follow links, too.
+The link contains a wrapping token. Following the link only looks that token up (the action `lookup`), because chat programs
+and mail scanners follow links, too. The token is spent only when the person then submits the action `unwrap`.
 """
 
 from base64 import b64encode
@@ -34,7 +35,9 @@ async def unwrap(ctx: PageContext) -> Response:
     token = take_token(ctx, form)
     if not token:
         return await tool_page(ctx, "unwrap", form, found=None, is_gone=False)
-    try:  # the lookup also keeps any other kind of token from being used
+    try:
+        # Both actions look the token up first. That fails unless it is a wrapping token, so a pasted token of another kind
+        # is never used for a request.
         found = with_expiry((await ctx.api.using(token="").write(LOOKUP, {"token": token})).data)
         if ctx.form["action"] == "lookup":
             return await tool_page(ctx, "unwrap", form, found=found, token=token, is_gone=False)
@@ -45,7 +48,7 @@ async def unwrap(ctx: PageContext) -> Response:
         form.status = HTTPStatus.BAD_REQUEST
         return await tool_page(ctx, "unwrap", form, found=None, is_gone=True)
     return contents_page(
-        ctx, reply, found["creation_path"], "Your secret", [("Tools", ""), ("Unwrap", ctx.url(UNWRAP))]
+        ctx, reply, found["creation_path"], title="Your secret", trail=[("Tools", ""), ("Unwrap", ctx.url(UNWRAP))]
     )
 
 
@@ -60,7 +63,14 @@ async def _unwrapped(ctx: PageContext, token: str) -> Reply:
 def contents_page(
     ctx: PageContext, reply: Reply, creation_path: str, title: str, trail: list[tuple[str, str]], dependent: str = ""
 ) -> Response:
-    """Show the contents. This makes no further call, because a failure would lose them."""
+    """Show an unwrapped response. This makes no further call: the token is spent, so a failure would lose the contents.
+
+    Args:
+        creation_path: the path of the request whose response was wrapped.
+        trail: the breadcrumbs, each a label and an address.
+        dependent: names the credentials in the response, if they are revoked with the session's token. The page then warns
+            of that.
+    """
     contents = _contents(reply, creation_path)
     shown = list(contents.items())[:KEYS_SHOWN_MAX]
     return ctx.render(
@@ -76,15 +86,17 @@ def contents_page(
 
 
 def _contents(reply: Reply, creation_path: str) -> dict[str, Any]:
-    if reply.raw is not None:
+    # Return the part of a response that the person needs, as keys and values.
+    if reply.raw is not None:  # It is not JSON.
         try:
             return {"body": reply.raw.decode()}
         except UnicodeDecodeError:
             return {"body_base64": b64encode(reply.raw).decode()}
-    if reply.wrap_info is not None:
+    if reply.wrap_info is not None:  # It is another wrapping token.
         return reply.wrap_info
     if reply.auth is not None:
         return reply.data | {name: reply.auth[name] for name in ("client_token", "accessor")}
+    # A read of a kv-v2 secret has the secret's own keys below "data". Only those are shown.
     is_from_data_path = creation_path != WRAP and "/data/" in creation_path
     is_kv_version = is_from_data_path and reply.data.keys() == {"data", "metadata"}
     if is_kv_version and isinstance(reply.data["data"], dict):

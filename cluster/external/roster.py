@@ -1,8 +1,13 @@
 """The running nodes of a cluster on an external store. Nodes do not join: each registers itself in the store.
 
-A registration only tells where to dial. What a node has announced over an authenticated connection takes precedence.
-Anybody with access to the store can write a registration, and clients that are redirected send their tokens to its API
-address. So that address counts only with a *proof*: a MAC with the authority's key, which only unsealed nodes have.
+A node describes itself in an *announcement* (`Announce`): its addresses, its version, whether it is sealed, and more. Other
+nodes get that in two ways. The node writes it to the store as its *registration*, and renews that at intervals. It also sends
+it as a frame over each of its authenticated connections.
+
+Anybody with access to the store can write a registration. So a registration only tells where to dial, and an announcement
+from a connection takes precedence. Clients that are redirected send their tokens to a node's API address. So the API address
+in a registration counts only with a *proof*: a MAC with the key of the *authority*, the CA of the members' certificates. Only
+unsealed nodes have that key.
 """
 
 import contextlib
@@ -71,7 +76,7 @@ class Roster:
         self._has_read = False
 
     def announced(self, raft_id: int, announce: Announce) -> bool:
-        """Store a node's announcement; return whether the node is new, or was not known to listen."""
+        """Store an announcement from a connection, or this node's own; return whether it is the first such of its node."""
         known = self._known.setdefault(raft_id, _Known(announce, self._clock()))
         is_new = not known.is_authentic
         known.announce = announce
@@ -85,8 +90,9 @@ class Roster:
         return known is not None and known.is_authentic and known.announce.protocol < PROTOCOL_MIN
 
     def hears_outdated(self) -> bool:
-        """Tell whether a node with such a program is unsealed, and still runs."""
-        return any(self.is_outdated(each.raft_id) and each.keeps_up and not each.is_sealed for each in self.peers(0))
+        """Tell whether a node that `is_outdated` is unsealed, and still runs."""
+        peers = self.peers(leader=0)  # It does not matter here which node leads.
+        return any(self.is_outdated(each.raft_id) and each.keeps_up and not each.is_sealed for each in peers)
 
     def heard(self, raft_id: int) -> None:
         """Note a frame of a node."""
@@ -94,7 +100,7 @@ class Roster:
             known.seen_at = known.heard_at = self._clock()
 
     def peer(self, raft_id: int, leader: int) -> Peer | None:
-        """Return a node; None if it is unknown."""
+        """Return a node; None if it is unknown. `leader` is the Raft id of the leader, or 0."""
         known = self._known.get(raft_id)
         if known is None:
             return None
@@ -126,7 +132,11 @@ class Roster:
         )
 
     def api_address(self, raft_id: int, term: int = 0) -> str:
-        """Return a node's API address; empty unless it has announced it, or registered it with a proof since `term`."""
+        """Return a node's API address; empty if that is not authenticated.
+
+        An address from a connection always counts. One from a registration needs a valid proof, and the node's last entry
+        must have at least this `term`. The proof covers that entry's term, so an old registration cannot pass as a new one.
+        """
         known = self._known.get(raft_id)
         if known is not None and known.is_authentic:
             return known.announce.api_address
@@ -136,7 +146,8 @@ class Roster:
         return known.announce.api_address if proof and hmac.compare_digest(proof, known.registration.proof) else ""
 
     def _proof(self, raft_id: int, announce: Announce) -> bytes:
-        with contextlib.suppress(StorageError):  # `health` reports a corrupt state.
+        """Compute the proof of a node's API address; empty if this node is sealed, or cannot read the key."""
+        with contextlib.suppress(StorageError):  # The node's health reports a corrupt state.
             if key := self.authority_key():
                 return records.address_proof(Authority.decode(key).key_pem, raft_id, announce)
         return b""
@@ -159,7 +170,7 @@ class Roster:
         return known is not None and self._clock() - known.heard_at < self._timing.silence_seconds
 
     def successor_ranks(self, reaches: Callable[[int], bool]) -> list[Rank]:
-        """Return the ranks of the other nodes that could lead: they are unsealed, and connected."""
+        """Return the ranks (`succession.py`) of the other nodes that could lead: they are unsealed, and connected."""
         ranks = []
         for raft_id, known in self._known.items():
             if raft_id == self._raft_id or not reaches(raft_id):
@@ -169,7 +180,10 @@ class Roster:
         return ranks
 
     def awaits_clocks(self) -> bool:
-        """Tell whether a registration is so old that its node has stopped, or this node's clock is ahead."""
+        """Tell whether this node should wait for a newer reading of another node's clock before it leads.
+
+        If the time in a registration looks old, either its node has stopped, or this node's clock is ahead (`Clocks.awaits`).
+        """
         said = (known.announce for known in self._known.values())
         return any(self._clocks.awaits(each.cluster_address, each.clock) for each in said)
 
@@ -185,6 +199,8 @@ class Roster:
         """Read the registrations, and renew that of this node if it is time.
 
         Args:
+            is_listening: whether this node accepts connections.
+            removes_expired: whether to delete the expired registrations, which is the leader's job.
             is_heard: whether all nodes get this node's frames. Then its registration need not change.
         """
         stored = await self._stored.registrations()
@@ -221,7 +237,7 @@ class Roster:
         repeats_previous = is_current and is_heard and self._stored.has_history
         if self._own is None or not repeats_previous:
             serial = 0 if previous is None else previous.serial + 1
-            self._own = Registration(self._raft_id, public, is_listening, serial, proof)
+            self._own = Registration(self._raft_id, public, is_listening=is_listening, serial=serial, proof=proof)
         self._registered_at = self._clock()
         await self._stored.change(Change(key, stored.get(key), records.encode(self._own)))
 
@@ -231,21 +247,27 @@ class Roster:
             await self._stored.change(Change(records.node_key(own.announce.cluster_address), records.encode(own), None))
 
     def _take(self, stored: dict[str, bytes]) -> list[str]:
-        """Note the registrations, and forget nodes without one; return the keys of the expired ones."""
+        """Note the stored registrations, and return the keys of the expired ones.
+
+        A changed registration is a sign of life of its node. A node without a registration is forgotten, unless it has just
+        sent a frame.
+        """
         now = self._clock()
         listed = {self._raft_id}
         expired = []
         for key, value in stored.items():
             try:
                 registration = records.decode(value, Registration)
-            except UnsupportedFormat:
+            except UnsupportedFormat:  # This version cannot read it, and leaves it in the store.
                 continue
             except Corrupt:
                 expired.append(key)  # If its node still runs, the node registers again.
             else:
                 known = self._known.setdefault(registration.raft_id, _Known(registration.announce, now))
                 if registration != known.registration:
-                    if self._has_read:  # At the first read, a registration may have any age.
+                    # A change since the last read is recent, so it tells that node's clock. At the first read, a
+                    # registration may have any age.
+                    if self._has_read:
                         self._clocks.hinted(registration.announce.cluster_address, registration.announce.clock)
                     known.registration = registration
                     known.seen_at = now

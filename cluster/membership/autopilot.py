@@ -29,7 +29,8 @@ class Observation(Struct, frozen=True):
     """A leader's observations of one member.
 
     Attributes:
-        match: the last entry known to be on its disk.
+        may_vote: False for a member that its operator keeps as a learner, which is never promoted.
+        match: the index of the last entry known to be on its disk; 0 if none is.
         last_contact_seconds: time since its last message; None: never.
         healthy_seconds: how long it has been healthy without interruption.
         silent_seconds: time without a message, while this node led without interruption.
@@ -54,7 +55,7 @@ def is_healthy(rules: AutopilotRules, *, match: int, commit: int, last_contact_s
 
 
 def choose_promotion(rules: AutopilotRules, members: Sequence[Observation], *, commit: int) -> int:
-    """Return the learner to promote, or 0. One at a time, in order of Raft ids."""
+    """Return the Raft id of the learner to promote, or 0. Of several that are ready, the lowest id comes first."""
     is_tolerant = sum(member.is_voter for member in members) >= TOLERANT_VOTERS
     needed_seconds = rules.server_stabilization_time_seconds if is_tolerant else 0.0
     for member in sorted(members, key=lambda member: member.raft_id):
@@ -75,7 +76,7 @@ def has_caught_up(rules: AutopilotRules, member: Observation, *, commit: int) ->
 
 
 def choose_removal(rules: AutopilotRules, members: Sequence[Observation], *, commit: int) -> int:
-    """Return the dead member to remove, or 0. The one that has been silent longest comes first."""
+    """Return the Raft id of the dead member to remove, or 0. The one that has been silent longest comes first."""
     if not rules.cleanup_dead_servers:
         return 0
     threshold_seconds = rules.dead_server_last_contact_threshold_seconds

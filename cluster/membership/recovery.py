@@ -3,10 +3,13 @@
 When most voters of a cluster are permanently lost, no entry can be committed, not even one that removes them. An operator may
 then decide to continue with one survivor's log. This module writes that decision to the log:
 
-* Every entry of the survivor's log becomes valid, even uncommitted ones, because a client may have been told of them.
+* Every entry of the survivor's log is applied, even uncommitted ones, because a client may have been told of them.
 * The other members are removed by ordinary log entries, so nodes that join later learn the same membership.
 * Former members are rejected for good, and told that they were removed. Their entries beyond this log are lost, and nobody
   else may build on them. The term jumps, so that no older message can look new.
+
+`examine` reads the survivor's data and changes nothing. `recover` then writes the decision. An entry is *unsure* if it lies
+after the commit index that the survivor knew, so that the lost members may or may not have committed it.
 
 The procedure can be interrupted at any point and repeated. The node must not be running. This module cannot check that the
 other members are really lost. See docs/internals/adr/0011-recovering-through-the-log.md; source of the procedure:
@@ -54,7 +57,7 @@ READ_BYTES: Final = 4 << 20
 
 
 class Machine(Protocol):
-    """The state machine: `Overlay`. Its owner makes the entries durable afterwards, all at once."""
+    """The state machine: `Overlay` in `storage/state/overlay.py`. Its owner flushes the applied entries afterwards."""
 
     @property
     def applied_index(self) -> int:
@@ -105,7 +108,7 @@ class Survivor(Struct, frozen=True):
     def member(self) -> Member:
         """The survivor itself."""
         found = self.record.member(self.identity.raft_id)
-        assert found is not None, "examined before"
+        assert found is not None, "`examine` rejects a node that is no member"
         return found
 
     @property
@@ -128,21 +131,21 @@ def examine(log: LogStore, machine: Machine) -> Survivor:
         ValueError: its records are corrupt, or a newer version wrote them.
     """
     stored = log.get_identity()
-    identity = decode_identity(stored) if stored else Identity(1, b"", "")
-    if not identity.raft_id:
+    identity = decode_identity(stored) if stored else None
+    if identity is None or not identity.raft_id:
         raise RecoveryRejected("this node has never belonged to a cluster")
     if identity.is_removed:
         raise RecoveryRejected(
             "this node has been removed from its cluster; wipe its data directory and let it join again"
         )
-    if identity.installing != (0, 0):
+    if identity.installing != (0, 0):  # the index and term of that snapshot
         raise RecoveryRejected("a snapshot was being installed; start the node once, so that it finishes, then stop it")
     term, _, commit = log.hard_state
     commit_index = max(commit, machine.applied_index)
     record = sure_record = decode_record(machine.membership)
     unsure_changes = 0
-    for entry in _entries_behind(log, machine.applied_index):
-        record = _after(record, entry)
+    for entry in _entries_after(log, machine.applied_index):
+        record = _membership_after(record, entry)
         if entry.index <= commit_index:
             sure_record = record
         elif entry.kind is not EntryKind.NORMAL:
@@ -178,13 +181,15 @@ def recover(log: LogStore, machine: Machine, survivor: Survivor, cluster_address
         kind, data = encode_conf_change(change)
         added.append((term, survivor.last_index + number, int(kind), data))
     if added:
-        log.append((term, survivor.identity.raft_id, log.hard_state[2]), added)
+        _, _, commit = log.hard_state
+        vote = survivor.identity.raft_id
+        log.append((term, vote, commit), added)
     record = decode_record(machine.membership)
-    for entry in _entries_behind(log, machine.applied_index):
+    for entry in _entries_after(log, machine.applied_index):
         if entry.kind is EntryKind.NORMAL:
             machine.apply(entry.index, entry.term, entry.data)
         else:
-            record = _after(record, entry)
+            record = _membership_after(record, entry)
             machine.apply_membership(entry.index, entry.term, encode_record(record))
 
 
@@ -195,19 +200,19 @@ def changes(survivor: Survivor, cluster_address: str = "") -> list[ConfChangeV2]
     found = [change_for(ConfChangeKind.REMOVE, other) for other in survivor.others]
     if not survivor.record.is_voter(member.raft_id):
         found.insert(0, change_for(ConfChangeKind.ADD_VOTER, member))  # first, because there must always be a voter
-    elif member != survivor.member:
+    elif member != survivor.member:  # It has a new address, or lacked `may_vote`.
         found.append(change_for(ConfChangeKind.UPDATE, member))
     return found
 
 
-def _entries_behind(log: LogStore, index: int) -> Iterator[Entry]:
+def _entries_after(log: LogStore, index: int) -> Iterator[Entry]:
     while index < log.last_index:
         for entry in log.read(index + 1, log.last_index + 1, READ_BYTES):
             term, index, kind, data = entry
             yield Entry(term, index, EntryKind(kind), data)
 
 
-def _after(record: MembershipRecord, entry: Entry) -> MembershipRecord:
+def _membership_after(record: MembershipRecord, entry: Entry) -> MembershipRecord:
     """Return the membership after an entry, as on a running node."""
     if entry.kind is EntryKind.NORMAL:
         return record

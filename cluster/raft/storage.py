@@ -1,4 +1,8 @@
-"""The core's read access to the stored log. The core never writes: the driver stores the contents of each `AppendJob`."""
+"""The read access of the Raft core, the pure algorithm in this package, to the stored log.
+
+The core never writes. It hands out each write as an `AppendJob` (`ready.py`), which the *driver* stores. That is the code
+which connects the core to disk and network (`cluster/replication/driver.py`).
+"""
 
 from collections.abc import Sequence
 from typing import Protocol
@@ -10,7 +14,7 @@ class LogStorage(Protocol):
     """Read access to the stored log. Calls must be cheap: the core makes them in the middle of a step."""
 
     def initial_state(self) -> tuple[HardState, ConfState]:
-        """Return the stored hard state, and the configuration at the core's *applied* index."""
+        """Return the stored term, vote and commit index, and the membership at `RaftConfig.applied`, not at the log's end."""
 
     def entries(self, lo: int, hi: int, max_bytes: int) -> Sequence[Entry]:
         """Return the entries of [lo, hi), up to `max_bytes` (by `entry_size`), but at least one.

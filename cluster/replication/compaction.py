@@ -1,8 +1,13 @@
-"""How far the log may be compacted. Pure; housekeeping applies it once a second.
+"""How far the log may be compacted. Pure; `cluster/node/housekeeping.py` applies it once a second.
 
-The log keeps the newest entries for peers that were away briefly (limited by count and by bytes), every entry that the state
-does not hold durably, those that active peers still need, and those needed after a snapshot in transfer. A hard cap limits
-what peers and snapshots can keep, so that none of them can fill the disk.
+Compacting deletes the oldest entries. A peer that still needs them must then get a whole snapshot. So the log keeps:
+
+* every entry that the state does not hold durably,
+* the newest entries, for peers that were away briefly. These *trailing* entries are limited by count and by bytes,
+* the entries that active peers still need,
+* the entries after a snapshot in transfer, which its receiver needs next.
+
+A *hard cap*, also by count and by bytes, limits what peers and snapshots can keep, so that none of them can fill the disk.
 """
 
 from bisect import bisect_right
@@ -31,8 +36,8 @@ class LogFacts(Struct, frozen=True):
         first: the first readable index.
         last: the newest index.
         durable: the index up to which the state survives without the log.
-        retained: the first index of the trailing entries, by bytes; see `RetainedBytes`.
-        cap: the first index within the hard cap by bytes, likewise.
+        retained: the index at which the newest `TRAILING_BYTES` begin, from `RetainedBytes`; 0 if it knows of fewer.
+        cap: the same for `HARD_CAP_BYTES`.
         matches: the last known index of each recently active peer.
         pinned: the index of a snapshot in transfer.
     """
@@ -48,14 +53,18 @@ class LogFacts(Struct, frozen=True):
 
 def compaction_index(facts: LogFacts, *, trailing_entries: int = TRAILING_ENTRIES) -> int | None:
     """Return the index up to which to compact the log, inclusive; None to leave it unchanged."""
-    behind_retained = max(facts.last - trailing_entries, facts.retained - 1)
+    before_trailing = max(facts.last - trailing_entries, facts.retained - 1)
+    before_cap = max(facts.last - HARD_CAP_ENTRIES, facts.cap - 1)
     # Each of these indexes limits the compaction. The hard cap overrides all of them, except for the durable index.
-    wanted = min(facts.durable, behind_retained, *facts.matches, *(() if facts.pinned is None else (facts.pinned,)))
-    forced = min(facts.durable, max(facts.last - HARD_CAP_ENTRIES, facts.cap - 1))
+    wanted = min(facts.durable, before_trailing, *facts.matches)
+    if facts.pinned is not None:
+        wanted = min(wanted, facts.pinned)
+    forced = min(facts.durable, before_cap)
     index = max(wanted, forced)
-    # The fewest entries worth compacting: any number, if the log exceeds `TRAILING_BYTES`.
-    step = 1 if facts.retained > facts.first else min(CUT_ENTRIES_MIN, max(1, trailing_entries))
-    return index if index - facts.first + 1 >= step else None
+    exceeds_trailing_bytes = facts.retained > facts.first
+    entries_min = 1 if exceeds_trailing_bytes else min(CUT_ENTRIES_MIN, max(1, trailing_entries))
+    deleted_entries = index - facts.first + 1
+    return index if deleted_entries >= entries_min else None
 
 
 class RetainedBytes:
@@ -73,7 +82,10 @@ class RetainedBytes:
         self._marks: deque[tuple[int, int]] = deque(maxlen=MARKS_MAX)  # last index, bytes up to and including it
 
     def appended(self, last_index: int, sizes: Iterable[int]) -> None:
-        """Record appended entries. Replaced entries count as well, so the result may be too short, never too long."""
+        """Record the sizes of appended entries.
+
+        Entries that are replaced later still count. So `first` and `cap` may keep fewer entries, but never more.
+        """
         self._total += sum(sizes)
         if not self._marks or self._total - self._marks[-1][1] >= MARK_BYTES:
             self._marks.append((last_index, self._total))
@@ -90,5 +102,8 @@ class RetainedBytes:
 
     def _first_of(self, newest_bytes: int) -> int:
         """Return the index after the last mark that is followed by at least `newest_bytes`; 0 if there is no such mark."""
-        behind = bisect_right(self._marks, self._total - newest_bytes, key=itemgetter(1))
-        return self._marks[behind - 1][0] + 1 if behind else 0
+        older_count = bisect_right(self._marks, self._total - newest_bytes, key=itemgetter(1))
+        if not older_count:
+            return 0
+        index, _ = self._marks[older_count - 1]
+        return index + 1

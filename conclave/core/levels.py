@@ -2,7 +2,10 @@
 
     CREATED ▸ RUNNING ▸ UNSEALED ▸ LEADING ▸ ACTIVE ▸ JOBS
 
-`level_of` decides, and `Levels` starts and ends the work. The table of all work is in `system/assembly.py`.
+Each piece of a node's background work is a `Work`: one *row* of the *table* in `system/assembly.py`. A row names the level
+that it needs. `level_of` decides which level the node should have, and `Levels` starts and ends the rows to match. Each
+started row has a scope (`scope.py`) within that of its level, so ending a level ends its rows.
+
 See docs/internals/adr/0045-levels-and-scopes.md.
 """
 
@@ -26,7 +29,7 @@ class Level(IntEnum):
     CREATED = 0  # Its log may not be replayed yet.
     RUNNING = 1  # It takes part in its cluster.
     UNSEALED = 2  # It has the keys.
-    LEADING = 3  # It executes writes, as far as `state/gate.py` admits them. Each term has a scope of its own.
+    LEADING = 3  # It executes the writes that `state/gate.py` admits. Each Raft term has a scope of its own.
     ACTIVE = 4  # Its state is checked and intact.
     JOBS = 5  # The cluster's role lets it change replicated records and external systems by itself.
 
@@ -60,6 +63,8 @@ class Work(Struct, frozen=True, eq=False):
 
 
 class _Open(NamedTuple):
+    """A level that the node has reached: its scope, and the scope of each of its rows that has started."""
+
     scope: Scope
     started: dict[Work, Scope]
 
@@ -132,8 +137,10 @@ class Levels:
     @contextmanager
     def replacing_state(self) -> Iterator[None]:
         """End the work that does not survive a restore. It starts again after the block, if the level still allows it."""
-        was_starting, self._is_starting = self._is_starting, True
-        self._is_ending = True
+        # `_is_starting` stays set until after the block, so that an `update` within the block starts nothing.
+        was_starting = self._is_starting
+        self._is_starting = True
+        self._is_ending = True  # until `_descend` clears it
         for each in reversed(self._open):
             ending = [work for work in reversed(each.started) if not work.survives_restore]
             for work in ending:
@@ -146,6 +153,7 @@ class Levels:
             self.update()
 
     def _descend(self) -> None:
+        """End the levels above the wanted one, the highest first."""
         self._is_ending = True
         self.current = min(self.current, self._wanted())
         while len(self._open) > self.current + 1:  # One scope stays for each level from 0 to the current one.
@@ -170,17 +178,18 @@ class Levels:
     def _start(self, work: Work, scope: Scope) -> None:
         try:
             running = work.start(scope)
-        except Exception as error:  # noqa: BLE001  # the edge of a row: consensus may be calling
+        except Exception as error:  # noqa: BLE001  # consensus may be the caller, and must not get a row's failure
             self._on_failure(work, error)
             return
         if running is not None:
-            # A task that is cancelled before its first step leaves the coroutine unstarted.
+            # A task that is cancelled before its first step never awaits `running`, so the callback closes that coroutine.
             scope.spawn(self._supervise(work, scope, running)).add_done_callback(lambda _: running.close())
 
     async def _supervise(self, work: Work, scope: Scope, running: Coroutine[Any, Any, None]) -> None:
+        """Run the coroutine of a row. If it fails, start the row again after a pause."""
         try:
             await running
-        except Exception as error:  # noqa: BLE001  # the edge of a task: a job must not stay away until the next election
+        except Exception as error:  # noqa: BLE001  # otherwise a failed job would stay stopped until the next election
             self._on_failure(work, error)
             await asyncio.sleep(RESTART_SECONDS)
             if scope.is_open:

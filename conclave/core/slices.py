@@ -1,7 +1,11 @@
 """Runs searches, reports and index updates in slices, so that other requests hardly wait for them.
 
-On an idle node, a slice is about as long as a read. On a busy one, a turn of the event loop takes longer, and slices grow
-with it; otherwise a search would take seconds there. Concurrent searches share the time.
+Such work runs on the event loop, as a generator that yields after each small step. A *slice* is the time for which it takes
+steps before it lets other tasks run.
+
+On an idle node, a slice is about as long as a read. On a busy node, the other tasks take longer between two slices, so with
+slices that short, a search would take seconds. A slice therefore grows with that pause: if the others have run for 4 ms, the
+next slice has 2 ms. Concurrent searches divide that time among them.
 """
 
 import asyncio
@@ -20,10 +24,10 @@ class Slices:
     """The share of the event loop for all searches of a node."""
 
     def __init__(self) -> None:
-        self._running = 0
+        self._running = 0  # the number of concurrent calls of `run`
 
     async def run(self, steps: Iterable[object]) -> None:
-        """Take all steps. Each should be shorter than `SLICE_SECONDS_MIN`."""
+        """Iterate over `steps`, which does the work; its items are ignored. A step should be below `SLICE_SECONDS_MIN`."""
         self._running += 1
         try:
             until = perf_counter() + SLICE_SECONDS_MIN
@@ -32,7 +36,8 @@ class Slices:
                 if paused >= until:
                     await asyncio.sleep(0)
                     resumed = perf_counter()
-                    seconds = min(max(SLICE_SECONDS_MIN, SHARE_OF_OTHERS * (resumed - paused)), SECONDS_AT_ONCE)
+                    share_seconds = SHARE_OF_OTHERS * (resumed - paused)
+                    seconds = min(max(SLICE_SECONDS_MIN, share_seconds), SECONDS_AT_ONCE)
                     until = resumed + seconds / self._running
         finally:
             self._running -= 1

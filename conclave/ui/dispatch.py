@@ -1,4 +1,11 @@
-"""The way of a request to the web interface: checks, the session, its page, and the headers of every response."""
+"""The way of a request to the web interface: checks, the session, its page, and the headers of every response.
+
+`respond` is the entrance, and `_page` has the order of the checks. `routing.py` explains pages, actions and their routes.
+
+The session is an encrypted cookie. Its key changes with some rotations of the keyring, and the cookie names its key's *epoch*
+(`cookies.py`). A cookie with an unknown epoch may come from a node that has applied a rotation before this one. So this node
+first catches up with the log, instead of treating the user as signed out.
+"""
 
 import logging
 from contextlib import suppress
@@ -42,7 +49,7 @@ HEADERS: Final = {
     "x-content-type-options": "nosniff",
 }
 
-pages.load()
+pages.load()  # It imports the modules of all pages, which declare their routes.
 
 
 async def respond(listener: ListenerContext, request: HttpRequest) -> Response:
@@ -58,9 +65,11 @@ async def respond(listener: ListenerContext, request: HttpRequest) -> Response:
         if ctx.cookies.has_unknown_epoch:
             with suppress(RequestError):  # Some pages work without a leader.
                 await _catch_up(ctx)
-            ctx = PageContext(listener, request)
+            ctx = PageContext(listener, request)  # This reads the cookies again, with the newer keys.
         response = await _page_or_failure(ctx)
-        shows_first_path = path == ROOT and bool(ctx.path)
+        shows_first_path = path == ROOT and bool(
+            ctx.path
+        )  # /ui/ stands in for the login page, or for one of the setup.
         if shows_first_path and response.status_code in (429, 503):
             # Load balancers expect 200 from /ui/ (see `_first_path`). The page still explains the failure.
             response.status_code = 200
@@ -78,10 +87,11 @@ async def _catch_up(ctx: PageContext) -> None:
 
 
 async def _page_or_failure(ctx: PageContext) -> Response:
+    # If a read of the page needs an approval, `offer_for` finds the next step to offer the user.
     ctx.api.find_offer = partial(held_requests.offer_for, ctx)
     try:
         return await rendering.rendered(await _page(ctx))
-    except Redirected as unclean:
+    except Redirected as unclean:  # `translate.path_of` names the path to use instead, as an address of the API.
         return ctx.redirect(ROOT + unclean.location.removeprefix("/v1").lstrip("/"))
     except RequestError as error:
         return await rendering.rendered(await failure_page(ctx, error))
@@ -99,6 +109,7 @@ async def _page(ctx: PageContext) -> Response:
     """Run the handler of a request, after the checks of its form, the seal and the session, in this order."""
     await _take_path(ctx)
     if ctx.is_post:
+        # A form of another origin, such as an identity provider's, has no CSRF token, and gets none of the checks below.
         receiver = routing.find(routing.WHOLE_PATH, routing.FOREIGN_POST, "", ctx.path)
         if receiver:
             return await _receive_foreign_post(ctx, *receiver)
@@ -108,22 +119,32 @@ async def _page(ctx: PageContext) -> Response:
 
     # Routes below a mount are found later, because only a session has mounts. All of them need an unsealed node.
     found = _find(ctx, routing.WHOLE_PATH, ctx.path)
-    works_while_sealed = found is not None and found[0].while_sealed
-    needs_session = found is None or found[0].authenticated
+    works_while_sealed = False
+    needs_session = True
+    if found is not None:
+        route, _ = found
+        works_while_sealed = route.while_sealed
+        needs_session = route.authenticated
     if ctx.is_sealed and not works_while_sealed:
         raise Sealed
     if needs_session:
+        # A token of a namespace does not work in the root namespace, so its home page is that of its own namespace.
         is_home_of_root = not ctx.path and not ctx.namespace
         if is_home_of_root and ctx.session and ctx.session.namespace:
             return ctx.redirect(address_of("", ctx.session.namespace))
         await _resume_session(ctx)
 
     route, arguments = found or _find_by_mount(ctx)
+    # If the page is slow, the log shows this name.
     name_job(f"web page: {route.handler.__module__.removeprefix(f'{pages.__name__}.')}.{route.handler.__name__}")
     return await route.handler(ctx, **arguments)
 
 
 async def _take_path(ctx: PageContext) -> None:
+    """Set `ctx.path`, the path below /ui/. A plain visit of /ui/ itself gets `_first_path`.
+
+    For a form, a named view or the request of a script (`X-Requested-With`), /ui/ is always the home page, with the path "".
+    """
     scope = ctx.request.scope
     raw_path = scope["raw_path"].removeprefix(translate.UI_PREFIX)
     if raw_path:
@@ -155,9 +176,12 @@ async def _take_form(ctx: PageContext) -> None:
 
 
 async def _resume_session(ctx: PageContext) -> None:
+    """Check that the request has a session that works in its namespace, load its mounts, and keep the session alive."""
     if ctx.session is None:
         if ctx.cookies.has_unknown_epoch:
-            await _catch_up(ctx)  # A node that is cut off reports that, instead of ending the session.
+            # `respond` has ignored a failure of this call. Now it is raised, so that a node that is cut off reports that,
+            # instead of ending the session.
+            await _catch_up(ctx)
         raise SignedOut
     if not ctx.session.reaches(ctx.namespace):
         raise PermissionDenied(f'your token works only in the namespace "{ctx.session.namespace}" and below it')
@@ -169,7 +193,8 @@ async def _resume_session(ctx: PageContext) -> None:
         raise PermissionDenied(
             "your token cannot be used from this address or in this namespace, or its entity is disabled"
         ) from None
-    # `load_mounts` has brought this node up to date. If that included a full rotation, the cookie's key is dropped now.
+    # `load_mounts` has brought this node up to date. That may have applied a full rotation, which drops all older cookie
+    # keys. So the session's cookie is decrypted once more.
     if ctx.cookies.get(session.COOKIE, session.Session) is None:
         raise SignedOut
     if not ctx.is_background:

@@ -2,8 +2,13 @@
 
     "CNCLBDL" | version (1 byte) | `Contents` (5 times 8) | CRC-32C of all that (4) | base | each segment after its length (4)
 
-A bundle is made without keys, so its first part has no tag. Editing that can only select another state that the cluster had:
-there is at least one segment, and the last one authenticates the others and the base.
+An archive holds *bases*, which are snapshots, and numbered *segments* with the log entries after them (`segment.py`). A
+replay applies those entries to the base, up to a chosen date or index, the *cut*. `fetch` downloads the objects that one cut
+needs into a bundle; `read_contents` and `read_segments` read it again.
+
+A bundle is made without keys, so its `Contents` have no *tag*, the MAC that each segment has. But somebody who edits them can
+only select another state that the cluster had: there is at least one segment, and the last one authenticates the others and
+the base.
 """
 
 import asyncio
@@ -33,7 +38,7 @@ _BASE_OFFSET: Final = len(MAGIC) + _CONTENTS.size + 4
 
 
 class Contents(NamedTuple):
-    """The start of a bundle; `date_ns` and `last_index` are those of its `Plan`."""
+    """The start of a bundle. `date_ns` and `last_index` are the cut, as in its `Plan`."""
 
     base_bytes: int
     first_segment: int
@@ -65,7 +70,7 @@ async def fetch(
         async for piece in pieces:
             digest.update(piece)
             done += len(piece)
-            if done > base.size_bytes:
+            if done > base.size_bytes:  # The object is too long, so `check_base` will reject it.
                 break
             progress(done, total)
             yield piece
@@ -95,6 +100,7 @@ async def fetch_or_advise(
 
 async def download(archive: Archive, numbers: range) -> AsyncGenerator[Segment]:
     """Yield segments in order, while the next ones are downloaded; raises like `Archive.require`."""
+    # This generator starts a download only when a task is taken from it: `DOWNLOADS_MAX` at first, then one for each result.
     tasks = (asyncio.create_task(archive.require(number)) for number in numbers)
     running = deque(islice(tasks, DOWNLOADS_MAX))
     try:
@@ -124,11 +130,12 @@ def read_contents(source: IO[bytes]) -> Contents | None:
     size_bytes = source.seek(0, os.SEEK_END)
     source.seek(0)
     start = source.read(_BASE_OFFSET)
-    if not start.startswith(MAGIC[:-1]):
+    if not start.startswith(MAGIC[:-1]):  # The last byte of `MAGIC` is the version, which is compared next.
         source.seek(0)
         return None
     if start[: len(MAGIC)] > MAGIC:
         raise UnsupportedFormat("the file is damaged, or a newer version of Conclave has fetched it")
+    # A short start is padded so that it unpacks. Encoding the result again checks its length, version and CRC at once.
     contents = Contents(*_CONTENTS.unpack_from(start.ljust(_BASE_OFFSET), len(MAGIC)))
     if start != contents.encode() or contents.first_segment > contents.last_segment:
         raise Corrupt("the start of the file is damaged")
@@ -153,14 +160,15 @@ def read_segments(source: IO[bytes], contents: Contents) -> Iterator[Segment]:
 
 
 class _Chain:
-    """Checks that segments lead from the last one's base to the cut, without a gap."""
+    """Checks that segments lead without a gap from the base, which the last segment names, to the cut."""
 
     def __init__(self, contents: Contents) -> None:
         self._contents = contents
         self._previous: Segment | None = None
-        self._after_index = 0
+        self._after_index = 0  # The entries of the first segment come after this index.
 
     def add(self, segment: Segment) -> None:
+        """Check the next segment against the previous one, and with the last segment, the whole chain; raises `Corrupt`."""
         header = segment.header
         contents = self._contents
         if self._previous is None:
@@ -169,6 +177,8 @@ class _Chain:
             segment.check_link(self._previous)
             if header.is_reset or header.after_index != self._previous.header.last.index:
                 raise Corrupt(f"entries are missing before segment {header.number}")
+            # A key term is the number of the barrier's key behind a tag. Terms never go back, so a key that was rotated out
+            # cannot vouch for later segments.
             if not self._previous.header.next_key_term <= header.key_term <= header.next_key_term:
                 raise Corrupt(f"segment {header.number} has a wrong tag: its key term had ended")
         self._previous = segment

@@ -1,7 +1,12 @@
 """The interface of the replicated log: entries by index, hard state, and the identity of its node.
 
+`LogStore` is the interface, and `LogView` is what an implementation knows of its log without reading the disk. The *hard
+state* is the node's Raft term, its vote and its commit index.
+
 An entry is a plain tuple `(term, index, kind, data)`. The only Raft rule here: an entry at an existing index replaces that
-entry and all later ones. Rules it enforces:
+entry and all later ones.
+
+Rules it enforces:
 
 * One `append` is one synced transaction: truncation, entries and hard state become durable together or not at all.
 * Entries are contiguous. A missing index or a wrong checksum raises `Corrupt`.
@@ -32,7 +37,7 @@ TAIL_ENTRIES_MAX: Final = 2048
 """The newest entries stay in memory for replication and application: at least this many, at times twice as many."""
 TAIL_BYTES_MAX: Final = 8 << 20
 NOWHERE: Final = 1 << 64
-"""Higher than any index."""
+"""Higher than any index. It is the `tail_first` of an empty tail, so that every index counts as before the tail."""
 
 
 class LogStore(Protocol):
@@ -102,8 +107,12 @@ class LogStore(Protocol):
 class LogView(Struct, frozen=True):
     """The log's content at one moment. Immutable, so that another thread never sees half a change.
 
-    A view shares the list of newest entries with the views that extend it, and ignores entries after its own last index.
-    So the cost of an append depends on the new entries alone.
+    It knows the term of every entry, as *runs* of consecutive entries with the same term. If the entries 1 to 4 have term 1,
+    and 5 to 9 have term 3, `run_starts` is (1, 5), and `run_terms` is (1, 3).
+
+    It has the data of only the newest entries, the *tail*. That list is the exception to immutability: `extended` appends to
+    it, and the old and the new view share it. Each view ignores the entries after its own last index. So the cost of an
+    append depends on the new entries alone.
     """
 
     before_index: int = 0  # the last compacted entry, whose term is still known
@@ -140,7 +149,7 @@ class LogView(Struct, frozen=True):
         """Return this view without the entries after `last_index`."""
         if last_index >= self.last_index:
             return self
-        runs = bisect_right(self.run_starts, last_index)
+        runs = bisect_right(self.run_starts, last_index)  # the number of runs that remain
         tail = self.tail[: max(0, last_index + 1 - self.tail_first)]
         return structs.replace(
             self,
@@ -164,6 +173,7 @@ class LogView(Struct, frozen=True):
         tail_first = self.tail_first if self.tail else entries[0][INDEX]
         tail.extend(entries)
         tail_bytes = self.tail_bytes + sum(len(entry[DATA]) for entry in entries)
+        # Trimming copies the tail, so it waits until the tail has twice the allowed size.
         if len(tail) > 2 * TAIL_ENTRIES_MAX or tail_bytes > 2 * TAIL_BYTES_MAX:
             tail = _bounded_tail(tail)
             tail_first = entries[-1][INDEX] + 1 - len(tail) if tail else NOWHERE
@@ -174,6 +184,7 @@ class LogView(Struct, frozen=True):
 
     def compacted(self, index: int, term: int | None = None) -> LogView:
         """Return this view without the entries up to and including `index`, whose term is looked up if it is not given."""
+        # Drop the runs before that of the first remaining entry. The tail stays: `check_range` rejects compacted indexes.
         drop = max(0, bisect_right(self.run_starts, index + 1) - 1)
         return structs.replace(
             self,

@@ -1,5 +1,9 @@
 """The programs that the agent starts: the commands of templates, and the child of exec mode.
 
+`Commands` runs a template's command after its file has changed. In *exec mode*, `Child` runs one program with secrets in its
+environment variables, and restarts it when they change. Each is a `Worker`: a thread that calls `step` when it is woken, or
+at the time that the last step has returned (`agent/threads.py`).
+
 A command that is one string with spaces runs in a shell. Programs inherit the agent's environment and standard streams.
 """
 
@@ -53,12 +57,15 @@ class _Program:
         self.process.wait()
 
     def _has_members(self) -> bool:
-        """Tell whether children of the shell are still shutting down."""
-        with suppress(ChildProcessError):  # as process 1 of a container, the agent inherits them
+        """Tell whether the shell's process group still has members: children that are shutting down."""
+        # As process 1 of a container, the agent inherits those children. One that has exited stays in the group until the
+        # agent has waited for it.
+        with suppress(ChildProcessError):
             os.waitpid(-self.process.pid, os.WNOHANG)
         return self._send(0)  # Signal 0 only checks that a process exists.
 
     def _send(self, number: int) -> bool:
+        """Send a signal; return False if the receiver is not found, or may not be signalled."""
         try:
             if self._is_shell:
                 os.killpg(self.process.pid, number)
@@ -70,7 +77,14 @@ class _Program:
 
 
 class Commands(Worker):
-    """Runs the commands of changed templates in order, apart from the thread that renews their leases."""
+    """Runs the commands of changed templates in order. It has its own thread, so a slow command delays no lease renewal.
+
+    Args:
+        gives_up: whether a failed command makes the agent exit. Otherwise the failure is logged.
+
+    Attributes:
+        is_idle: whether no command is waiting or running.
+    """
 
     def __init__(self, metrics: Metrics, *, gives_up: bool) -> None:
         super().__init__()
@@ -110,7 +124,7 @@ class Commands(Worker):
             if self._gives_up:
                 raise AgentError(f"{template.destination}: {error}") from error
             log.warning("command failed", extra={"target": template.destination, "reason": str(error)})
-        return 0
+        return 0  # The next step is due at once: it runs the next command, or sets `is_idle`.
 
 
 def _run(command: Command, timeout_seconds: float) -> None:
@@ -131,8 +145,8 @@ class Child(Worker):
         super().__init__()
         self._settings = settings
         self._on_exit = on_exit
-        self._offered: Mapping[bytes, bytes] = {}
-        self._applied: Mapping[bytes, bytes] = {}
+        self._offered: Mapping[bytes, bytes] = {}  # the newest variables
+        self._applied: Mapping[bytes, bytes] = {}  # the variables with which the program was started
         self._restart_at = NEVER
         self._program: _Program | None = None
         self._is_closed = False
@@ -149,7 +163,9 @@ class Child(Worker):
             is_left_alone = self._program and self._settings.restarts == "never"
             if self._offered == self._applied or is_left_alone:
                 return NEVER
-            if self._program:
+            if (
+                self._program
+            ):  # A restart waits until `SETTLE_SECONDS` after the first change. The first start does not.
                 self._restart_at = min(self._restart_at, time.time() + SETTLE_SECONDS)
                 if time.time() < self._restart_at:
                     return self._restart_at
@@ -175,7 +191,7 @@ class Child(Worker):
 
     def _watch(self, program: _Program) -> None:
         code = program.process.wait()
-        if program is self._program:
+        if program is self._program:  # Otherwise `_stop` has ended it.
             log.info("the program exited", extra={"code": code})
             # A negative code is the signal that ended the program. Shells report that as 128 plus the signal's number.
             self._on_exit(code if code >= 0 else 128 - code)

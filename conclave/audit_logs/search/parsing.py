@@ -24,8 +24,11 @@ from conclave.formats.timestamps import parse_rfc3339
 
 TEST_PATH: Final = "sys/audit/test"
 _LOOKUP_SEGMENTS_MAX: Final = 8
-"""Of the mount in a refused look-up, after which `data/` may follow."""
+"""The most segments that the mount's path in a refused look-up is assumed to have; see `_objects_of_lookup`."""
+_NAME_GUESSES_MAX: Final = 8
+"""How many hyphens of a display name are tried as the start of the login's name."""
 _STARTS_MAX: Final = 8
+"""How many matches of `_START` in one line are tried as the start of its record."""
 _START: Final = re.compile(r'\{\s*"(?:time|type|auth|request)"')
 """The start of a record within a line, such as `{"time"`."""
 _KV_TYPES: Final = ("kv", "generic", "cubbyhole", "ns_cubbyhole")
@@ -49,13 +52,19 @@ _STORED: Final = re.compile(
     """,
     re.VERBOSE,
 )
-"""A read here has data unless the object is missing. Elsewhere, a certificate or a snapshot is logged without data."""
+"""The paths of stored objects. If the record of a read there has no data, the object is missing.
+
+That does not hold at other paths: a successful read of a certificate or a snapshot is logged without data, too.
+"""
 _DENIAL: Final = re.compile(r"permission ?denied|invalid token|preflight capability", re.IGNORECASE)
 _WRONG_PATH: Final = "Invalid path for a versioned"
+"""Starts the warning that a versioned kv mount sends with its 404 for a path without a section."""
 _HELD: Final = "this request needs an approval"
+"""Starts the warning for a *held* request, which is stored until others approve it. Its client gets a wrapping token."""
 _ALL_OPERATIONS: Final = ("read", "list", "scan", "create", "update", "patch", "delete")
 
 
+# The Structs from here to `_Response` mirror the JSON objects within a `Record`, with only the fields that are needed.
 class _Policy(Struct, frozen=True):
     namespace_id: str = ""
 
@@ -93,7 +102,7 @@ class _Request(Struct, frozen=True):
 
 
 class _Data(Struct, frozen=True):
-    """A secret may have the same keys, with any values."""
+    """The data of a response. That may be a user's secret with keys of the same names, so each field takes any type."""
 
     data: Raw = Raw()
     metadata: Any = None
@@ -163,12 +172,15 @@ class Record(Struct):
 
     @property
     def is_before_login(self) -> bool:
-        """Whether its token is merely one that the client still had. Only the response says who has logged in."""
+        """Whether it records the request of a login, and not the response, which says who has logged in.
+
+        Its `auth` is then not about this login: it describes a token that the client still had, and has sent along.
+        """
         return self.type == "request" and _LOGIN.match(self.request.path) is not None
 
     @property
     def failed_login(self) -> str:
-        """The login that a failed attempt has in its path, such as "userpass/bob". Anybody may have sent it."""
+        """The mount and name in the path of a failed login, such as "userpass/bob", or "". Anybody may have sent it."""
         if not self.error or self.type != "response":
             return ""
         found = _NAMED_LOGIN.fullmatch(self.request.path)
@@ -176,7 +188,7 @@ class Record(Struct):
 
     @property
     def refused_path(self) -> str:
-        """The path in a refused look-up, from the root namespace and with a last slash."""
+        """The path in a refused look-up, from the root namespace and with a last slash; "" for any other record."""
         path = self.request.path
         is_refused = self.error and path.startswith(LOOKUP)
         return f"{self.request.namespace.path}{path.removeprefix(LOOKUP).rstrip('/')}/" if is_refused else ""
@@ -197,14 +209,19 @@ class Record(Struct):
             yield mount + request.path[len(split.mount) :], operations
             for folder in self._folders_of_secret(split.section):
                 yield mount + folder + split.secret, operations
-        if source := request.recover_source_path:  # A copy from a snapshot can be read at its new path.
+        # A recovery copies an object from a snapshot to a path where its client can read it. So it counts as a read of the
+        # source, whose path is given with and without its section.
+        if source := request.recover_source_path:
             yield source, {"read", *operations}
             yield _KV_SECTION.sub("/", source, count=1), {"read", *operations}
         if refused := self.refused_path:
             yield from _objects_of_lookup(refused, namespace)
 
     def _folders_of_secret(self, section: str) -> tuple[str, ...]:
-        """Return what may stand between the mount and the secret's name in a query that means this request."""
+        """Return what may stand between the mount and the secret's name in a query that means this request.
+
+        For example, a write to `secret/destroy/db` is found by `secret/db`, `secret/data/db` and `secret/metadata/db`.
+        """
         if not section:
             return ()
         if self.request.operation != "read":
@@ -216,9 +233,10 @@ class Record(Struct):
         return ()
 
     def names(self) -> list[str]:
-        """Return the names of its login, the most exact one first. A child token's creator can claim any, so it has none.
+        """Return the names by which a query can mean the login behind its token, the most exact one first.
 
-        A display name is the mount and the name, joined by a hyphen: "userpass-bob" gives "userpass/bob" and "bob".
+        A display name is the mount and the name, joined by a hyphen: "userpass-bob" gives "userpass/bob" and "bob". A child
+        token has no names, because its creator can choose any display name and metadata for it.
         """
         shown = self.auth.display_name
         metadata = self.auth.metadata or {}
@@ -234,7 +252,7 @@ class Record(Struct):
             return self._names_at(shown.removesuffix(f"-{name}"), name)
         # Nothing tells where the name of the mount ends, so the text after any hyphen may be the name.
         ends = (shown[at + 1 :] for at, character in enumerate(shown) if character == "-")
-        return [shown, *islice(ends, _STARTS_MAX), metadata.get("role", "")]
+        return [shown, *islice(ends, _NAME_GUESSES_MAX), metadata.get("role", "")]
 
     def _names_at(self, mount: str, name: str) -> list[str]:
         if not mount:  # The record is that of the login itself, so its request has the mount.
@@ -242,6 +260,7 @@ class Record(Struct):
         return [f"{mount}/{name}", name]
 
     def row(self) -> Row:
+        """Return its row in the result of a search."""
         request = self.request
         auth = self.auth
         data = self.response.data if isinstance(self.response.data, _Data) else _Data()
@@ -273,7 +292,8 @@ class Record(Struct):
     def _outcome(self, data: _Data, version: int) -> Outcome:
         request = self.request
         is_kv_read = request.mount_type in _KV_TYPES and request.operation == "read"
-        if self.error or (data.error and not is_kv_read):  # Only a secret can have its own key "error".
+        # An error may also be in the response's data. But in a read of a kv secret, "error" is one of the secret's own keys.
+        if self.error or (data.error and not is_kv_read):
             return Outcome.DENIED if _DENIAL.search(self.error or "") else Outcome.FAILED
         if self.type != "response":
             return Outcome.UNKNOWN
@@ -292,7 +312,7 @@ class Record(Struct):
         is_versioned = "/data/" in request.path or "/subkeys/" in request.path
         if is_kv and self._has_warning(_WRONG_PATH):
             return True
-        match request.operation:
+        match request.operation:  # `needs_data`: whether a successful response to this request always has data
             case "read":
                 needs_data = is_kv or _STORED.search(request.path) is not None
             case "patch":
@@ -323,6 +343,7 @@ class Record(Struct):
         return _NOTHING_CREATED
 
     def _credential(self, data: _Data) -> _Created | None:
+        """Return the credential that a successful write has created, judging by its path and its mount's type."""
         path = self.request.path
         response = self.response
         wrapped = response.wrap_info.wrapped_accessor if response.wrap_info else ""
@@ -333,6 +354,7 @@ class Record(Struct):
         is_issued = data.serial_number or response.wrap_info
         if is_issued and self.request.mount_type in ("pki", "ssh") and _ISSUING.search(path):
             return _Created("certificate", str(data.serial_number))
+        # Without a lease, nothing tells whether a cloud's engine has issued a session. So each such write counts as one.
         has_lease = response.secret not in (None, _Secret())
         if self.request.mount_type in ("aws", "gcp") and not has_lease:
             return _Created("session")

@@ -1,9 +1,10 @@
 """The query of a search in audit logs, and its bounded result. Pure.
 
-A `Query` selects requests, and its `Grouping` says which of them share a `Row`. A request usually has two records, and
-several devices may have logged it, so `Rows` merges them. The result is a `Found`. The last functions put into words what a
-search has covered and what it may have missed, such as *namesakes*: other logins whose names resemble the one that was
-searched for.
+A `Query` selects requests, and its `Grouping` says which of them share a `Row`. A request usually has two records, one of the
+request and one of the response, and several audit devices may have logged it. So `Rows` merges them. The result is a `Found`.
+
+The last functions put into words what a search has covered and what it may have missed, such as *namesakes*: other logins
+whose names resemble the one that was searched for. A *login* is a user or role of an auth method, such as "userpass/bob".
 
 The members of a cluster send these types to each other, so new fields need defaults.
 """
@@ -28,16 +29,16 @@ CHARACTERS_MAX: Final = 4 << 20
 
 
 class Outcome(StrEnum):
-    """How a request ended. If its records disagree, as after a failover, the later value here counts."""
+    """How a request ended. If its records disagree, as after a failover, the value that is declared later counts."""
 
-    UNKNOWN = "unknown"
+    UNKNOWN = "unknown"  # only the request is logged, and no response
     FAILED = "failed"
     DENIED = "denied"
-    HELD = "held"
+    HELD = "held"  # stored until others approve it
     NOT_FOUND = "not-found"
     OK = "ok"
-    WRAPPED = "wrapped"
-    APPROVED = "approved"
+    WRAPPED = "wrapped"  # served, and the response is in a wrapping token
+    APPROVED = "approved"  # served after its approval
 
 
 SUCCESSES: Final = (Outcome.OK, Outcome.WRAPPED, Outcome.APPROVED)
@@ -49,7 +50,9 @@ class Grouping(Enum):
 
     NONE = "none"  # a request
     CREATED = "created"  # a request that returned a credential
-    READS = "reads"  # a path's successful reads with a version, those without one, or its writes
+    READS = (
+        "reads"  # a path's successful reads, or its successful writes; those with a kv version apart from the others
+    )
     REQUESTS = "requests"  # the served requests with the same entity, policies, operation and path
     PEOPLE = "people"  # the requests of one login of an entity
     SUMMARY = "summary"  # the requests with the same client, operation, path, outcome and detail
@@ -60,7 +63,8 @@ class Route(Struct, frozen=True):
 
     path: str  # from the root namespace; "+" is any segment
     operation: str
-    values: tuple[str, ...] = ()  # as logged; the body must have one of them, because the path names no object
+    # For a route that names the object in its body instead of its path: the logged body must contain one of these texts.
+    values: tuple[str, ...] = ()
     besides: tuple[str, ...] = ()  # paths that a "+" does not stand for
 
     def fits(self, path: str, operations: set[str], body: Raw) -> bool:
@@ -80,7 +84,7 @@ class Route(Struct, frozen=True):
 class Query(Struct, frozen=True, kw_only=True):
     """A request must fit each field that is set, and any one value of it."""
 
-    paths: tuple[str, ...] = ()  # from the root namespace, also as for `kv get`; a last "*" matches any rest
+    paths: tuple[str, ...] = ()  # from the root namespace; a kv secret needs no "data/"; a last "*" matches any rest
     who: tuple[str, ...] = ()  # entity ids, or names in the log
     policy: str = ""
     operations: tuple[str, ...] = ()
@@ -88,8 +92,8 @@ class Query(Struct, frozen=True, kw_only=True):
     outcomes: tuple[str, ...] = ()
     grouping: Grouping = Grouping.NONE
     limit: int = ROWS
-    routes: tuple[Route, ...] = ()  # each fits in place of `paths` and `operations`
-    mounts: dict[str, str] = {}  # today's path by accessor, for the records from before a move
+    routes: tuple[Route, ...] = ()  # a request with one of these need not fit `paths` and `operations`
+    mounts: dict[str, str] = {}  # today's paths of mounts by accessor, to find records from before a mount was moved
 
 
 class Row(Struct, kw_only=True, omit_defaults=True, gc=False):
@@ -105,24 +109,30 @@ class Row(Struct, kw_only=True, omit_defaults=True, gc=False):
     name: str = ""  # of the login; a child token has none
     display_name: str = ""
     policies: tuple[str, ...] = ()
-    token_namespace_id: str = ""
+    token_namespace_id: str = (
+        ""  # of the last policy that granted the request; "" for the root namespace, or without one
+    )
     mount_type: str = ""
     remote_address: str = ""
     version: int = 0  # of a kv secret; in a group, the highest
-    created: str = ""  # "token", "secret-id", "certificate", "lease", or "session" (perhaps, of a cloud)
-    handle: str = ""  # its accessor or serial number, as logged
-    node: str = ""
-    count: int = 1
+    # The credential in the response: "token", "secret-id", "certificate", "lease", or "session". The last stands for a write
+    # to a cloud's engine without a lease, which may have issued a session.
+    created: str = ""
+    handle: str = ""  # that credential's accessor, serial number or lease id, as logged
+    node: str = ""  # whose log has the request
+    count: int = 1  # the requests in the group
     first_ns: int = 0  # of a group's first request; 0 if that is `time_ns`
     versions: tuple[int, ...] = ()  # of a group, sorted: the lowest `Row.VERSIONS_MAX`
     mount_accessor: str = ""
-    fingerprints: tuple[str, ...] = ()  # of all data in a group of `READS`; none if a part is unknown
+    # Digests of all keys and values that a group of `READS` has read or written (`fingerprints.py`); none if one is unknown.
+    fingerprints: tuple[str, ...] = ()
     detail: str = ""  # the summary in the response to a change of grants or members
 
     VERSIONS_MAX: ClassVar = 64
 
     @property
     def characters(self) -> int:
+        """Its share of `CHARACTERS_MAX`."""
         return sum(map(len, (self.path, self.name, self.display_name, self.detail, *self.policies, *self.fingerprints)))
 
     @property
@@ -153,11 +163,13 @@ class Found(Struct):
 
     rows: list[Row] = []
     incomplete: list[str] = []
-    first_ns: int = 0  # the oldest record, whether it fits or not; 0 without records
-    enabled_ns: int = 0  # the same, if that is the test record of a new device
-    last_ns: int = 0  # the newest record
+    first_ns: int = 0  # the time of the log's oldest record, whether it fits the query or not; 0 without records
+    enabled_ns: int = (
+        0  # `first_ns` if that record is the test of a new device, so that the log has its start; otherwise 0
+    )
+    last_ns: int = 0  # the time of the newest record
     is_known: bool = False  # a request with the query's path was served, whoever sent it and whenever
-    is_folder: bool = False  # a request had a path below it
+    is_folder: bool = False  # a request had a path below the query's path
     namesakes: dict[str, str] = {}  # with `Grouping.PEOPLE`, the logins with a similar name, by their entities' ids
 
 
@@ -186,12 +198,13 @@ class Rows:
             self._trim()
 
     def found(self, incomplete: Iterable[str]) -> Found:
+        """Return the result. `incomplete` has the sentences that say why rows may be missing."""
         self._trim()
         cut = ["There are too many results, so only the newest are shown."] if self._is_cut else []
         return Found(list(self._rows.values()), list(dict.fromkeys([*incomplete, *cut])))
 
     def found_in(self, parts: Collection[Found]) -> Found:
-        """Return the result for several logs, whose rows were added."""
+        """Combine the results of several logs. The caller must have passed their rows to `add`."""
         found = self.found(each for part in parts for each in part.incomplete)
         starts = ((each.first_ns, each.enabled_ns) for each in parts if each.first_ns)
         found.first_ns, found.enabled_ns = min(starts, default=(0, 0))
@@ -262,13 +275,15 @@ def _key(grouping: Grouping, row: Row) -> Hashable:
             return client, row.namespace, row.path, row.operation, row.outcome, row.detail
         case Grouping.CREATED if not row.created:
             return None
-    return row.request_id or row.time_ns, row.path  # An approved request has the id of its unwrapping.
+    # With `NONE` and `CREATED`, each request has its own row. The id alone is not enough: an approved request runs when its
+    # client unwraps a token, and has the id of that request to unwrap.
+    return row.request_id or row.time_ns, row.path
 
 
 def query_of(
     *, path: str, since: str, operation: str, denied: bool, limit: int, now_ns: int, summary: bool = False
 ) -> Query:
-    """Return the query for a client's words; raises `ValueError`."""
+    """Return the query for the parameters of a search, as a person has typed them; raises `ValueError`."""
     if not 0 < limit <= ROWS_MAX:
         raise ValueError(f"limit must be between 1 and {ROWS_MAX}")
     path = path_of(path)
@@ -310,13 +325,14 @@ def doubt(query: Query, found: Found) -> str:
     path = query.paths[0]
     if found.is_folder:
         return f"The requests in the folder {path}/ are left out. To include them, end the path with a slash."
-    if any(not row.path.startswith(LOOKUP) for row in found.rows):  # A look-up of the mount fits any spelling.
+    # Any row suggests that the path is right, except for a client's look-up of the mount (`LOOKUP`), which fits any spelling.
+    if any(not row.path.startswith(LOOKUP) for row in found.rows):
         return ""
     return f"The log has no served request for {path}. Check its spelling; a folder ends in a slash."
 
 
 def coverage(query: Query, who: str, found: Found) -> list[str]:
-    """Return the sentences of the field `checked`: the period, and the requests that would have been found."""
+    """Return the sentences of a response's field `checked`: the period, and the requests that would have been found."""
     if not found.first_ns:
         return []
     start_ns = max(found.first_ns, query.since_ns)
@@ -349,8 +365,14 @@ def unchecked(namesakes: Mapping[str, str]) -> list[str]:
 
 
 def person_in(people: Found, name: str) -> str:
-    """Return the value for `Query.who` from the rows of `Grouping.PEOPLE`; raises `ValueError` unless there is one."""
-    logins: dict[str, str] = {}  # by their values for `Query.who`
+    """Return the value for `Query.who` that a typed name stands for.
+
+    `people` is the result of a search for that name with `Grouping.PEOPLE`.
+
+    Raises:
+        ValueError: nobody has that name, or several people do.
+    """
+    logins: dict[str, str] = {}  # the name of a login, by its value for `Query.who`
     for row in sorted(people.rows, key=lambda row: row.name):
         who = row.entity_id or row.name or name
         logins[who] = row.name

@@ -1,4 +1,9 @@
-"""Values that the server generates: `kv generate` and `kv rotate`. Neither gets or prints a value."""
+"""Values that the server generates: `kv generate` and `kv rotate`. Neither gets or prints a value.
+
+A secret's metadata has the map `generate`. It names the *generated* fields, each with its password policy; "" is the default
+policy. A *rotation* writes a new version of the secret, with new random values in those fields. `kv generate` changes the
+map, and then rotates the fields that it was given.
+"""
 
 from collections.abc import Sequence
 from typing import Any, Final
@@ -34,7 +39,7 @@ def generate(call: Call) -> int:
     added = {key: policy for key, _, policy in (each.partition("=") for each in call.arguments[1:])}
     removed = call.flags.strings("remove")
     has_period = call.flags.is_given("rotation-period")
-    place = _place(call)
+    place = _secret_to_change(call)
     path = place.api_path("metadata")
     stored = _stored_metadata(call, path)
     body = {
@@ -48,11 +53,12 @@ def generate(call: Call) -> int:
     with doing(f"Error writing data to {path}"):
         written = call.client.write(path, body)
     period = stored.get("rotation_period")
+    # A secret may have a period before it has generated fields. That period now starts to rotate them automatically.
     if period and not has_period and "generate" not in stored:
         call.warn(
             f"These fields will rotate every {period}, the secret's rotation_period; -rotation-period changes that."
         )
-    is_wrapped = bool(written and written.wrap_info)
+    is_wrapped = bool(written and written.wrap_info)  # The write may then still wait for an approval.
     # The metadata only declares the generated fields. A second request, the rotation, writes their values.
     if added and not is_wrapped:
         return _rotate(call, place, list(added), "The metadata is saved, but the fields have no new values")
@@ -68,6 +74,8 @@ def _stored_metadata(call: Call, path: str) -> dict[str, Any]:
         ServerError: the server cannot generate values.
     """
     with doing(f"Error reading {path}"):
+        # The command needs these responses itself. So the reads are sent even with -output-curl-string or -output-policy
+        # (`show`), and are never wrapped.
         reader = call.client.replaced(show="", wrap_ttl="").needing_results()
         found = reader.read(path)
         described = reader.fetch("GET", path, params={"help": "1"}).get("help") or ""
@@ -93,7 +101,8 @@ def _generated_fields(
         if key not in fields or key in added:
             raise UsageError(f'Cannot remove "{printable(key)}": it is not generated, or is also an argument')
     for key, policy in added.items():
-        keeps_policy = key in fields and key in call.arguments[1:]  # Its argument has no "=".
+        # The argument "pin" keeps the policy of a field that is generated already, whereas "pin=" sets the default policy.
+        keeps_policy = key in fields and key in call.arguments[1:]
         if not keeps_policy:
             fields[key] = policy
     return {key: policy for key, policy in fields.items() if key not in removed}
@@ -117,11 +126,12 @@ def rotate(call: Call) -> int:
 
     $ conclave kv rotate -mount=secret app
     """
-    place = _place(call)
+    place = _secret_to_change(call)
     return _rotate(call, place, list(call.arguments[1:]), f"Error rotating {place.shown}")
 
 
 def _rotate(call: Call, place: KvPath, keys: list[str], failure: str) -> int:
+    """Rotate these fields, or all generated ones if `keys` is empty. `failure` starts the message of an error."""
     body: dict[str, Any] = {"keys": keys} if keys else {}
     if call.flags.is_given("cas"):
         body["options"] = {"cas": call.flags.integer("cas")}
@@ -130,7 +140,7 @@ def _rotate(call: Call, place: KvPath, keys: list[str], failure: str) -> int:
     return show_version(call, secret, place)
 
 
-def _place(call: Call) -> KvPath:
+def _secret_to_change(call: Call) -> KvPath:
     place = versioned(call, is_change=True)
     if not place.is_conclave:
         raise ServerError("Nothing is changed: only a Conclave server generates values, and this is another one")

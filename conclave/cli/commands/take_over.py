@@ -46,8 +46,9 @@ def take_over(call: Call) -> int:
         _ask(call, shown["effects"])
         with doing("Error taking over"):
             written = client.write(_PATH, {"id": shown["id"], "force": call.flags.boolean("force")})
-        for warning in (written.warnings or ()) if written else ():
-            call.warn(f"WARNING! {warning}")
+        if written:
+            for warning in written.warnings or ():
+                call.warn(f"WARNING! {warning}")
         call.out("Success! This cluster has taken over.")
     elif not shown["obstacles"]:
         call.out(_NOTHING)
@@ -75,6 +76,7 @@ def _on_store(call: Call, paths: list[Path]) -> int:
 
 
 def _ask(call: Call, effects: list[str]) -> None:
+    """Show the effects, and raise `CommandError` unless the user agrees, or has given -yes."""
     if call.flags.boolean("yes"):
         call.out("\n".join(effects))
     else:

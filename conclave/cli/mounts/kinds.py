@@ -1,4 +1,4 @@
-"""The common part of `secrets` and `auth`: both manage mounts, with different API paths and names.
+"""The common part of the commands `secrets` and `auth`: both manage mounts, with different API paths and names.
 
 `flags.py` handles a mount's flags, `moving.py` its move.
 """
@@ -66,6 +66,7 @@ class MountKind(NamedTuple):
         call.confirm_at_terminal(f"Disabling the {self.noun} at {path}/ {self.loss}.")
         with (
             doing(f"Error disabling {self.noun} at {path}/"),
+            # The DELETE also succeeds if nothing is mounted there. So this looks first, and warns afterwards.
             noting_absence(call, partial(missing_mount, self.api_path, path)),
         ):
             change(call, "DELETE", f"{self.api_path}/{path}")
@@ -86,6 +87,7 @@ class MountKind(NamedTuple):
             return call.client.fetch("GET", self.api_path).get("data") or {}
 
     def show_all(self, call: Call) -> int:
+        """Print the mounts of this kind: as JSON or YAML if -format says so, or else as a table."""
         mounts = self.mounted(call)
         if show_document(call, mounts):
             return EXIT_OK
@@ -104,14 +106,15 @@ class MountKind(NamedTuple):
         return [path, *cells]
 
     def _detailed(self, path: str, mount: Mapping[str, Any]) -> list[str]:
+        """Return the cells of `list -detailed`, in the order of `_FIRST_TITLES`, `own_title` and `_LAST_TITLES`."""
         config = mount.get("config") or {}
         has_no_lease = mount.get("type") in ("cubbyhole", "system") and not config.get("default_lease_ttl")
         return [
             path,
             str(mount.get("type", "")),
             str(mount.get("accessor", "")),
-            _length(config.get("default_lease_ttl"), has_no_lease=has_no_lease),
-            _length(config.get("max_lease_ttl"), has_no_lease=has_no_lease),
+            _ttl_cell(config.get("default_lease_ttl"), has_no_lease=has_no_lease),
+            _ttl_cell(config.get("max_lease_ttl"), has_no_lease=has_no_lease),
             self.own_cell(config),
             "local" if mount.get("local") else "replicated",
             _boolean_cell(mount, "seal_wrap"),
@@ -134,7 +137,8 @@ def _boolean_cell(fields: Mapping[str, Any], name: str) -> str:
     return scalar(bool(fields.get(name)), none="")
 
 
-def _length(seconds: Any, *, has_no_lease: bool) -> str:
+def _ttl_cell(seconds: Any, *, has_no_lease: bool) -> str:
+    """Return a mount's TTL. "system" means that it has none of its own, so that the server's setting applies."""
     if seconds:
         return format_short(int(seconds))
     return "n/a" if has_no_lease else "system"

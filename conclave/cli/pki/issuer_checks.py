@@ -1,5 +1,9 @@
 """Health checks of a mount's issuers, certificates and roles. Each function has the name of its check.
 
+A check gets the `Mount` and its own options, and yields findings (`findings.py`). An *endpoint* is an API path within the
+mount, such as `issuer/ID`. `Mount.read` raises `Unreadable` if the endpoint is missing or denied; `Mount.find` raises it only
+for a denial.
+
 Source: Vault's page on `pki health-check`; statuses and endpoints measured with a real client.
 """
 
@@ -19,7 +23,8 @@ def ca_validity_period(mount: Mount, options: Options) -> Findings:
     for endpoint, certificate in mount.issuers.items():
         end = certificate.not_valid_after_utc
         limits = thresholds(options, "root_expiry" if endpoint in mount.roots else "intermediate_expiry")
-        status = next((status for status, limit in limits if end - mount.now < limit), Status.OK)
+        remaining = end - mount.now
+        status = next((status for status, limit in limits if remaining < limit), Status.OK)  # The worst limit is first.
         advice = "" if status is Status.OK else " Replace it with a new issuer."
         yield Finding(status, endpoint, f"The issuer is valid until {end:%Y-%m-%d}.{advice}")
 
@@ -30,7 +35,7 @@ def crl_validity_period(mount: Mount, options: Options) -> Findings:
     try:
         is_disabled = bool(mount.read("config/crl").get("disable"))
     except Unreadable as error:
-        yield error.finding  # The lists themselves need no token.
+        yield error.finding  # The check goes on, because the CRLs themselves can be read without a token.
     for endpoint in mount.issuers:
         with suppress(Unreadable):  # Other checks report an unreadable issuer.
             if mount.read(endpoint).get("crl_overdue"):
@@ -45,7 +50,10 @@ def crl_validity_period(mount: Mount, options: Options) -> Findings:
             start = crl.last_update_utc
             end = crl.next_update_utc
             validity = f"The CRL is valid from {start:%Y-%m-%d} to {end:%Y-%m-%d}."
-            if (mount.now - start).total_seconds() * 100 < (end - start).total_seconds() * options[option]:
+            elapsed_seconds = (mount.now - start).total_seconds()
+            valid_seconds = (end - start).total_seconds()
+            critical_percent = options[option]  # of the validity
+            if elapsed_seconds * 100 < valid_seconds * critical_percent:
                 yield Finding(Status.OK, endpoint, validity)
             elif is_disabled:
                 yield Finding(Status.INFORMATIONAL, endpoint, f"{validity} CRLs are disabled on this mount.")
@@ -128,6 +136,7 @@ def role_no_store_false(mount: Mount, options: Options) -> Findings:
 def _roles(
     mount: Mount, options: Options, is_affected: Callable[[Mapping[str, Any]], object], message: str
 ) -> Findings:
+    """Yield a warning for each affected role, except those that the option `allowed_roles` exempts."""
     names = mount.names("roles")
     found = []
     for endpoint in (f"roles/{name}" for name in names if name not in options["allowed_roles"]):

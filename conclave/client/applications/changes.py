@@ -1,6 +1,11 @@
 """The plans of `application update` and `application delete`. What the user has not named stays as it is.
 
-A `UsageError` starts with the name of the field that must change.
+An application is a role of an auth method, with its grants (`inventory.py`). Usually, one grant lets it read a *folder* of a
+kv engine, such as `secret/shop/`. Planning changes nothing: it returns the requests as `Step`s, which the caller shows and
+then sends.
+
+`values` are the user's answers by field name (`platforms.py`). `saved` is the auth method's present configuration. The
+message of a `UsageError` starts with the name of the field that the user must change.
 """
 
 from collections.abc import Mapping, Sequence
@@ -20,6 +25,7 @@ REMOVE: Final = "sys/access/remove"
 _RESET_IF_OMITTED: Final = ("role_type", "bound_claims_type")
 """A write to a role resets these fields unless it repeats them. It keeps all other fields that it omits."""
 _KEPT_WITH_ISSUER: Final = ("default_role", "jwt_supported_algs", "oidc_discovery_ca_pem")
+"""The settings of a jwt method that are written again together with a new issuer."""
 _SETTINGS: Final = {"kubernetes_host": "API server", "kubernetes_ca_cert": "CA", REVIEWER_JWT: "token for reviews"}
 
 
@@ -39,7 +45,10 @@ class Change(NamedTuple):
 
 
 async def plan_update(api: Api, app: Application, values: Mapping[str, str], options: str) -> Change:
-    """Check the given values and the token's rights, and return the steps. `options` are flags for shown commands."""
+    """Check the given values and the token's rights, and return the steps.
+
+    `options` are the flags for the commands that the notes suggest. It is empty, or starts with a space.
+    """
     check_answers(app.kind, values)
     change = await _login_change(api, app, values)
     if change.steps:
@@ -54,13 +63,13 @@ async def _login_change(api: Api, app: Application, values: Mapping[str, str]) -
     """Return the changes of the auth method and the role."""
     saved = {} if app.kind == "approle" else await api.read(f"{app.method}/config")
     _check_repository(app, values, saved)
-    bounds = bounds_of(app.kind, values, app.role)
+    bounds = bounds_of(app.kind, values, app.role)  # the role's fields that restrict its logins
     # All empty values are the same setting: "", [] and a missing field.
     fields = {name: value for name, value in bounds.items() if (value or None) != (app.role.get(name) or None)}
     after = app._replace(role=app.role | fields)
     steps = []
     notes = []
-    config = saved
+    config = saved  # as a read would show it after the change
     if step := await _method_step(api, app, config_of(values), saved):
         steps.append(step)
         config = saved | config_of(values) | {"token_reviewer_jwt_set": REVIEWER_JWT in values}
@@ -78,6 +87,7 @@ async def _login_change(api: Api, app: Application, values: Mapping[str, str]) -
 
 
 def _check_repository(app: Application, values: Mapping[str, str], config: Mapping[str, Any]) -> None:
+    """Reject a repository that no login could match, as when the role would stay bound to the former repository's id."""
     if "repository" not in values:
         return
     check_repository(app.kind, values["repository"], trusted_by(config))
@@ -97,7 +107,8 @@ async def _method_step(api: Api, app: Application, given: dict[str, str], saved:
     if not changed and REVIEWER_JWT not in given:
         return None
     names = await api.names(f"{app.method}/role/")
-    is_shared = names != [app.name]
+    is_shared = names != [app.name]  # also if the token may not list the roles
+    # Another cluster or issuer would apply to all roles. `setting` is its name in the API, and `field` that for the user.
     for setting, field in (("kubernetes_host", "kubernetes_host"), ("oidc_discovery_url", "issuer")):
         if setting in changed and is_shared:
             raise UsageError(
@@ -121,8 +132,9 @@ async def _method_step(api: Api, app: Application, given: dict[str, str], saved:
 
 
 def _with_issuer(app: Application, given: dict[str, str], saved: Mapping[str, Any]) -> dict[str, Any]:
-    is_plain = saved.get("oidc_discovery_url") and not saved.get("oidc_client_id")
-    if saved and not is_plain:
+    """Return the whole configuration of a jwt method, with the given issuer instead of the saved one."""
+    has_only_issuer = saved.get("oidc_discovery_url") and not saved.get("oidc_client_id")
+    if saved and not has_only_issuer:
         raise UsageError(f"issuer cannot replace the keys or the client of {app.method}/; write {app.method}/config")
     config = {name: saved[name] for name in _KEPT_WITH_ISSUER if saved.get(name)} | given
     if saved.get("bound_issuer"):
@@ -143,7 +155,7 @@ async def _folder_change(api: Api, app: Application, values: Mapping[str, str], 
         steps.append(Step(f"Let it read {folder}. The {remark}.", GRANT, app.reading(folder)))
         notes += notes_in(preview)
     others = [path for path in before if path != folder]
-    if len(before) == 1 and others:
+    if len(before) == 1 and others:  # It reads exactly one folder so far, and that is not the new one.
         text = f"Remove its grant to read {others[0]}. The secrets there stay, and are not moved."
         steps.append(Step(text, REMOVE, {"name": app.subject, "path": others[0]}))
         held = [row for row in held if row["path"] != others[0]]
@@ -151,13 +163,14 @@ async def _folder_change(api: Api, app: Application, values: Mapping[str, str], 
         if row["path"] != folder and row["path"].endswith("/"):
             removal = f"conclave access remove{options} {app.login} {quote(row['path'])}"
             notes.append(f"It keeps its grant to {permission(row)}. To end that, run: {removal}")
+    # The hints suggest a grant for the secret that has the folder's name, so they are left out if that grant exists.
     if all(row["path"] != folder.removesuffix("/") for row in held):
         notes += await hints_on(api, app, folder, engine, options)
     return Change(steps, notes)
 
 
 def _folders(held: Sequence[Grant]) -> list[str]:
-    """Return the folders whose only grant is like that of `application create`."""
+    """Return the folders whose only grant is like that of `application create`: to read, without approval or expiry."""
     with_other_grants = set()
     for row in held:
         is_plain_read = row["level"] == "read" and not row["approval"] and not row["expire_time"]
@@ -179,7 +192,7 @@ async def _new_folder(api: Api, app: Application, values: Mapping[str, str], bef
     for name, present in (("engine", engines), ("folder", folders)):
         if name in values:
             place[name] = values[name]
-        elif len(present) > 1 or "" in present:
+        elif len(present) > 1 or "" in present:  # The folder is "" for a grant of a whole engine.
             raise UsageError(f"{name} is required, because the application reads {' and '.join(before)}")
         elif present:
             place[name] = present.pop()

@@ -1,4 +1,7 @@
-"""The observer that records spans. Only a node with a `traces` block imports this.
+"""Records the OpenTelemetry spans of requests. Only a node with a `traces` block imports this.
+
+The code that serves a request hands each stage to an `Observer` (`core/request/observer.py`), if the process has one.
+`Tracing` is that observer. It runs each stage within a span:
 
     request ─┬─ policy
              ├─ engine ── external call
@@ -65,10 +68,10 @@ class Tracing(Observer):
             "process.pid": os.getpid(),
         }
         self._export = Export(collector, sampler, settings.service_name, process)
-        self._open: dict[str, Span] = {}  # by request id
+        self._open: dict[str, Span] = {}  # the span of each unfinished request, sampled or not, by request id
         external_calls.observers.append(self._external)
         for handler in logging.getLogger().handlers:
-            handler.addFilter(spans.add_ids)
+            handler.addFilter(spans.add_ids)  # Log lines get the ids of the current span.
 
     async def stop(self) -> None:
         """Send the remaining spans."""
@@ -79,7 +82,7 @@ class Tracing(Observer):
 
     @override
     def run[T](self, step: Callable[..., None], request: Request, done: Callable[[T], None]) -> None:
-        if request.id not in self._open:
+        if request.id not in self._open:  # Otherwise this step resumes a request whose span has begun.
             done = self._begin(request, done)
         with self._open[request.id].entered():
             step(request, done)
@@ -94,9 +97,9 @@ class Tracing(Observer):
 
     def _begin[T](self, request: Request, done: Callable[[T], None]) -> Callable[[T], None]:
         """Start the span of a request, and return a `done` that ends it."""
-        if request.trace_parent:
+        if request.trace_parent:  # A worker or a standby has begun the trace.
             parent = spans.parent_in(request.trace_parent, is_from_client=False)
-        else:
+        else:  # The client may have begun one. A repeated header is ignored.
             given = request.passed_headers.get(TRACE_HEADER, ())
             parent = spans.parent_in(given[0], is_from_client=True) if len(given) == 1 else None
         operation = request.operation.value
@@ -107,7 +110,9 @@ class Tracing(Observer):
 
         def ended(outcome: T) -> None:
             self._open.pop(span.request_id, None)
-            if isinstance(outcome, Reply):
+            if isinstance(
+                outcome, Reply
+            ):  # Instead of a response, the leader tells that it did not happen, or is unknown.
                 span.describe({"conclave.result": outcome.name.lower()})
             _end(span, outcome if isinstance(outcome, RequestError) else None)
             if log.isEnabledFor(logging.DEBUG):
@@ -120,7 +125,8 @@ class Tracing(Observer):
 
     @override
     def planned(self, plan: Plan, request: Request) -> None:
-        if plan.engine is not None and plan.location.mount is not None:  # Only then is the type one of the program's.
+        # A span may have only text from the program. A mount's type is such text only if it has an engine.
+        if plan.engine is not None and plan.location.mount is not None:
             self._name(request, plan.location.mount.type, plan.declaration)
 
     def _name(self, request: Request, mount_type: str, declaration: Declaration | None) -> None:
@@ -145,13 +151,14 @@ class Tracing(Observer):
     ) -> Handled:
         if not self.is_recording(request):
             return call_handler(engine, declaration, arguments, request, context)
-        if isinstance(context, NodeContext):  # The operations of sealed nodes have no plan.
+        # The operations of sealed nodes have no plan, so `planned` has not named their span.
+        if isinstance(context, NodeContext):
             self._name(request, SYSTEM_ENGINE, declaration)
         span = self._open[request.id].child("engine")
         span.describe({"code.function.name": f"{type(engine).__name__}.{declaration.handler_name}"})
         with _ending_on_error(span), span.entered():
             result = call_handler(engine, declaration, arguments, request, context)
-        if isinstance(result, Coroutine):
+        if isinstance(result, Coroutine):  # The handler has yet to run, so the span ends together with the coroutine.
             return spans.Within(span, result, lambda error: _end(span, error))
         span.end()
         return result
@@ -205,6 +212,7 @@ class Tracing(Observer):
 
 
 def _end(span: Span, error: BaseException | None) -> None:
+    """End a span. `NeedsLeader` is no error: it only passes the request on to the leader."""
     if error is None or isinstance(error, NeedsLeader):
         span.end()
     elif isinstance(error, RequestError):

@@ -1,4 +1,16 @@
-"""The target of a request, as rules see it: its normal path, and what else names the same thing. Pure."""
+"""The *target* of a request: its path as the rules of policies see it, and the other paths to the same object. Pure.
+
+A `deny` must hold however a client reaches an object, and there are two kinds of alternatives:
+
+* Other *spellings*. If a route ignores case, `role/Prod` and `role/prod` are one role. The target has the *normal* spelling,
+  and a `Fold` for each such segment, with which `covering.py` normalises the paths of rules in the same way.
+* Other *routes*. `identity/group/name/leads` and `identity/group/id/ID` are one group. `other_routes.py` decides which rules
+  at the other route count, and asks the methods of `Target` how exactly a rule names the object.
+
+A *segment* is a part of a path between slashes; its index counts from 0. A *placeholder* is a variable in a route's pattern,
+such as `{name}`, and its value is a *name*. A rule *covers* a target if its path matches. `core/context/targets.py` builds
+targets.
+"""
 
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum, auto
@@ -12,20 +24,24 @@ from conclave.sdk.engine import Operation
 class Slash(Enum):
     """What a slash at the end of a path means."""
 
-    MATTERS = auto()
-    OMITTED = auto()  # nothing, and the client sent none
-    TRIMMED = auto()  # nothing, and the client sent one
+    MATTERS = auto()  # "a" and "a/" are different paths.
+    OMITTED = auto()  # Both mean the same, and the client sent "a".
+    TRIMMED = auto()  # Both mean the same, and the client sent "a/".
 
 
 class Fold(Struct, frozen=True):
-    """The normalisation of one segment of a name; a name with slashes has several."""
+    """The normalisation of one segment of a name; a name with slashes has several.
+
+    `normalize` takes a whole name. `is_first` and `is_last` tell the place of the segment within that name.
+    """
 
     normalize: Callable[[str], str]
     is_first: bool = True
     is_last: bool = True
 
     def __call__(self, segment: str) -> str:
-        """Return the normal spelling of the segment. Its neighbours matter, because a name is trimmed only at its ends."""
+        """Return the normal spelling of the segment."""
+        # `normalize` may trim the ends of a name. An "x" stands in for the other segments, so that it trims only there.
         before = "" if self.is_first else "x/"
         after = "" if self.is_last else "/x"
         name = self.normalize(before + segment + after)
@@ -33,7 +49,8 @@ class Fold(Struct, frozen=True):
 
 
 GUESSED: Final = Fold(lambda name: "".join(each if each.isalnum() else "-" for each in name.strip().casefold()))
-"""Stands in for the normalisation of a plugin that this node has not loaded."""
+"""Stands in for the unknown normalisation of a plugin that this node has not loaded. It ignores differences of case, and
+treats all characters other than letters and digits as one."""
 
 
 class Target(Struct, frozen=True):
@@ -44,15 +61,21 @@ class Target(Struct, frozen=True):
         names: by the index of each segment of a placeholder, the placeholder's whole value.
         starts: the index of the first segment of each placeholder.
         needs_sudo: whether this route does.
-        literals: the indexes of segments that single out this route from a wider one: "auth" in `sys/mounts/auth/NAME`.
+        literals: the indexes of segments that single out this route from a wider one: "auth" in `sys/mounts/auth/NAME`,
+            which the handler of all mounts serves.
         others: returns the targets of the same request at the engine's other routes.
-        other_starts: each of those has a path that starts with one of these, in every spelling; empty if that is unknown.
-        operation: what the request counts as at this route, if that differs; such as a write that it includes.
-        fields: of that write; like the following, set only for the targets of `others`.
-        needs_grant: whether a rule must grant that write.
+        other_starts: prefixes of the paths of `others`, in every spelling; empty if they are unknown. If no rule could deny
+            a path with such a prefix, `others` need not be called.
+        listing: the operation on a path that ends in a slash.
+        operation: what the request counts as at this route, if that differs, as for an included write.
+
+    Only the targets that `others` returns have the remaining attributes. One of those targets may be an *included write*,
+    which the request causes at another route: kv's `rotate/a` writes `data/a`.
+
+        fields: those of an included write.
+        needs_grant: whether a rule must grant the included write. Otherwise, rules there can only restrict the request.
         is_use: whether a write here only uses its object, as signing uses a key.
         is_singleton: whether the path itself names an object that can be read, such as `ssh/config/ca`.
-        listing: the operation on a path that ends in a slash.
         twin: another operation that is the same request here: a read and an update can fetch the same credentials.
     """
 
@@ -97,7 +120,10 @@ class Target(Struct, frozen=True):
         return structs.replace(self, path=self.path.removesuffix("/") + "/", listing=operation)
 
     def is_meant_by(self, rule_path: str) -> bool:
-        """Whether a covering rule is about this route, and not about the wider one."""
+        """Whether a covering rule is about this route, and not about the wider one: it spells out the `literals`.
+
+        For `sys/mounts/auth/approle`, the rule `sys/mounts/auth/*` does, and `sys/mounts/*` does not.
+        """
         segments = rule_path.split("/")
         return all(index < len(segments) and segments[index] not in ("+", "*") for index in self.literals)
 
@@ -108,11 +134,17 @@ class Target(Struct, frozen=True):
         return any(count >= len(name) for name, count in self.spelled_by(rule_path).items())
 
     def reached_by(self, rule_path: str) -> set[str]:
-        """Return the placeholders for which a covering rule has a segment, so that it covers no route without them."""
+        """Return the placeholders for which a covering rule has a segment, so that it covers no route without them.
+
+        For `identity/group/name/{name}`, the rule `identity/group/name/*` reaches "name", and `identity/*` reaches none.
+        """
         return {name for name, index in self.starts.items() if index <= rule_path.count("/")}
 
     def spelled_by(self, rule_path: str) -> dict[str, int]:
-        """Return how many characters of each name a covering rule spells out, plus one for each complete segment."""
+        """Return how many characters of each name a covering rule spells out, plus one for each complete segment.
+
+        For the name "leads", a rule with `+` or `*` in its place gives 0, `le*` gives 2, `leads*` 5, and `leads` 6.
+        """
         segments = rule_path.split("/")
         counts = dict.fromkeys(self.names.values(), 0)
         for index, name in self.names.items():

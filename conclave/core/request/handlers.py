@@ -1,4 +1,7 @@
-"""The one call of an engine's handler. Other packages send an inner request (`inner_reads.py`, `inner/writes.py`)."""
+"""Checks and decodes the fields of a request, and calls the engine's handler with them.
+
+This is the only place that calls a handler. Other packages send an inner request (`inner_reads.py`, `inner/writes.py`).
+"""
 
 from collections.abc import Mapping
 
@@ -19,7 +22,10 @@ def call_handler(
     request: Request,
     context: RequestContext | NodeContext,
 ) -> Handled:
-    """Call a handler with the path's placeholders and its declared fields. Unknown ones get a warning, or are rejected."""
+    """Call a handler with `arguments`, the values of the path's placeholders, and with its declared fields as `body`.
+
+    An unknown field gets a warning. But if it looks like a misspelling of a field that restricts, the request is rejected.
+    """
     check_size(declaration, request.body)
     handler = engine.handler_named(declaration.handler_name)
     if declaration.fields is None:
@@ -29,12 +35,12 @@ def call_handler(
     if unknown and (ignored := [name for name in unknown if name not in arguments]):
         reject_misspelt(declaration.fields, request, ignored)
         context.advise(f"Endpoint ignored these unrecognized parameters: [{' '.join(ignored)}]")
-    check_marks(context, body)
+    check_marks(context, body)  # applies marks such as `ignored` and `needs` (`sdk/fields/marks.py`)
     return handler(context, **arguments, body=body)  # type: ignore[no-any-return]  # as above
 
 
 def check_size(declared: Declaration, body: bytes) -> None:
-    """Raise `TooLarge` if a body exceeds the limit of its route."""
+    """Raise `TooLarge` if a body exceeds the limit of its route. A route without a limit of its own has 0."""
     if 0 < declared.body_bytes_max < len(body):
-        bounded(body)  # Vault's words for a value that is too large
+        bounded(body)  # Above 1 MiB, this raises first, with Vault's message for a value that is too large.
         raise TooLarge(f"a request to this path has at most {declared.body_bytes_max} bytes")

@@ -1,11 +1,12 @@
 """Cached results that depend on several records, such as the permissions of a token.
 
 A result is stored with everything that its function has read. It is valid for any transaction in which these reads give the
-same results, so nothing invalidates it: not a change, a dropped proposal or a restore. `Results.find` tries three checks, the
-cheapest first:
+same results. So no code has to invalidate it after a change, a dropped proposal or a restore. Instead, `Results.find` checks
+the result before each use. One of three checks must succeed, and it tries the cheapest first:
 
-1. The *revision* is the same. It is a number that changes with every committed write.
-2. The *version* is the same. It changes only with the records directly in some *areas*, the core's directories (`view.py`).
+1. The *revision* is the same as at the last check. It is a number that changes with every committed write.
+2. The *version* is the same as at the last check. It changes only with the records directly in the directories that the
+   result depends on. The owner of a cache can name these as *areas*, the core's directories (`view.py`).
 3. The reads are repeated, and give the same results.
 
 A transaction gives 0 for a revision or a version that it cannot rely on, as when it may see uncommitted writes. 0 never
@@ -21,8 +22,8 @@ from conclave.core.state.view import NAMESPACE_AREAS, StateView
 from conclave.storage.state.transaction import Reads
 
 REPEATED_READS_MAX: Final = 8
-"""A prepared write repeats this many reads instead of relying on the areas, so that other changes in them are no conflict.
-Without named areas, it repeats all."""
+"""A prepared write that relies on the version conflicts with every change in those areas. So for a result with at most this
+many reads, it repeats the reads instead. If the cache names no areas, it always repeats them."""
 _ENTRY_BYTES: Final = 480
 _READ_BYTES: Final = 80
 _encode_reads: Final = msgpack.Encoder().encode
@@ -33,23 +34,26 @@ class _Entry[V](Struct, gc=False):
     value: V
     reads: bytes  # encoded, which takes a third of the memory
     read_count: int
-    area_ids: tuple[bytes, ...] = ()  # found at the first need
+    area_ids: tuple[bytes, ...] = ()  # the directories behind `version`; `_version` fills this in at its first need
     version: int = 0  # of the areas, when the reads were last confirmed; 0: none
-    revision: int = -1  # of the whole state, likewise
+    revision: int = -1  # of the whole state, when the entry was last found valid; -1: none
 
 
 class Results[K: Hashable, V]:
-    """Values that derive from a namespace's records, in the barrier's caches. All callers share them.
+    """A cache of values that derive from a namespace's records. All callers share the values.
+
+    This object holds no entries. It is the key of its cache in `view.barrier.caches`.
 
     Args:
-        areas: each change of those records also changes a record directly in one of these. Empty: their own directories.
+        areas: the directories whose version is checked. Each change of a record that a value depends on must also change a
+            record directly in one of them. If empty, the directories of the value's own reads are checked.
     """
 
     def __init__(self, areas: tuple[str, ...] = ()) -> None:
         self._areas = areas
 
     def find(self, view: StateView, key: K) -> V | None:
-        """Return a value, if `view` has the records behind it."""
+        """Return a cached value; None if there is none, if it is outdated for `view`, or if the namespace is sealed."""
         namespace = view.namespace
         transaction = view.transaction
         entry: _Entry[V] | None = view.barrier.caches[self].get((namespace.uuid, key))
@@ -60,15 +64,18 @@ class Results[K: Hashable, V]:
             if not version or version != entry.version:
                 if not transaction.confirms(_decode_reads(entry.reads)):
                     return None
-                entry.version = version or entry.version
+                entry.version = version or entry.version  # Here and below, a 0 must not replace a usable number.
             entry.revision = transaction.revision.number or entry.revision
         return entry.value
 
     def keep(self, view: StateView, key: K, value: V, reads: Reads | None, size_bytes: int) -> None:
-        """Add or replace a value, with the result of `Transaction.record`. It must not refer to the view."""
+        """Add or replace a value, which must not refer to the view.
+
+        `reads` comes from `Transaction.record`. It is None if the reads cannot be repeated, and then nothing is cached.
+        """
         if reads is not None:
             count = len(reads.tags)
-            for *_, found in reads.listings:
+            for *_, found in reads.listings:  # A listing counts as one read, and so does each key that it has found.
                 count += 1 + len(found)
             encoded = memoryview(_encode_reads(reads)).tobytes()  # without the spare room of the encoder's buffer
             entry = _Entry(value, encoded, count, (), 0, view.transaction.revision.number or -1)
@@ -78,11 +85,13 @@ class Results[K: Hashable, V]:
             view.barrier.caches[self].put((view.namespace.uuid, key), entry, size_bytes)
 
     def _version(self, view: StateView, entry: _Entry[V]) -> int:
+        """Return the present version of an entry's directories; 0 if its reads must be repeated instead."""
         transaction = view.transaction
         is_prepared = transaction.is_writable and transaction.has_read_set
         if is_prepared and (entry.read_count <= REPEATED_READS_MAX or not self._areas):
             return 0
         if not entry.area_ids:
+            # Each namespace has its own `NAMESPACE_AREAS`. All other areas are in the root namespace.
             homes = ((view if name in NAMESPACE_AREAS else view.root, name) for name in self._areas)
             named = [home.area(name).directory.id for home, name in homes]
             entry.area_ids = tuple(named or _decode_reads(entry.reads).prefixes())

@@ -1,14 +1,15 @@
 """The order of computations that wait for a thread: round-robin among namespaces, and among the clients in each. Pure.
 
-* A namespace runs a limited number at once, so threads remain for the others.
+Without it, one client with a burst of logins could keep all others waiting. A *job* here is one computation, such as a
+password hash. A *client* is one address at one mount. A job's *subject* is its request's path, which names the user of a
+login. `pool.py` has the threads, and calls `add`, `start` and `finish`.
+
+* A namespace runs a limited number of jobs at once, so threads remain for the others.
 * A client's jobs run in order of arrival. But one address may stand for many users (a load balancer). While most of its
   logins fail, its newest job runs first, so that a good login does not wait behind a burst of guesses. Jobs with the same
   subject keep their order, so a lockout stops the later guesses for a name. The order never depends on whether a user exists,
   because the waiting time would reveal that.
-* A limited queue drops the job that would run last, from the client with the most.
-
-A *job* here is one computation, such as a password hash. Its *subject* is its request's path, which names the user of a
-login.
+* If a namespace has too many waiting jobs, the client with the most loses the one that would run last.
 
 Source: round-robin fair queuing (RFC 970); adaptive LIFO (Maurer, "Fail at Scale").
 """
@@ -18,7 +19,7 @@ from collections.abc import Hashable
 from typing import Final, NamedTuple
 
 WAIT_SECONDS_MAX: Final = 5.0
-"""How long newer jobs may overtake an older one before it is dropped: well below the time that a standby waits."""
+"""How long newer jobs may overtake an older one before it is dropped: well below a standby's wait for the leader."""
 
 
 class _Waiting[J](NamedTuple):
@@ -33,7 +34,7 @@ class _Client[J]:
     def __init__(self) -> None:
         self.waiting: deque[_Waiting[J]] = deque()
         self.running = 0
-        self.failure_lead = 0  # failures minus successes
+        self.failure_lead = 0  # failed logins minus other finished jobs; never below 0
 
     @property
     def is_failing(self) -> bool:
@@ -41,8 +42,12 @@ class _Client[J]:
 
     def take(self) -> J:
         """Remove and return the next job."""
-        subject = self.waiting[-1 if self.is_failing else 0].subject
-        place, found = next(each for each in enumerate(self.waiting) if each[1].subject == subject)
+        if not self.is_failing:
+            return self.waiting.popleft().job
+        # The newest job chooses the subject, and the oldest job with that subject runs. If the jobs for alice, bob, carol and
+        # again bob have arrived in this order, the first one for bob runs.
+        subject = self.waiting[-1].subject
+        place, found = next((place, each) for place, each in enumerate(self.waiting) if each.subject == subject)
         del self.waiting[place]
         return found.job
 
@@ -70,7 +75,7 @@ class JobQueue[J]:
 
     def __init__(self, running_max: int, running_each_max: int, waiting_each_max: int | None = None) -> None:
         self.dropped: list[J] = []
-        self._free = running_max
+        self._free = running_max  # how many more jobs may run
         self._running_each_max = running_each_max
         self._waiting_each_max = waiting_each_max
         self._namespaces: dict[str, _Namespace[J]] = {}  # in round-robin order
@@ -81,9 +86,11 @@ class JobQueue[J]:
         namespace.clients.setdefault(client_id, _Client()).waiting.append(_Waiting(now_seconds, job, subject))
         namespace.waiting += 1
         if self._waiting_each_max is not None and namespace.waiting > self._waiting_each_max:
+            # Of several clients with equally many jobs, `reversed` chooses the one whose turn comes last.
             longest_id = max(reversed(namespace.clients), key=lambda each: len(namespace.clients[each].waiting))
             longest = namespace.clients[longest_id]
-            self.dropped.append((longest.waiting.popleft() if longest.is_failing else longest.waiting.pop()).job)
+            last_to_run = longest.waiting.popleft() if longest.is_failing else longest.waiting.pop()
+            self.dropped.append(last_to_run.job)
             namespace.waiting -= 1
             self._forget_idle(namespace_id, longest_id)
 
@@ -94,12 +101,14 @@ class JobQueue[J]:
         for namespace_id, namespace in self._namespaces.items():
             if namespace.waiting and namespace.running < self._running_each_max:
                 client_id = next(each for each, client in namespace.clients.items() if client.waiting)
+                # Both have had their turn, so they move to the end of their dicts.
                 self._namespaces[namespace_id] = self._namespaces.pop(namespace_id)
                 namespace.clients[client_id] = client = namespace.clients.pop(client_id)
                 return namespace_id, client_id, self._start_of(namespace, client, now_seconds)
         return None
 
     def _start_of(self, namespace: _Namespace[J], client: _Client[J], now_seconds: float) -> J:
+        """Start the next job of a client, and drop its jobs that have been overtaken for too long."""
         job = client.take()
         namespace.waiting -= 1
         while client.is_failing and client.waiting and now_seconds - client.waiting[0].since_seconds > WAIT_SECONDS_MAX:
@@ -121,6 +130,7 @@ class JobQueue[J]:
         self._forget_idle(namespace_id, client_id)
 
     def waiting(self) -> list[J]:
+        """Return the waiting jobs of all clients."""
         clients = (client for namespace in self._namespaces.values() for client in namespace.clients.values())
         return [each.job for client in clients for each in client.waiting]
 

@@ -1,4 +1,9 @@
-"""The passwords that a restore compares and keeps."""
+"""Tells a restore about the passwords in this engine's records: those of connections, and those of static roles.
+
+If the engine has rotated a password since a snapshot, the one in that snapshot no longer works. So a restore keeps the newer
+password, provided that it is still for the same *logins*: the same user at the same servers. `sdk/engine/restores.py`
+explains `Compared` and `Rotated`.
+"""
 
 from collections.abc import Hashable
 from operator import attrgetter
@@ -12,14 +17,25 @@ from conclave.sdk.root_credentials.schedule import schedule_in
 
 
 def _logins(connection: Connection, *user: Hashable) -> list[Hashable]:
-    servers = account_of(connection)[1]
-    if not (servers and connection.details.keys() & {"connection_url", "host"}):  # Any field may be the address.
+    """Return a login for each server of a connection. `user` has the values that together identify the account."""
+    _, servers = account_of(connection)
+    has_address_field = "connection_url" in connection.details or "host" in connection.details
+    if not (servers and has_address_field):
+        # The servers are not known for sure, and any setting may be the address. So all settings together stand for it.
         servers = {repr(sorted(connection.details.items()))}
     return [(connection.plugin, server, user) for server in servers]
 
 
+def _root_logins(_storage: Storage, connection: Connection) -> list[Hashable]:
+    if not connection.password:
+        return []
+    user, _ = account_of(connection)
+    return _logins(connection, user)
+
+
 def _static_logins(storage: Storage, role: StaticRole) -> list[Hashable]:
-    """The statements count, because they choose the account that is changed."""
+    # Two more values identify the account, besides its name. `moved_ns` changes when the connection is given a new address
+    # together with a password. The rotation statements choose the account that is changed.
     path = CONNECTIONS.path(role.db_name)
     connection = storage.get(path, Connection)
     moved_ns = schedule_in(storage, path).moved_ns
@@ -31,11 +47,11 @@ COMPARED: Final = (
         Loss.ROOT_CREDENTIALS,
         "config/",
         Connection,
-        attrgetter("password", "next_password"),
+        values=attrgetter("password", "next_password"),
         rotated=Rotated(
-            lambda _, connection: _logins(connection, account_of(connection)[0]) if connection.password else [],
-            taking("password", "next_password"),
-            lambda name, _: [ROOT_TASK + name],
+            logins=_root_logins,
+            merge=taking("password", "next_password"),
+            tasks=lambda name, _: [ROOT_TASK + name],
             unfinished=lambda connection: [connection.next_password],
         ),
     ),
@@ -43,12 +59,12 @@ COMPARED: Final = (
         Loss.STATIC_CREDENTIALS,
         "static-role/",
         StaticRole,
-        attrgetter("password", "next_password"),
-        lambda name, _: f"static-roles/{name}",
+        values=attrgetter("password", "next_password"),
+        name=lambda name, _: f"static-roles/{name}",
         rotated=Rotated(
-            _static_logins,
-            taking("password", "next_password", "attempts", "rotated_ns", "doubt"),
-            lambda name, _: [STATIC_TASK + name],
+            logins=_static_logins,
+            merge=taking("password", "next_password", "attempts", "rotated_ns", "doubt"),
+            tasks=lambda name, _: [STATIC_TASK + name],
             unfinished=lambda role: [role.next_password],
             rotated_ns=lambda role: role.rotated_ns if role.password else 0,
         ),

@@ -5,6 +5,10 @@ perhaps a Kubernetes role. Only generated objects can be revoked; `cluster.py` d
 
 A lease is stored before its objects exist, so it cannot contain their uids. They are stored afterwards, in
 `created/<mark>`. The *mark* is a random string that the lease and its objects carry.
+
+If Conclave itself runs in a pod, `config` may leave out the address, the CA and the token, and those of that pod are used.
+Only mounts in Conclave's root namespace may use the pod's token. `ctx.request.namespace` is a namespace of Conclave; each
+other `namespace` in this file is one of Kubernetes.
 """
 
 import contextlib
@@ -69,6 +73,7 @@ from conclave.sdk.engine.risks import Reviewed, Risk
 from conclave.sdk.formats import NANOSECONDS, Seconds, format_duration
 
 TARGET: Final = "cluster"
+"""The name of the external system in all leases of a mount, by which `delete_config` revokes them."""
 NAME_TEMPLATE: Final = (
     '{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 8) (.RoleName | truncate 8) (unix_time) (random 24)'
     " | truncate 62 | lowercase }}"
@@ -89,7 +94,7 @@ class Config(Struct, frozen=True, array_like=True):
     address: str = ""
     authorities_pem: str = ""
     token: str = ""
-    ignores_pod: bool = False
+    ignores_pod: bool = False  # `disable_local_ca_jwt`
     written_host: str = ""  # `kubernetes_host` as the client wrote it
 
 
@@ -151,7 +156,11 @@ def _risks_of_role(ctx: MountContext, name: str) -> Iterator[Risk]:
 
 
 def _as_written(ctx: Context, name: str, shown: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields that recover a role. A written `token_max_ttl` of 0 would lift its implied limit."""
+    """Return the fields of the write that recovers a role from a snapshot; `shown` is the response to its read.
+
+    A role that was created without `token_max_ttl` has an implied limit (`Role.max_ttl`), and a read shows 0. Writing that 0
+    would lift the limit, so the field is left unset.
+    """
     role = or_not_found(ROLES.get(ctx, name))
     if role.has_implied_limit and not role.token_max_ttl:
         return shown | {"token_max_ttl": None}
@@ -161,6 +170,7 @@ def _as_written(ctx: Context, name: str, shown: dict[str, Any]) -> dict[str, Any
 class Kubernetes(Engine):
     """Tokens of service accounts, and accounts with roles and bindings that are deleted with their lease."""
 
+    # These attributes describe the engine to the core; `sdk/engine/base.py` explains each of them.
     type = "kubernetes"
     grantable = (usable("roles/{name}", {"creds/{name}": "update"}),)
     subjects = (Subject("creds/{name}", role="roles/"),)
@@ -193,16 +203,18 @@ class Kubernetes(Engine):
             _own_address()  # It raises unless the server runs in a pod.
         token = body.service_account_jwt
         config = Config(
-            server_address(host) if host else "",
-            before.authorities_pem if body.kubernetes_ca_cert is None else body.kubernetes_ca_cert,
-            before.token if token is None else bearer_token(token, "service_account_jwt"),
-            before.ignores_pod if body.disable_local_ca_jwt is None else body.disable_local_ca_jwt,
-            host,
+            address=server_address(host) if host else "",
+            authorities_pem=before.authorities_pem if body.kubernetes_ca_cert is None else body.kubernetes_ca_cert,
+            token=before.token if token is None else bearer_token(token, "service_account_jwt"),
+            ignores_pod=before.ignores_pod if body.disable_local_ca_jwt is None else body.disable_local_ca_jwt,
+            written_host=host,
         )
-        check_config(structs.replace(config, authorities_pem=""))  # A fault outside the CA always fails the write.
+        # The first check leaves out the CA, and its failure always rejects the write. So the second can fail only for the CA.
+        # Vault stores any text as the CA. Here, an unusable one gets a warning, but must not replace a usable one.
+        check_config(structs.replace(config, authorities_pem=""))
         try:
             check_config(config)
-        except InvalidRequest as error:  # Vault stores any text. Here, it must not replace a usable CA.
+        except InvalidRequest as error:
             if _has_usable_authorities(before):
                 raise
             ctx.warn(f"the cluster cannot be called until kubernetes_ca_cert is corrected: {error}")
@@ -238,7 +250,7 @@ class Kubernetes(Engine):
         if rules_text := body.generated_role_rules:
             rules = await ctx.in_thread(lambda: parsed_rules(rules_text))
         if body.name_template:
-            account_name(ctx, body.name_template, name)
+            account_name(ctx, body.name_template, name)  # only as a check: it raises for an unusable template
 
         def write(step: MountContext) -> Response:
             before = ROLES.get(step, name) or Role(has_implied_limit=body.token_max_ttl is None)
@@ -279,15 +291,17 @@ class Kubernetes(Engine):
         account = role.service_account_name or account_name(ctx, role.name_template or NAME_TEMPLATE, name)
         check_not_own(_own_token(ctx), account, [namespace])
         kinds = role.generated_kinds(is_cluster_wide=body.cluster_role_binding)
-        objects = LeasedObjects(namespace, account, kinds, ctx.random(16).hex())
+        objects = LeasedObjects(namespace, account, kinds, mark=ctx.random(16).hex())
         lease = await ctx.begin_lease(objects, ttl_seconds=_ttl(ctx, role, body.ttl), is_renewable=False, target=TARGET)
         creation = Creation(cluster, objects)
         try:
             await creation.run(await _with_rules(ctx, role))
             response = await _issued(ctx, cluster, objects, lease, body.audiences or role.token_default_audiences)
         except RequestError:
+            # The core revokes the lease of a failed request. Store the uids that are known for that revocation. If this
+            # fails, too, the revocation finds the objects by their mark.
             if creation.uids:
-                with contextlib.suppress(RequestError):  # the revocation then finds the objects by their mark
+                with contextlib.suppress(RequestError):
                     await ctx.atomically(_recording(objects, creation.uids, ctx.now_ns, Response()))
             raise
         return _recording(objects, creation.uids, lease.expires_ns, response)
@@ -295,7 +309,7 @@ class Kubernetes(Engine):
     @override
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> Step | None:
         objects = lease.read(LeasedObjects)
-        if not objects.kinds:
+        if not objects.kinds:  # The token is one of an existing account, and cannot be revoked.
             return None
         created = ctx.storage.get(_created_path(objects), Created)
         uids = {} if created is None else created.uids
@@ -339,7 +353,10 @@ class Kubernetes(Engine):
 
 
 def _own_token(ctx: Context) -> str:
-    """Return the token that the mount acts with; empty if it has none. That of the pod is a file in memory."""
+    """Return the token that the mount acts with; empty if it has none.
+
+    This may read the pod's token on the event loop, because that file is in memory.
+    """
     config = ctx.storage.get("config", Config) or Config()
     if config.token or config.ignores_pod or ctx.request.namespace:
         return config.token
@@ -373,6 +390,8 @@ async def _issued(
     ctx: Context, cluster: Cluster, objects: LeasedObjects, lease: Lease, audiences: list[str]
 ) -> Response:
     """Request a token for the account, and return it with a lease that does not outlive it."""
+    # Kubernetes issues no token below its minimum. That of a generated account may be longer than the lease, because it ends
+    # when the account is deleted.
     requested = max(lease.duration_seconds, TOKEN_SECONDS_MIN) if objects.kinds else lease.duration_seconds
     token, lives_seconds = await cluster.token(objects.namespace, objects.name, requested, audiences)
     if 0 < lives_seconds < lease.duration_seconds:
@@ -437,8 +456,9 @@ def _own_address() -> str:
 def _ttl(ctx: MountContext, role: Role, requested_seconds: int) -> int:
     """Return the lifetime of a new token; 0 for the mount's default."""
     seconds = requested_seconds or role.token_default_ttl
-    if role.max_ttl and (seconds or ctx.mount.default_lease_ttl_seconds) > role.max_ttl:
-        if seconds:
+    effective_seconds = seconds or ctx.mount.default_lease_ttl_seconds
+    if role.max_ttl and effective_seconds > role.max_ttl:
+        if seconds:  # The mount's default is capped without a warning.
             ctx.warn(
                 f"ttl of {format_duration(seconds)} is greater than the role's token_max_ttl of "
                 f"{format_duration(role.max_ttl)}; capping accordingly"
@@ -448,5 +468,6 @@ def _ttl(ctx: MountContext, role: Role, requested_seconds: int) -> int:
 
 
 def account_name(ctx: Context, template: str, role: str) -> str:
+    """Return the name of a generated service account, from a role's template."""
     fields = {"DisplayName": ctx.token.display_name if ctx.token else "", "RoleName": role.lower()}
     return object_name(account_text(template, fields, ctx.wall_ns, ctx.random))

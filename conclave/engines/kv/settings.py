@@ -1,4 +1,9 @@
-"""The settings of a versioned mount and the metadata of its secrets: their fields, their checks, and their changes."""
+"""The settings of a versioned mount and the metadata of its secrets: their fields, their checks, and their changes.
+
+A mount's `config` and each secret's `metadata/` take the same four `Settings`. The metadata also has the user's own keys
+(`custom_metadata`), and the secret's *upkeep*: its owner, its deadlines, and the keys whose values the server generates
+(`generating.py`). The handlers are in `v2.py`.
+"""
 
 from typing import Annotated, Any, Final
 
@@ -16,12 +21,14 @@ CUSTOM_KEY_CHARACTERS_MAX: Final = 128
 CUSTOM_VALUE_CHARACTERS_MAX: Final = 512
 """Vault's limits for custom metadata."""
 _STORED_NUMBER_MAX: Final = 2**63 - 1
+"""A higher `max_versions` is stored as this number."""
 STORED_NAMES: Final = {
     "max_versions": "max_versions",
     "cas_required": "cas_required",
     "delete_version_after": "delete_version_after_seconds",
     "metadata_cas_required": "metadata_cas_required",
 }
+"""The name of each setting in the stored records, by its name in the API."""
 
 
 class Settings(Struct):
@@ -119,6 +126,10 @@ def given_settings(ctx: Context, body: Settings) -> dict[str, Any]:
 def save_metadata(
     ctx: MountContext, path: str, secret: Secret, body: MetadataWrite | MetadataPatch, custom: dict[str, str] | None
 ) -> None:
+    """Check a write or a patch of a secret's metadata, and store the result.
+
+    `custom` is the secret's whole custom metadata after the request; the caller has worked that out.
+    """
     config = load_config(ctx)
     if body.cas_required is False and config.cas_required:
         ctx.warn('"cas_required" set to false, but is mandated by backend config. This value will be ignored.')
@@ -136,7 +147,8 @@ def save_metadata(
         metadata_version=secret.metadata_version + 1,
         **given_settings(ctx, body),
     )
-    save(ctx, path, generating.apply(ctx, path, secret, changed))
+    changed = generating.apply(ctx, path, secret, changed)  # checks the generated keys, and schedules their rotation
+    save(ctx, path, changed)
 
 
 def upkeep_after(ctx: Context, secret: Secret, body: MetadataWrite | MetadataPatch) -> Upkeep:
@@ -145,25 +157,28 @@ def upkeep_after(ctx: Context, secret: Secret, body: MetadataWrite | MetadataPat
     upkeep = reports.changed_upkeep(secret.upkeep or NO_UPKEEP, sent)
     if "generate" not in sent:
         return upkeep
-    kept = generating.keys_of(secret) if isinstance(body, MetadataPatch) and body.generate is not None else {}
+    # A patch with a map changes single entries, and `with_keys` drops those that it sets to null. A write replaces all
+    # entries, and `"generate": null` removes all.
+    is_merge = isinstance(body, MetadataPatch) and body.generate is not None
+    kept = generating.keys_of(secret) if is_merge else {}
     return generating.with_keys(upkeep, kept | (body.generate or {}), ctx.wall_ns)
 
 
 def check_custom_metadata(custom: dict[str, str]) -> None:
     if len(custom) > CUSTOM_KEYS_MAX:
-        raise _no_metadata(f"payload must contain at most {CUSTOM_KEYS_MAX} keys, provided {len(custom)}")
+        raise _invalid_custom(f"payload must contain at most {CUSTOM_KEYS_MAX} keys, provided {len(custom)}")
     for key, value in custom.items():
         if not 0 < len(key) <= CUSTOM_KEY_CHARACTERS_MAX:
             bounds = f"0 < len(key) <= {CUSTOM_KEY_CHARACTERS_MAX}"
-            raise _no_metadata(f'length of key "{key}" is {len(key)} but must be {bounds}')
+            raise _invalid_custom(f'length of key "{key}" is {len(key)} but must be {bounds}')
         if not 0 < len(value) <= CUSTOM_VALUE_CHARACTERS_MAX:
             bounds = f"0 < len(value) <= {CUSTOM_VALUE_CHARACTERS_MAX}"
-            raise _no_metadata(f'length of value for key "{key}" is {len(value)} but must be {bounds}')
+            raise _invalid_custom(f'length of value for key "{key}" is {len(value)} but must be {bounds}')
         if not key.isprintable():
-            raise _no_metadata(f"key {key!r} contains unprintable characters")
+            raise _invalid_custom(f"key {key!r} contains unprintable characters")
         if not value.isprintable():
-            raise _no_metadata(f'value for key "{key}" contains unprintable characters')
+            raise _invalid_custom(f'value for key "{key}" contains unprintable characters')
 
 
-def _no_metadata(problem: str) -> InvalidRequest:
+def _invalid_custom(problem: str) -> InvalidRequest:
     return InvalidRequest(f"1 error occurred:\n\t* custom_metadata validation failed: {problem}\n\n")

@@ -40,7 +40,10 @@ _BY_ROLE: Final = (
 
 
 def _serial_in_path(text: str) -> str:
-    """Return the normal spelling of a serial number, unless that is the path "cert/ca"."""
+    """Return the normal spelling of the serial number in `cert/{serial}`; any other text stays as it is.
+
+    So does the number 0xCA. Its normal spelling is "ca", but `cert/ca` is the path of the CA's own certificate.
+    """
     number = serial_number(text)
     if number is None:
         return text
@@ -72,7 +75,10 @@ def _all_references(catalog: Catalog) -> list[dict[str, str]]:
 
 
 def _names_of(catalog: Catalog, placeholder: str, reference: str) -> list[str]:
-    """Return the id and the name of an issuer or key, and "default" or ""; nothing if the reference is unknown."""
+    """Return the id and the name of an issuer or key, and "default" if it is that; nothing if the reference is unknown.
+
+    A missing name is "". That does no harm, because the core skips a route whose placeholder would be empty.
+    """
     find = catalog.find_key if placeholder == "key_ref" else catalog.find_issuer
     found = find(reference)
     if found is None:
@@ -117,13 +123,17 @@ class Pki(
         *using_routes,
         ("root/generate/{exported}", "issuers/generate/root/{exported}", "root/rotate/{exported}"),
         ("config/issuers", "root/replace"),
+        # `other_names` gives `{verb}` only the value "cross-sign", and only together with "existing" for `{exported}`.
         ("intermediate/generate/{exported}", "issuers/generate/intermediate/{exported}", "intermediate/{verb}"),
         ("config/ca", "issuers/import/bundle"),
+        # A group of one pattern still has several paths: with the object's id, with its name, and perhaps with "default".
         ("issuer/{issuer_ref}",),
         ("issuer/{issuer_ref}/{rest...}",),
         ("key/{key_ref}",),
-        ("root", "issuer/{issuer_ref}", "key/{key_ref}"),
+        ("root", "issuer/{issuer_ref}", "key/{key_ref}"),  # Deleting `root` deletes each issuer and key.
     )
+    # An approved write to one of these paths runs only if the function's result is unchanged since it was requested. Without
+    # a function, the response to a read of the path counts.
     subjects = (
         Subject("issuer/{issuer_ref}", _issuer_state),
         *map(Subject, ("key/{key_ref}", "config/issuers", "config/keys")),
@@ -140,8 +150,8 @@ class Pki(
                 Loss.REVOKED_CERTIFICATES,
                 directory,
                 Revocation,
-                lambda revocation: [revocation.authority],
-                lambda path, _: f"cert/{path.rpartition('/')[2]}",
+                values=lambda revocation: [revocation.authority],
+                name=lambda path, _: f"cert/{path.rpartition('/')[2]}",  # The path ends in the serial number.
             )
             for directory in ("revoked/", "revoked-dated/")
         ),
@@ -149,10 +159,10 @@ class Pki(
             Loss.REVOKED_CERTIFICATES,
             "catalog",
             Catalog,
-            lambda catalog: [issuer.id for issuer in catalog.issuers.values() if issuer.revoked_ns],
-            lambda *_: "issuers",
+            values=lambda catalog: [issuer.id for issuer in catalog.issuers.values() if issuer.revoked_ns],
+            name=lambda *_: "issuers",
         ),
-        Compared(Loss.KEY_VERSIONS, "catalog", Catalog, lambda catalog: catalog.keys, lambda *_: "keys"),
+        Compared(Loss.KEY_VERSIONS, "catalog", Catalog, values=lambda catalog: catalog.keys, name=lambda *_: "keys"),
     )
     reported = (
         REPORTED_ROLES,
@@ -177,7 +187,7 @@ class Pki(
             return [{"exported": "existing", "verb": "cross-sign"}] if is_cross_sign else ()
         placeholder = "key_ref" if "key_ref" in values else "issuer_ref"
         reference = values.get(placeholder)
-        if not reference:
+        if not reference:  # The request names no issuer, but some routes then sign with the default one.
             is_verbatim_without_role = path == "sign-verbatim" and "role" not in values
             uses_default = path.startswith("root/sign-") or is_verbatim_without_role
             if not uses_default:

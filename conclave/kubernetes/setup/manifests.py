@@ -1,6 +1,11 @@
 """The files for a control-plane machine: the API server's flags, the plugins' configuration, and static pods or units.
 
-Each value is quoted for its language, so a path never becomes syntax, a variable or a specifier. Pure.
+`conclave kubernetes setup` writes them for a `Plan` (`plan.py`). The API server is Kubernetes' kube-apiserver. It reaches
+each of its two plugins over a Unix socket: the *signer* signs the tokens of service accounts, and *kms* encrypts Secrets.
+Each plugin runs as a static pod, or as a systemd unit.
+
+Each value is quoted for its language, so a path never becomes syntax, a variable or one of systemd's `%` specifiers. Pure.
+
 Sources: systemd.syntax(7), systemd.service(5); Kubernetes' pages on static pods and on KMS providers.
 """
 
@@ -66,12 +71,14 @@ WantedBy=multi-user.target
 
 
 def api_server_flags(plan: Plan, issuer: str) -> list[str]:
+    """Return the flags that make kube-apiserver use the plugins."""
     flags = []
     if plan.signer:
         flags += [
             f"--service-account-issuer={issuer}",
             f"--service-account-signing-endpoint={plan.socket(plan.signer)}",
-            # Otherwise each pod asks for the signer's maximum lifetime, and a rule with less keeps it from starting.
+            # Otherwise each pod's token is requested with the signer's maximum lifetime. If a rule of the signer allows less,
+            # that pod cannot start.
             "--service-account-extend-token-expiration=false",
         ]
     if plan.kms:
@@ -99,7 +106,9 @@ def credential_files(plan: Plan, plugin: Plugin) -> tuple[str, str]:
 
 
 def _encryption_configuration(socket: str) -> str:
-    """The provider's name is stored with each Secret, so it can never change. `identity` reads older Secrets."""
+    """Return the file that makes the API server encrypt Secrets with the kms plugin."""
+    # The name "conclave" is stored with each Secret, so it can never change. The provider `identity` reads the Secrets that
+    # were stored without encryption.
     kms = {"apiVersion": "v2", "name": "conclave", "endpoint": f"unix://{socket}", "timeout": "10s"}
     resources = [{"resources": ["secrets"], "providers": [{"kms": kms}, {"identity": {}}]}]
     document = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration", "resources": resources}
@@ -107,6 +116,7 @@ def _encryption_configuration(socket: str) -> str:
 
 
 def _configuration(plan: Plan, server: Server, plugin: Plugin) -> str:
+    """Return the configuration file of a plugin. `_hcl` leaves out the settings that are "" here."""
     blocks: dict[str, Any] = {
         "vault": {
             "addresses": server.addresses,
@@ -143,29 +153,33 @@ def _login_settings(plan: Plan, plugin: Plugin) -> dict[str, Any]:
 
 
 def _hcl(items: Mapping[str, Any], margin: str = "") -> str:
-    """Empty strings are left out. After `${`, HCL would read quotes and escapes differently."""
+    """Return items as HCL: a mapping becomes a block, and an empty string is left out."""
     text = ""
     for name, value in items.items():
         if isinstance(value, Mapping):
             text += f"{margin}{name} {{\n{_hcl(value, margin + '  ')}{margin}}}\n"
         elif value != "":
+            # After `${`, HCL would read quotes and escapes differently, so that dollar sign is written as an escape.
             quoted = json.dumps(value, ensure_ascii=False).replace("${", "\\u0024{")
             text += f"{margin}{name} = {quoted}\n"
     return text
 
 
 def _arguments(plan: Plan, plugin: Plugin) -> list[str]:
-    """Both the kubelet and systemd expand variables in arguments, and read `$$` as `$`."""
+    """Return the arguments of `conclave` that start a plugin."""
+    # Both the kubelet and systemd expand variables in arguments, and read `$$` as `$`.
     return ["kubernetes", plugin.kind, f"-config={plan.config_directory / plugin.kind}.hcl".replace("$", "$$")]
 
 
 def _writable(plan: Plan, plugin: Plugin) -> dict[PurePosixPath, str]:
+    """Return the directories that a plugin writes to, each with the name of its volume in a pod."""
     state = {plan.state_directory: "state"} if plugin.kind == "signer" else {}
     return state | {plan.socket_directory: "sockets"}
 
 
 def _static_pod(plan: Plan, plugin: Plugin) -> dict[str, Any]:
-    """The pod starts before the API server, so it uses no service account, Secret, pod network or cluster DNS."""
+    """Return the manifest of a plugin's pod."""
+    # The pod starts before the API server, so it uses no service account, Secret, pod network or cluster DNS.
     writable = _writable(plan, plugin)
     volumes = {plan.config_directory: "config"} | writable
     container = {
@@ -207,10 +221,12 @@ def _static_pod(plan: Plan, plugin: Plugin) -> dict[str, Any]:
 
 
 def _probe(listen: str) -> dict[str, Any]:
-    """/healthz does not depend on the vault, so a sealed vault restarts no plugin."""
+    """Return the container's field with its liveness probe; none if the plugin has no listener."""
+    # /healthz does not depend on the Conclave server, so a sealed server makes the kubelet restart no plugin.
     if not listen:
         return {}
     host, _, port = listen.rpartition(":")
+    # A plugin that listens on all addresses is probed on the loopback address.
     host = {"0.0.0.0": "127.0.0.1", "[::]": "::1"}.get(host, host.strip("[]"))  # noqa: S104 (only compared)
     request = {"host": host, "port": int(port), "path": "/healthz"}
     return {
@@ -224,10 +240,11 @@ def _unit(plan: Plan, plugin: Plugin) -> str:
         kind=plugin.kind,
         directories=_unit_words([path.replace("$", "$$") for path in directories]),
         command=_unit_words([plan.program, *_arguments(plan, plugin)]),
-        writable=_unit_words([f"-{path}" for path in directories]),
+        writable=_unit_words([f"-{path}" for path in directories]),  # With "-", a missing directory is no error.
     )
 
 
 def _unit_words(words: list[str]) -> str:
+    """Join words for a line of a systemd unit, escaped and quoted where needed."""
     escaped = [word.replace("%", "%%").replace("\\", "\\\\").replace('"', '\\"') for word in words]
     return " ".join(f'"{word}"' if set(word) & set(" '\\;") else word for word in escaped)

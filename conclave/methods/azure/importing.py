@@ -1,4 +1,4 @@
-"""The configuration and roles of an azure auth mount of Vault or OpenBao."""
+"""Imports the configuration and roles of an azure auth mount of Vault or OpenBao. `sdk/importing/` explains importers."""
 
 from typing import Any, Final, override
 
@@ -9,18 +9,24 @@ from conclave.sdk.auth.named_roles import role_path
 from conclave.sdk.importing import ImportContext, Importer, Record, token_parameters
 
 _OLDER_FIELDS: Final = {name: name for name in ("policies", "ttl", "max_ttl", "period", "num_uses")}
+"""The fields of a role from before the `token_…` fields. Each is stored under the name that it has in the API."""
 
 
 class AzureImporter(Importer):
-    known_paths = ("config", "role/", "wal/")  # An entry in `wal/` says nothing that `config` does not.
+    known_paths = ("config", "role/", "wal/")  # `wal/` is not imported: its entries say nothing that `config` does not.
 
     @override
     def import_records(self, ctx: ImportContext) -> None:
         if record := ctx.source.record("config"):
             with ctx.item("config", "", record):
                 import_account(ctx, record)
-                delays = record.seconds("retry_delay"), record.seconds("max_retry_delay")
-                ctx.storage.put("config", Config(record.text("resource"), record.integer("max_retries"), *delays))
+                config = Config(
+                    retry_delay=record.seconds("retry_delay"),
+                    max_retry_delay=record.seconds("max_retry_delay"),
+                    resource=record.text("resource"),
+                    max_retries=record.integer("max_retries"),
+                )
+                ctx.storage.put("config", config)
         for name, record in ctx.source.records("role/"):
             with ctx.item(f"role/{name}", "azure_auth_roles", record):
                 role = _role(record)

@@ -1,5 +1,9 @@
 """The LDAP messages of a login, as bytes. The library ldap3 encodes and decodes them; nothing here touches a socket.
 
+A *bind* authenticates a connection with a name and a password. The responses to a *search* are one message for each entry
+that it finds, perhaps *references* to other servers, and then a result. The result of a paged search has a *cookie*, which
+the request for the next page repeats.
+
 Source: RFC 4511, section 4; RFC 2696 (paged results).
 """
 
@@ -13,11 +17,13 @@ from msgspec import Struct
 from conclave.sdk import InvalidRequest
 from conclave.sdk.connectors.ldap_client import Entry, library
 
+_LDAP_VERSION: Final = 3
 _START_TLS: Final = "1.3.6.1.4.1.1466.20037"
 _PAGED_RESULTS: Final = b"1.2.840.113556.1.4.319"
 _DEREFERENCE: Final = {"never": "NEVER", "searching": "SEARCH", "finding": "FINDING_BASE", "always": "ALWAYS"}
+"""ldap3's name for each setting of when a search follows aliases."""
 _VALUE: Final = 3
-"""The position of the value in ldap3's decoded elements."""
+"""ldap3 decodes each ASN.1 element into a tuple, which has the element's value at this position."""
 
 
 class Search(NamedTuple):
@@ -73,8 +79,12 @@ class Codec:
 
     def bind(self, message_id: int, user: str, password: str) -> bytes:
         """Return a simple bind; an anonymous one without a user."""
-        way, secret = ("SIMPLE", password.encode()) if user else ("ANONYMOUS", None)
-        return self._encoded(message_id, "bindRequest", self._ldap3.operation.bind.bind_operation(3, way, user, secret))
+        bind_operation = self._ldap3.operation.bind.bind_operation
+        if user:
+            request = bind_operation(_LDAP_VERSION, "SIMPLE", user, password.encode())
+        else:
+            request = bind_operation(_LDAP_VERSION, "ANONYMOUS", user, None)
+        return self._encoded(message_id, "bindRequest", request)
 
     def start_tls(self, message_id: int) -> bytes:
         """Return a request to start TLS."""
@@ -120,17 +130,18 @@ class Codec:
             parts = _values(decoded["payload"])
             if fields["kind"] == Kind.ENTRY:
                 fields["entry"] = _entry(parts)
-            elif fields["kind"] != Kind.REFERENCE:
+            elif fields["kind"] != Kind.REFERENCE:  # It is a result. The content of a reference is not used.
                 code, _matched_dn, diagnostic, *_ = parts
                 title = self._ldap3.core.results.RESULT_CODES.get(code, "unknown")
                 fields["text"] = f"LDAP Result Code {code} ({title}): {diagnostic.decode(errors='replace')}"
                 fields |= {"code": code, "cookie": self._cookie(decoded["controls"] or ())}
-            return msgspec.convert(fields, Message)
+            return msgspec.convert(fields, Message)  # This checks the kind, and the type of each value from the server.
         except AttributeError, LookupError, RecursionError, TypeError, ValueError, msgspec.ValidationError:
             raise ValueError("its response is not a valid LDAP message") from None
 
     def _cookie(self, controls: Any) -> Any:
-        """Return the cookie for the next page. A control consists of its id, perhaps a criticality, and its value."""
+        """Return the cookie for the next page from the controls of a result; empty if there is none."""
+        # A control extends a message. It consists of its id, perhaps a criticality, and its value.
         for oid, *_, value in map(_values, _values(controls)):
             if oid == _PAGED_RESULTS:
                 (sequence,) = _values(self._ber.decode_sequence(value, 0, len(value)))

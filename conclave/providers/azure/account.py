@@ -1,9 +1,14 @@
 """A mount's own account in Azure, the addresses of its cloud, and their fields in `config`.
 
+The azure secrets engine and the azure auth method share this. The *account* is the application in Entra ID as which the mount
+calls Azure. To log in, the mount sends its client secret to the *authority*, the login service of Entra ID. `authority_host`
+replaces Microsoft's address for that service, so a client who may write `config` could use it to receive the secret.
+
 Rules it enforces:
 
 * A stored client secret is never sent to another `authority_host` than the one that it was written with.
-* The node's `AZURE_…` variables fill empty fields, but only in the root namespace. Its secret goes only to Microsoft.
+* The node's `AZURE_…` variables fill empty fields, but only in the root namespace.
+* The node's `AZURE_CLIENT_SECRET` goes only to Microsoft: it is not used if `authority_host` is set.
 
 Source: Microsoft Entra, "National clouds"; Microsoft Graph, "National cloud deployments".
 """
@@ -30,7 +35,7 @@ PASSWORD_SECONDS: Final = 4380 * 3600
 """Default lifetime of a rotated password: six months."""
 PASSWORD_SECONDS_MAX: Final = 100 * 365 * 86_400
 FIELD_CHARACTERS_MAX: Final = 1024
-_TENANT: Final = re.compile(r"[0-9A-Za-z][0-9A-Za-z.-]{0,252}")
+_GUID_OR_DOMAIN: Final = re.compile(r"[0-9A-Za-z][0-9A-Za-z.-]{0,252}")
 _ADDRESS_FIELDS: Final = ("authority_host", "graph_endpoint", "resource_manager_endpoint")
 _ONLY_EMPTY: Final = Meta(description="Must be empty: Conclave issues no identity tokens for its own mounts.")
 
@@ -129,6 +134,7 @@ def write_account(ctx: Context, sent: AccountFields) -> Account:
             "set client_secret, or leave it out to use the node's managed identity"
         )
     before = ctx.storage.get(ACCOUNT_PATH, Account) or Account()
+    # The fields of `Account` have the names of the API. The exception is `expires_ns`, which no client can send.
     given = {name: value for name in Account.__struct_fields__ if (value := getattr(sent, name, None)) is not None}
     for name, value in structs.asdict(sent).items():
         if isinstance(value, str) and len(value) > FIELD_CHARACTERS_MAX:
@@ -137,7 +143,7 @@ def write_account(ctx: Context, sent: AccountFields) -> Account:
     keeps_stored_secret = sent.client_secret is None and account.client_secret != ""
     if keeps_stored_secret and account.authority_host != before.authority_host:
         raise InvalidRequest("write client_secret again together with a new authority_host")
-    if account.client_secret != before.client_secret:
+    if account.client_secret != before.client_secret:  # The stored expiry was that of the former secret.
         account = structs.replace(account, expires_ns=0)
     completed(ctx, account)  # only as a check: the node's variables are not stored
     ctx.storage.put(ACCOUNT_PATH, account)
@@ -152,10 +158,10 @@ def checked(account: Account) -> Account:
     """
     tenant = clean_value(account.tenant_id)
     environment = clean_value(account.environment)
-    if tenant and not _TENANT.fullmatch(tenant):
+    if tenant and not _GUID_OR_DOMAIN.fullmatch(tenant):
         raise InvalidRequest("tenant_id must be a GUID or a domain name")
     client = clean_value(account.client_id)
-    if client and not _TENANT.fullmatch(client):  # Vault takes any text, but it goes into addresses.
+    if client and not _GUID_OR_DOMAIN.fullmatch(client):  # Vault takes any text, but this id goes into URLs.
         raise InvalidRequest("client_id must be a GUID, such as 00000000-0000-0000-0000-000000000000")
     if environment and environment.lower() not in _CLOUDS:
         raise InvalidRequest(
@@ -240,11 +246,15 @@ COMPARED_ACCOUNT: Final = Compared(
     Loss.ROOT_CREDENTIALS,
     ACCOUNT_PATH,
     Account,
-    lambda account: [account.client_secret],
-    lambda *_: "config",
+    values=lambda account: [account.client_secret],
+    name=lambda *_: "config",
     rotated=Rotated(
-        lambda _, it: [(it.cloud, it.tenant_id.lower(), it.client_id.lower())] if it.client_secret else [],
-        taking("client_secret", "expires_ns"),
-        lambda *_: [ROTATIONS],
+        logins=lambda _, it: [(it.cloud, it.tenant_id.lower(), it.client_id.lower())] if it.client_secret else [],
+        merge=taking("client_secret", "expires_ns"),
+        tasks=lambda *_: [ROTATIONS],
     ),
 )
+"""Lets a restore keep a client secret that was rotated after its snapshot, if cloud, tenant and application are the same.
+
+See `sdk/engine/restores.py`.
+"""

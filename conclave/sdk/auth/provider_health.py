@@ -1,11 +1,14 @@
-"""The health of the systems that auth methods depend on: identity providers, directories, API servers, OCSP responders.
+"""The health of the *providers* that auth methods depend on: identity providers, directories, API servers, OCSP responders.
 
     with health_of(ctx, "ldap").watching("directory"):
         account = await find_account()
 
 The last call decides: a provider is unhealthy if that call failed or was slow. A provider that rejects credentials is
-healthy. Only the leader's `sys/health` and metrics report providers; it repeats the failed calls of others. The state is
-an open resource of the mount, and is dropped with the mount or when the node loses leadership.
+healthy.
+
+Only the leader's `sys/health` and metrics report providers. If the call of a standby or a worker fails, the leader repeats
+it, and so sees the failure itself. The state is kept in memory, as a resource of the mount (`ctx.resource`). It is dropped
+with the mount, or when the node loses leadership.
 """
 
 import logging
@@ -42,12 +45,12 @@ class ProviderHealth:
         self.mount_path = ""
         self.failures = 0
         self.last_call_seconds = 0.0
-        self._logged_seconds: dict[str, float] = {}  # by unhealthy provider: the time of the last warning
+        self._unhealthy: dict[str, float] = {}  # the unhealthy providers, each with the time of its last warning
 
     @property
     def is_healthy(self) -> bool:
         """Whether each provider has responded to its last call in time."""
-        return not self._logged_seconds
+        return not self._unhealthy
 
     @contextmanager
     def watching(self, provider: str) -> Iterator[None]:
@@ -64,28 +67,31 @@ class ProviderHealth:
         self.failures = 0
         if self.last_call_seconds > SLOW_SECONDS:
             self._report(provider, f"it took {self.last_call_seconds:.1f} seconds to respond")
-        elif self._logged_seconds.pop(provider, None) is not None:
+        elif self._unhealthy.pop(provider, None) is not None:
             log.info("a login provider is healthy again", extra={"mount": self.mount_path, "provider": provider})
 
     def forget(self, *providers: str) -> None:
         """Drop the problems of providers whose configuration has changed."""
         for provider in providers:
-            self._logged_seconds.pop(provider, None)
+            self._unhealthy.pop(provider, None)
         if self.is_healthy:
             self.failures = 0
 
     async def aclose(self) -> None:
-        """Do nothing: there is no connection to close."""
+        """Do nothing. Each resource of a mount has this method, but this one has no connection to close."""
 
     def _report(self, provider: str, reason: str) -> None:
+        """Count a provider as unhealthy, and log that unless it was logged recently."""
         now_seconds = time.monotonic()
-        if now_seconds - self._logged_seconds.get(provider, float("-inf")) >= LOG_PAUSE_SECONDS:
-            self._logged_seconds[provider] = now_seconds
+        if now_seconds - self._unhealthy.get(provider, float("-inf")) >= LOG_PAUSE_SECONDS:
+            self._unhealthy[provider] = now_seconds
             fields = {"mount": self.mount_path, "provider": provider, "reason": reason}
             log.warning("a login provider is unhealthy", extra=fields)
 
 
 class _Method(Struct, frozen=True):
+    """The settings of the resource, which `ctx.resource` needs as a Struct."""
+
     type: str
 
 

@@ -1,5 +1,10 @@
 """Initialises a new node by its `initialize` blocks.
 
+With these blocks in its configuration, a node needs no `operator init`. It founds a cluster, and then sends the API requests
+in the blocks with the new root token, for example to enable an auth method. A value in a block may refer to a variable, a
+file or an earlier request (`values.py`). `Sources.early` fills in variables and files before anything is initialised.
+`Sources.late` fills in the rest just before each request.
+
 Rules it enforces:
 
 * It happens once, on a node with an automatic seal that has no data and finds no cluster through `retry_join`.
@@ -80,6 +85,7 @@ async def initialize(
     if lifecycle.seals.current is None:
         log.warning("initialize blocks need an automatic seal; initialise this node with `conclave operator init`")
         return
+    # `targets` are the nodes of `retry_join`. This node may have become initialised while it was asking them.
     if any(await together(map(has_cluster, targets))) or lifecycle.founding.is_initialized:
         log.info("skipping the initialize blocks, because there is a cluster to join")
         return
@@ -133,6 +139,7 @@ def _checked_request(fields: Mapping[str, Any], sources: Sources) -> dict[str, A
     ready: dict[str, Any] = sources.early(dict(fields))
     if not ready.get("path"):
         raise BadValue("path is missing")
+    # These calls are only checks. An operation that is still a dict has a late source, and is checked when it is sent.
     if not isinstance(ready.get("operation"), dict):
         _method(ready)
     for name in ("data", "headers"):
@@ -145,7 +152,7 @@ async def _bootstrap(lifecycle: Lifecycle, marker: Path | None, stopped: asyncio
     mark(marker, is_incomplete=True)
     try:
         token = await _found(lifecycle, stopped)
-    except RequestError:
+    except RequestError:  # Such as a failure of the seal, which changes nothing. The node may start again.
         mark(marker, is_incomplete=False)
         raise
     if not token:
@@ -160,13 +167,14 @@ async def _bootstrap(lifecycle: Lifecycle, marker: Path | None, stopped: asyncio
 
 async def _found(lifecycle: Lifecycle, stopped: asyncio.Event) -> str:
     """Found the cluster, and return the root token; empty if another node was first, or this one is stopped."""
-    logged = ""
+    logged = ""  # the last reason to wait that was logged
     while not stopped.is_set():
         try:
             if await lifecycle.founding.find_cluster():
                 log.info("skipping the initialize blocks, because the cluster is initialized")
                 break
-            return (await lifecycle.founding.initialize(0, 0, is_complete=False)).root_token
+            # Without shares, there are no recovery keys. `initialize` above completes the founding after the last request.
+            founded = await lifecycle.founding.initialize(secret_shares=0, secret_threshold=0, is_complete=False)
         except (RequestError, NoQuorum) as error:
             has_lost_race = str(error) == ALREADY_INITIALIZED
             is_store_failing = isinstance(error, Unavailable | NoQuorum) and not isinstance(error, SealFailed)
@@ -179,6 +187,8 @@ async def _found(lifecycle: Lifecycle, stopped: asyncio.Event) -> str:
             if reason != logged:
                 log.warning("the initialize blocks wait for the store", extra={"reason": reason})
                 logged = reason
+        else:
+            return founded.root_token
         await asyncio.sleep(RETRY_SECONDS)
     return ""
 
@@ -199,12 +209,16 @@ async def _run(blocks: Sequence[Initialize], sources: Sources, vault: Handler, t
                     raise BadValue(rejection)
             if rejection:
                 log.warning("a request failed, as allowed", extra={"request": _place(block, name), "reason": rejection})
+            # Later requests may refer to both.
             sources.requests.setdefault(block.name, {})[name] = request
             sources.responses.setdefault(block.name, {})[name] = response
 
 
 async def _send(vault: Handler, fields: Mapping[str, Any], root_token: str) -> tuple[Any, str]:
-    """Return the body of the response, and the reason of a rejection. A read that finds nothing is no failure."""
+    """Send a request. Return the JSON body of its response or None, and the reason of its rejection or "".
+
+    A read that finds nothing is no rejection.
+    """
     request = _request(fields, root_token)
     outcome = await outcome_of(vault, request)
     response = envelope.respond(request, outcome)
@@ -258,6 +272,7 @@ def _place(block: Initialize, name: str) -> str:
 
 @contextlib.contextmanager
 def _failing_as(place: str) -> Iterator[None]:
+    """Turn the errors of a block of code into `StartFailed`, with this place of the configuration in front."""
     try:
         yield
     except (BadValue, RequestError, ClusterError, OSError) as error:

@@ -1,12 +1,18 @@
 """The trial period of an upgrade: the active node decides when the cluster version rises.
 
-Until that version rises to this program's `PROTOCOL`, the nodes can return to the old release. The trial begins when all
-members run the new one; before that, the cluster is *mixed*. An operator's *hold* keeps the version until they finish the
-upgrade.
+The *cluster version* is the lowest protocol that a member may run (`cluster/features.py`). Until it rises to this program's
+`PROTOCOL`, the nodes can return to the old release. Raising it *finishes* the upgrade, which happens by itself after a
+*trial* of three days. The trial begins when all members run the new release; before that, the cluster is *mixed*. An
+operator's *hold* keeps the version until they finish the upgrade themselves. A DR secondary has no trial, because it follows
+its primary.
 
-The active node adds up its own running time in a local record, so neither a stop nor a wrong clock shortens the trial. The
-old release keeps that record, but does not renew it. So if the log's time is far from the record's, the old release has led
-meanwhile. See docs/internals/adr/0052-upgrade-trial.md.
+The active node counts its own running time, so neither a stop nor a wrong clock shortens the trial. Once a minute, it
+*renews* the record `Trial`: it adds the time that has passed, and notes the cluster's time. That record is *local*: all
+members have it, but it is not copied to DR secondaries.
+
+The old release keeps that record, but does not renew it. So a new leader compares the time of the last log entry with that of
+the last renewal. If they are far apart, the old release has led meanwhile, and the trial starts again. See
+docs/internals/adr/0052-upgrade-trial.md.
 """
 
 import asyncio
@@ -44,11 +50,11 @@ UNRENEWED_SECONDS_MAX: Final = 90
 class Trial(Struct, array_like=True, frozen=True):
     """The records `TRIAL_KEY` and `SHARED_HOLD`. New fields go last, with defaults."""
 
-    cluster_version: int  # the record is void at any other
+    cluster_version: int  # the version before the upgrade; the record is ignored once the cluster has another
     is_held: bool = False
-    protocol: int = 0  # that is on trial; 0: the trial has not begun
-    elapsed_seconds: float = 0.0
-    renewed_ns: int = 0
+    protocol: int = 0  # the protocol that is on trial; 0: the trial has not begun
+    elapsed_seconds: float = 0.0  # of the trial, up to the last renewal
+    renewed_ns: int = 0  # the cluster's time at the last renewal
 
 
 def upgrade_status(node: LocalNode) -> dict[str, Any]:
@@ -110,7 +116,10 @@ async def finish_unless_held(node: LocalNode) -> None:
 
 
 def run_trial(node: LocalNode, scope: Scope) -> Coroutine[Any, Any, None] | None:
-    """Return the active node's work during an upgrade. Call it before that node writes anything."""
+    """Return the active node's work during an upgrade; None without one.
+
+    Call it before that node writes anything, because it notes the time of the last entry from earlier leaders.
+    """
     return _Timer(node, scope).run() if node.membership.cluster_version() < PROTOCOL else None
 
 
@@ -120,8 +129,9 @@ class _Timer:
     def __init__(self, node: LocalNode, scope: Scope) -> None:
         self._node = node
         self._scope = scope
-        self._inherited_ns: int | None = node.store.overlay.now_ns  # the log's time, until the first renewal
-        self._counted_at = node.store.monotonic_seconds()
+        # The time of the last entry before this node became active; None once `_count` has brought the record up to date.
+        self._inherited_ns: int | None = node.store.overlay.now_ns
+        self._counted_at = node.store.monotonic_seconds()  # The running time since then is not in the record yet.
 
     async def run(self) -> None:
         node = self._node
@@ -140,7 +150,8 @@ class _Timer:
         node = self._node
         view = node.writing(self._scope)
         before = _read(node, view)
-        if before.is_held and not (node.role.is_secondary or _is_hold_shared(node, view)):  # as after a restore
+        # A primary's hold may lack its replicated copy, for example after a restore. Then the copy is written again.
+        if before.is_held and not (node.role.is_secondary or _is_hold_shared(node, view)):
             await node.commit(self._scope, lambda step: set_hold(node, step, is_held=True))
             return 0.0
         if (trial := self._next(before, view.now_ns)) != before:
@@ -159,12 +170,15 @@ class _Timer:
             log.info("the trial period of the upgrade begins; see `conclave operator upgrade status`")
             return Trial(trial.cluster_version, protocol=PROTOCOL, renewed_ns=now_ns)
         seconds = min(self._node.store.monotonic_seconds() - self._counted_at, UNRENEWED_SECONDS_MAX)
-        if seconds < RENEWAL_SECONDS and self._inherited_ns is None:
+        if (
+            seconds < RENEWAL_SECONDS and self._inherited_ns is None
+        ):  # A new leader renews at once, and then each minute.
             return trial
         return structs.replace(trial, elapsed_seconds=trial.elapsed_seconds + seconds, renewed_ns=now_ns)
 
 
 def _read(node: LocalNode, view: StateView) -> Trial:
+    """Return the trial for the present cluster version. Except on a secondary, `SHARED_HOLD` overrides the local record."""
     version = node.membership.cluster_version()
     stored = read_fixed(view, TRIAL_KEY, Trial)
     if not node.role.is_secondary and _is_hold_shared(node, view):
@@ -177,8 +191,10 @@ def _is_hold_shared(node: LocalNode, view: StateView) -> bool:
 
 
 def _is_mixed(node: LocalNode, trial: Trial) -> bool:
-    """A member that this node has not heard from keeps a trial from beginning, but does not end one."""
+    """Tell whether a member runs an older protocol than this node."""
     for peer in node.membership.peers():
+        # A member that this node has not heard from counts with `trial.protocol`, which is 0 before the trial. So it keeps a
+        # trial from beginning, but does not end one.
         protocol = trial.protocol if peer.protocol is None else peer.protocol
         if protocol < PROTOCOL:
             return True

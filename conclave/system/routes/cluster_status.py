@@ -1,6 +1,8 @@
 """sys/cluster-status: gathers the facts that the package `status` judges.
 
-Only the active node knows all of them, so a standby asks it. If that fails, the standby shows what it knows itself.
+The *facts* are a dict about members, archives and replication. `verdict_of` derives the faults and notices from them, and
+the response has both. Only the active node knows all facts, so a standby asks it. If that fails, the standby shows what it
+knows itself.
 """
 
 import asyncio
@@ -61,23 +63,26 @@ class ClusterStatusOperations:
         node = self.lifecycle.vault
         info = self.lifecycle.node
         facts: dict[str, Any] = {}
-        if not node.leads:
+        if not node.leads:  # Start with the leader's response. On any failure, `facts` stays empty.
             request = structs.replace(ctx.request, wrap_ttl_seconds=0)
             with suppress(TimeoutError, RequestError):
                 async with asyncio.timeout(LEADER_SECONDS_MAX):
                     outcome = await node.forwarder.forward(request, retry_here=lambda: node.leads)
                 if isinstance(outcome, Response) and outcome.data:
                     facts = json.decode(json.encode(outcome.data))  # It arrives as raw JSON.
-                    facts["node_id"] = node.node_id
+                    facts["node_id"] = node.node_id  # instead of the leader's
         facts = facts or await self._facts()
         seal = self.lifecycle.status.seal_status()
-        if failing := node.audit_broker.failing:  # A health condition is public, so it names no device.
+        # The health conditions in the seal status are public, so they name no audit device. This response may.
+        if failing := node.audit_broker.failing:
             facts["failed_devices"] = {node.node_id: [each.path for each in failing]}
+        # `status_of` takes the responses of `sys/seal-status`, `sys/health` and `sys/leader`. Parts of the last two suffice.
         health = {"conditions": seal.get("conditions", ()), "replication_dr_mode": node.role.mode.value}
         status = replace(status_of(seal, health, {"ha_enabled": info.is_ha}), address=info.api_address)
         return Response(facts | verdict_of(status.with_details(facts), node.store.wall_ns() / 1e9))
 
     async def _facts(self) -> dict[str, Any]:
+        """Return the facts that this node knows; only the basic ones unless it is active, and its state is intact."""
         node = self.lifecycle.vault
         archiver = self.replication.archives.archiver
         facts = RaftOperations(self.lifecycle).describe_members(node.reading())
@@ -91,7 +96,7 @@ class ClusterStatusOperations:
                 archive |= {"state": writer.status.state, "reason": writer.status.pause or writer.status.fault}
         if node.role.is_secondary:
             facts["replication"] = await self.replication.status()
-        elif node.role.is_primary:  # Its whole status would wait for the bucket.
+        elif node.role.is_primary:  # Here `replication.status` would wait for the archive's bucket.
             facts["replication"] = {"mode": "primary", "known_secondaries": sorted(read_pairings(node.reading()))}
         return facts | {"reported": to_builtins(await self._reported())}
 
@@ -109,13 +114,14 @@ class ClusterStatusOperations:
         return found
 
     async def _left_of_full_rotation(self) -> AsyncIterator[str]:
+        """Yield a phrase for each unfinished part of a *full rotation*, which replaces all keys of the cluster."""
         node = self.lifecycle.vault
-        if not node.reading().barrier.keyring.full_term:
+        if not node.reading().barrier.keyring.full_term:  # There has never been one.
             return
         percent = percent_reencrypted(node.reading())
         if percent < 100:
             yield f"{percent} % of the records have the new key"
-        authority = authority_status(node)
+        authority = authority_status(node)  # of the CA that signs the members' certificates
         lacking = authority.awaited or authority.left_behind
         if lacking:
             yield f"members that lack the cluster's new authority: {', '.join(lacking)}"
@@ -125,6 +131,7 @@ class ClusterStatusOperations:
 
 
 def _of_upgrade(upgrade: dict[str, Any]) -> Iterator[Problem]:
+    """Yield the problems in the response of `sys/upgrade`; `lifecycle/upgrade.py` explains its states."""
     for name in upgrade["refused"]:
         cause = "It runs an older version than the cluster, whose upgrade is finished. Upgrade and unseal it."
         yield Problem(Check.OLD_VERSION.label, f"Node {name} is refused", cause, nodes=(name,))

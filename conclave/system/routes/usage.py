@@ -1,7 +1,11 @@
 """sys/version-history, sys/locked-users, sys/internal/counters: versions of the cluster, locked users, and counters.
 
-JSON recorded from a real server; source: Vault's API pages "sys/version-history", "sys/locked-users" and
-"sys/internal/counters".
+A user is *locked* after too many failed logins (`core/login/lockout.py`). Some reads here go through many records, so they
+are coroutines, which let other requests run in between. They declare `writes=True` because a coroutine must run on the
+leader.
+
+Source: Vault's API pages "sys/version-history", "sys/locked-users" and "sys/internal/counters", and the JSON responses of a
+real server.
 """
 
 import asyncio
@@ -38,7 +42,7 @@ class UsageOperations:
     """The usage part of `sys/`."""
 
     pipeline: Pipeline
-    unlisted = ("internal/",)
+    unlisted = ("internal/",)  # The web interface does not offer these paths.
 
     @operation("version-history", list=Page, works=Works.IN_NAMESPACES)
     @hints(title="Version history")
@@ -84,6 +88,7 @@ class UsageOperations:
     @operation("internal/counters/tokens", read=True, writes=True, works=Works.IN_NAMESPACES)
     async def count_tokens(self, ctx: RequestContext) -> Response:
         """Count the service tokens."""
+        # Each service token has one accessor. `listed_accessor` is empty for other names, and for a revoked token.
         select = partial(listed_accessor, ctx.view.area(AREA_TOKENS))
         total = sum([await _count(ctx, AREA_TOKENS, path, select) for path in ACCESSOR_DIRECTORIES])
         return Response({"counters": {"service_tokens": {"total": total}}})
@@ -102,10 +107,10 @@ class UsageOperations:
 
 
 async def _count(ctx: RequestContext, area: str, path: str, select: Callable[[str], object] = bool) -> int:
-    """Count the selected names in a directory, in steps."""
+    """Count the names for which `select` is true, all by default, in the directory `path` of one of the core's areas."""
     directory = ctx.view.area(area).directory
     total = 0
-    cursor = b""
+    cursor = b""  # It is empty before the first piece, and again after the last.
     while True:
         names, cursor = directory.list_piece(path, cursor, limit=COUNTED_MAX)
         total += sum(1 for name in names if select(name))

@@ -23,7 +23,7 @@ def with_descendants(pids: Iterable[int]) -> list[int]:
 
 
 def parents() -> dict[int, int]:
-    """Return the parent of each living process; nothing if the system does not tell."""
+    """Return the parent's pid by the pid of each living process; nothing if the system does not tell."""
     try:
         pid_in_proc = int((_PROC / "self/stat").read_bytes().split()[0])
         if pid_in_proc != os.getpid():  # This /proc belongs to another PID namespace.
@@ -33,10 +33,12 @@ def parents() -> dict[int, int]:
         return _parents_by_ps()
     found = {}
     for entry in entries:
-        with suppress(OSError, ValueError):
+        with suppress(OSError, ValueError):  # The process has just ended, or the entry is no process.
             pid = int(entry.name)
-            state, parent, *_ = (entry / "stat").read_bytes().rpartition(b")")[2].split()
-            if state != b"Z":
+            # The file reads "PID (NAME) STATE PARENT ...", and the name may contain spaces and parentheses.
+            _, _, after_name = (entry / "stat").read_bytes().rpartition(b")")
+            state, parent, *_ = after_name.split()
+            if state != b"Z":  # A zombie has exited already.
                 found[pid] = int(parent)
     return found
 

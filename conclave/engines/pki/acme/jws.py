@@ -1,4 +1,7 @@
-"""Signed messages in the flattened JSON form, and the keys of accounts.
+"""The signed messages of ACME clients, and the public keys of their accounts.
+
+The body of each ACME request is a JSON Web Signature (JWS) in the flattened JSON form. It arrives as `Signed`, `parse` turns
+it into a `Message`, and `Message.verify` checks it against a `Key`. Errors are raised as `Problem`, ACME's form of an error.
 
 Pure. `sdk/jwt.py` checks the signatures. Source: RFC 8555, section 6.2; RFC 7515; RFC 7638 (thumbprints).
 """
@@ -38,12 +41,12 @@ class Signed(Struct):
 class Header(Struct, frozen=True):
     """The protected header of a message."""
 
-    alg: str
-    url: str
+    alg: str  # the algorithm of the signature
+    url: str  # to which the client has sent the message
     nonce: str = ""
-    kid: str = ""
-    jwk: dict[str, Any] | None = None
-    crit: list[str] = []
+    kid: str = ""  # the URL of the account whose key has signed
+    jwk: dict[str, Any] | None = None  # instead of `kid`: the public key itself, as for a new account
+    crit: list[str] = []  # the extensions that a receiver must understand
 
 
 class Key(Struct, frozen=True, array_like=True):
@@ -98,7 +101,7 @@ class Message(NamedTuple):
 
     header: Header
     payload: bytes
-    signed: bytes
+    signed: bytes  # the text that the signature covers: header and payload in base64url, joined by a dot
     signature: bytes
 
     def verify(self, key: Key) -> None:
@@ -110,6 +113,7 @@ class Message(NamedTuple):
         algorithms = jwt.ALGORITHMS
         if self.header.alg not in algorithms:
             raise Problem("badSignatureAlgorithm", "the algorithm is not supported", more={"algorithms": algorithms})
+        # A JWT is signed in the same way, so its check is reused. That check also decodes the claims, so it gets empty ones.
         without_claims = jwt.SignedToken(jwt.Header(self.header.alg), b"{}", self.signed, self.signature)
         try:
             jwt.verified_claims(without_claims, [key.public()], algorithms)
@@ -136,7 +140,7 @@ def parse(sent: Signed, url: str) -> Message:
     header = _json(decode(sent.protected, "protected"), Header, "protected")
     if header.crit:
         raise Problem("malformed", "critical header extensions are not supported")
-    if bool(header.kid) == (header.jwk is not None):
+    if bool(header.kid) == (header.jwk is not None):  # It has both, or neither.
         raise Problem("malformed", "the header needs either 'kid' or 'jwk'")
     if header.url != url:
         raise Problem("unauthorized", f"the header's 'url' must be {url}")
@@ -166,6 +170,7 @@ def decode(text: str, field: str) -> bytes:
         Problem: it is invalid.
     """
     try:
-        return base64_text.decode(text + "=" * (-len(text) % 4), "-_")
+        padding = "=" * (-len(text) % 4)
+        return base64_text.decode(text + padding, alphabet="-_")
     except ValueError:
         raise Problem("malformed", f"'{field}' is not base64url") from None

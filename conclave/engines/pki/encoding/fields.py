@@ -1,4 +1,9 @@
-"""Fields that several operations share, and the merging of partial writes."""
+"""The request fields that several operations of the pki engine share, and the merging of partial writes.
+
+Besides its description, a field may have *marks* (`sdk/fields/marks.py`). `one_of` and `refers_to` tell forms which values to
+offer. `normalized` and `implied_by` tell policies which spellings are the same value, so that a client cannot avoid a rule
+that denies `example.com` by sending `EXAMPLE.com`. With `only_denies`, that holds only for rules that deny.
+"""
 
 from functools import partial
 from typing import Annotated, Final
@@ -15,14 +20,16 @@ from conclave.sdk.formats import Seconds
 NAMES_MAX: Final = 256
 """Entries in most lists."""
 ALTERNATIVE_NAMES_MAX: Final = 1000
-"""Of one certificate. So many usual names fill the 64 KiB of a CSR; public authorities allow 100 to 250."""
+"""The most alternative names of one certificate. That many names of usual length fill the 64 KiB of a CSR. Public authorities
+allow 100 to 250."""
 TEXT_CHARACTERS_MAX: Final = 1024
 """The longest name, pattern or URL."""
 TOO_MANY_NAMES: Final = f"a certificate has at most {ALTERNATIVE_NAMES_MAX} alternative names"
 KEYSTORE_FORMATS: Final = ("pkcs12_bundle", "jks_bundle")
 KEYSTORE_PASSWORD: Final = "changeit"  # noqa: S105  # Java's well-known default
 HOST_NAMES: Final = normalized(spellings.host, only_denies=True)
-"""Marks names that may be a host's, which ignores case, or a person's, which may not."""
+"""Marks a field that may hold a host's name or a person's. Only a host's name is sure to ignore case. So a rule that denies
+one spelling denies all, but a rule that allows one spelling allows only that."""
 
 type String = Annotated[str, Meta(max_length=TEXT_CHARACTERS_MAX)]
 type Strings = Annotated[list[String], Meta(max_length=NAMES_MAX)]
@@ -168,7 +175,10 @@ class CertificateFields(Struct):
 
 
 def merged[S: Struct](ctx: Context, current: S, body: S) -> S:
-    """Return settings with the fields that the request contains. In a PATCH, null restores a field's default."""
+    """Return the `current` settings, with each field that the request contains taken from its decoded `body`.
+
+    In a PATCH, null restores a field's default. In any other write, a field that is null keeps its current value.
+    """
     is_patch = ctx.request.operation is Operation.PATCH
     sent = {name for name, value in ctx.request.parameters().items() if is_patch or value is not None}
     return structs.replace(current, **{name: getattr(body, name) for name in body.__struct_fields__ if name in sent})

@@ -1,4 +1,9 @@
-"""The fields of requests for roots and intermediates, and the parts of a certificate that follow from them."""
+"""The fields of requests for roots and intermediates, and the parts of a certificate that follow from them.
+
+Three requests use them (`operations/authorities.py`). `GenerateCsr` creates only a signing request, and needs the subject in
+`AuthorityFields`. `GenerateRoot` and `SignIntermediate` create a CA's certificate, so they also have `ConstrainedFields`: the
+limits on what that CA may sign. `@common` names the fields that a form shows first.
+"""
 
 from collections.abc import Iterable
 from ipaddress import ip_network
@@ -81,7 +86,10 @@ class ConstrainedFields(AuthorityFields):
     excluded_uri_domains: Annotated[Strings, Meta(description="Name constraint: forbidden hosts of URIs.")] = []
 
     def as_role(self) -> Role:
-        """Return the settings that a leaf would take from its role."""
+        """Return these fields as a `Role`.
+
+        An authority is issued without a role. But it shares code with leaf certificates, which takes its settings from one.
+        """
         return Role(
             key_type="any",
             not_before_duration=self.not_before_duration,
@@ -90,7 +98,12 @@ class ConstrainedFields(AuthorityFields):
         )
 
     def ca_extensions(self, ctx: Context, path_length: int, more_usages: Iterable[str] = ()) -> list[Extension]:
-        """Return the extensions that make a certificate an authority, and limit it; a negative length is unlimited."""
+        """Return the extensions that make a certificate an authority, and limit it.
+
+        Args:
+            path_length: the levels of authorities that may follow below this one; negative for any number.
+            more_usages: key usages in addition to those of the request.
+        """
         for warning in extensions.usage_warnings(self.key_usage, self.ext_key_usage):
             ctx.warn(warning)
         found = [
@@ -142,6 +155,7 @@ class SignIntermediate(ConstrainedFields):
 
 
 def _subtrees(domains: list[str], ranges: list[str], emails: list[str], uris: list[str]) -> list[x509.GeneralName]:
+    """Return the entries of a name constraint, which RFC 5280 calls subtrees."""
     if any("*" in domain for domain in domains):
         raise InvalidRequest("invalid name constraint: omit the wildcard; a domain includes its subdomains")
     try:

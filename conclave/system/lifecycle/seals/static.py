@@ -1,4 +1,9 @@
-"""`seal "static"`: AES-256-GCM with a key from the configuration. Key files are read again at each use."""
+"""`seal "static"`: an automatic seal that encrypts the unseal key with AES-256-GCM, under a key from the configuration.
+
+Each key has an id that the operator chooses, and the id is stored with the ciphertext. To rotate, the operator sets a new
+current key, and keeps the old one as `previous_key`. Each decryption reads its key's file again, so a wrong file can be
+corrected without a restart.
+"""
 
 import base64
 import contextlib
@@ -28,7 +33,8 @@ class StaticKey(BlockingService):
         self._block = block
         if bool(block.previous_key) != bool(block.previous_key_id):
             raise SealFailed("set both previous_key and previous_key_id, or neither")
-        # Encryption uses the key that the node started with. A file that changes under its old id must not become the key.
+        # Encryption does not read the file again. If somebody replaced its content and kept the id, two keys would be in use
+        # under one id. So `_current` changes only to a key that has decrypted the data (`decrypt_blocking`).
         self._current = _read(block.current_key, "current_key")
         if block.previous_key:
             is_same_key = _read(block.previous_key, "previous_key") == self._current
@@ -36,7 +42,7 @@ class StaticKey(BlockingService):
                 raise SealFailed("different keys need different ids, and the same key needs the same id")
 
     def in_public(self, error: SealFailed) -> SealFailed:
-        """Return the failure itself: it quotes no external system, only the id that the operator chose."""
+        """Show the whole failure in public: it quotes no external system, only the id that the operator chose."""
         return error
 
     def encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
@@ -67,6 +73,7 @@ class StaticKey(BlockingService):
 
 
 def _read(value: str, name: str) -> bytes:
+    """Return the key that the setting `name` gives. Its `value` is `file://PATH`, `env://NAME`, or the key itself."""
     if _MISTYPED_SOURCE.fullmatch(value):
         raise SealFailed(f"{name} looks like a path or a variable; write file://PATH or env://NAME")
     content = secret_bytes(value)
@@ -80,6 +87,7 @@ def _read(value: str, name: str) -> bytes:
 
 
 def _decode(word: str) -> bytes:
+    """Decode a key by its length: as raw text, as hex, or else as base64 in either alphabet, with or without padding."""
     if len(word) == KEY_BYTES:
         return word.encode()
     if len(word) == 2 * KEY_BYTES:

@@ -1,9 +1,11 @@
-"""Decides when a node needs a new certificate, and issues it. Pure but for new keys.
+"""Decides when a node needs a new TLS certificate for its listeners, and issues it. Pure but for new keys.
 
-A CA's name tells whether it is a cluster's, a temporary one, or the operator's own.
+With `tls_managed`, each node signs its own certificate with the cluster's CA. Start with `renewed`. There, `present` is the
+certificate that the node has now, and `own_names` are its host names and IP addresses.
 
 A node that does not know the cluster's CA, for example before its first unsealing, still needs a certificate. So it creates
-a *temporary* CA, which only its own machine trusts. `record` is the cluster's CA, or None on such a node.
+a *temporary* CA, which only its own machine trusts. `record` is the cluster's CA, or None on such a node. A CA's name tells
+whether it is a cluster's, a temporary one, or the operator's own.
 """
 
 import contextlib
@@ -67,29 +69,43 @@ def renewed(present: Issued | None, record: ListenerCa | None, own_names: Sequen
 
 
 def _is_due(present: Issued, now: datetime) -> bool:
-    if now < present.ca.not_valid_before_utc:  # This clock was reset, so clients would find a new certificate expired.
+    """Tell whether a certificate is old enough for renewal, or was issued while this node's clock was ahead."""
+    # A time from before the CA existed means that this node's clock was reset. A certificate from that time would look
+    # expired to clients.
+    if now < present.ca.not_valid_before_utc:
         return False
-    return not present.time - SKEW <= now < present.time + RENEWAL_AGE
+    is_from_future = now < present.time - SKEW
+    return is_from_future or now >= present.time + RENEWAL_AGE
 
 
 def _can_wait(present: Issued, own_names: Sequence[str], now: datetime) -> bool:
     """Tell whether a certificate is at least as good as a new temporary one."""
     if now + LAST_MOMENT >= present.certificate.not_valid_after_utc:
         return False
-    if present.ca.not_valid_before_utc <= now < present.certificate.not_valid_before_utc:  # The clock was corrected.
+    # The CA is valid, but the certificate is not valid yet: it was issued while the clock was ahead, which is corrected now.
+    if present.ca.not_valid_before_utc <= now < present.certificate.not_valid_before_utc:
         return False
     if is_temporary(present.ca):
         return present.ca.not_valid_before_utc <= now and set(own_names) <= set(present.names)
+    # Other machines trust this certificate, unlike a temporary one. So it stays while it has any of the node's names.
     return not set(own_names).isdisjoint(present.names)
 
 
 def _issue(ca: Ca, names: Sequence[str], present: Issued | None, now: datetime) -> Issued:
-    """Issue a certificate that starts when its predecessor was issued, because this clock may have jumped ahead since."""
+    """Issue a certificate that ends `LIFETIME` from now, and starts early enough even if this node's clock is wrong."""
+    # The clock may have jumped ahead. Clients would then reject a certificate that starts `now` as not valid yet. So the new
+    # one starts when its predecessor was issued. But a predecessor that is at most a day old may have been issued after the
+    # jump, too. Then the new one takes over the predecessor's start instead.
+    #
+    # For example, a node has a certificate from 1 March, and restarts with a clock that says 1 December. While sealed, it
+    # issues a temporary certificate that starts on 1 March. Minutes later, it is unsealed, and replaces that one. The third
+    # certificate also starts on 1 March, and not on 1 December, when its predecessor was issued.
     start = now
     key = new_key()
     if present:
-        start = min(now, present.certificate.not_valid_before_utc + SKEW)
-        if now - present.time > timedelta(days=1):  # A younger one may itself be from after the jump.
+        present_start = present.certificate.not_valid_before_utc + SKEW  # `Ca.issue` subtracts `SKEW` from a start.
+        start = min(now, present_start)
+        if now - present.time > timedelta(days=1):
             start = max(start, present.time)
     certificate = ca.issue(key.public_key(), names, start, now - start + LIFETIME)
     return Issued(parse(certificate)[0], parse(ca.certificate)[0], key_pem(key))

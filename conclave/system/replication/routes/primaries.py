@@ -1,10 +1,14 @@
 """sys/replication/dr/primary: a primary's role and its secondaries. `system/backup/archiving/` acts on these records.
 
-Source: Vault's API page "/sys/replication/dr". `archive` and the response's `token` are additions.
+A primary does not connect to its secondaries. Its *writer* stores its log in an *archive*, a bucket or a directory, as
+numbered *segments* (`storage/archive/segment.py`), and the secondaries read them there. A *pairing* is the primary's record
+of one secondary, with the public key for which segments carry the keyring. A *demotion* turns the primary into a secondary,
+so that another cluster can be promoted. `core/state/role.py` has the fields that record its stages.
 
 A cluster is *stopped* if it has started on old disks, and its archive has writes that its state lacks
-(`core/state/loss.py`). `require_no_stop` then rejects the changes that no repair needs. `core/state/role.py` has the fields
-that record the stages of a demotion.
+(`core/state/loss.py`). `require_no_stop` then rejects the changes that no repair needs.
+
+Source: Vault's API page "/sys/replication/dr". `archive` and the response's `token` are additions.
 """
 
 import asyncio
@@ -41,7 +45,7 @@ lazy from conclave.system.backup.archiving.writer import Writer
 lazy from conclave.system.replication.pairing import PairingToken, parse_public_key
 
 SECONDARIES_MAX: Final = 16
-"""Each adds a copy of the keyring to some segments."""
+"""Each secondary adds a copy of the keyring to some segments."""
 ARCHIVE_SECONDS_MAX: Final = 20.0
 """How long a pairing or a demotion waits for the archive. Both can be repeated."""
 NOT_A_PRIMARY: Final = "this cluster is not a DR primary"
@@ -110,7 +114,7 @@ class PrimaryOperations:
             raise InvalidRequest(f"this cluster is already a DR primary, with the archive {role.archive!r}")
         if not settings.sync_interval_seconds:
             raise InvalidRequest("this archive stores only base snapshots; replication needs a sync_interval above 0")
-        self._running_writer(body.archive)
+        self._require_writer(body.archive)
         store_role(ctx.view, Role(Mode.PRIMARY, body.archive, role.cluster_id or new_uuid(ctx.random)))
         return Response()
 
@@ -118,7 +122,7 @@ class PrimaryOperations:
     def disable_primary(self, ctx: RequestContext) -> Response:
         """End replication, revoke all secondaries, and rotate the encryption key. The archive continues as a backup."""
         require_no_stop(ctx.view)
-        _primary_role(ctx)
+        _require_primary(ctx)
         store_role(ctx.view, Role())
         revoke_all_but(self.vault, ctx, {})
         return Response()
@@ -133,13 +137,14 @@ class PrimaryOperations:
     async def create_secondary_token(self, ctx: RequestContext, body: SecondaryToken) -> Response:
         """Pair with a secondary, and return the keyring and the archive's settings, encrypted for its public key."""
         vault = self.vault
-        role = _primary_role(ctx)
+        role = _require_primary(ctx)
         public_key = parse_public_key(body.secondary_public_key)
         if not NAME.fullmatch(body.id):
             raise InvalidRequest(f"id is required, and {NAME_RULE}")
-        writer = self._running_writer(role.archive)
+        writer = self._require_writer(role.archive)
         before = read_pairings(ctx.view).get(body.id)
         pairing = await ctx.atomically(lambda step: self._pair(core_context(step), body.id, public_key))
+        # The token names a segment, which must already have the pairing. So wait until the log is archived up to here.
         head = await writer.reach_present(ARCHIVE_SECONDS_MAX)
         if head is None:
             raise _delayed("the pairing is not archived yet; repeat the request", writer)
@@ -147,22 +152,24 @@ class PrimaryOperations:
             raise InvalidRequest("another request has just revoked this secondary")
         if before and before != pairing:
             ctx.warn(f"the earlier pairing with the id {body.id!r} is revoked")
+        _, keyring = vault.serving_keys().stored_in(vault.store.reading())
         token = PairingToken(
             id=body.id,
             secret=pairing.secret,
-            keyring=vault.serving_keys().stored_in(vault.store.reading())[1],
+            keyring=keyring,
             archive=role.archive,
             settings=writer.status.settings,
             segment=head.number,
-            claim=head.claims[-1],
+            claim=head.claims[-1],  # the segment by which the archive was last taken over
             version=head.version,
             cluster_id=role.cluster_id,
         )
         return Response({"token": token.encrypt(public_key)})
 
     def _pair(self, ctx: RequestContext, name: str, public_key: bytes) -> Pairing:
+        """Store a pairing. A repeated request gets the same one; another key for the same name revokes the earlier one."""
         require_no_stop(ctx.view)
-        _primary_role(ctx)
+        _require_primary(ctx)
         others = read_pairings(ctx.view)
         before = others.pop(name, None)
         pairing = Pairing(public_key, ctx.random(KEY_BYTES))
@@ -183,16 +190,20 @@ class PrimaryOperations:
         """Revoke a secondary, and rotate the encryption key, so that the secondary cannot read later writes."""
         vault = self.vault
         response = await ctx.conclude(lambda step: self._revoke(core_context(step), body))
-        if vault.keys is not None:  # Until the commit, the old key may have issued a token that ends later.
+        # The warning says until when the old key validates batch tokens. But until the commit, that key may have issued a
+        # token that expires later. So the time is worked out again, unless this node has been sealed meanwhile.
+        if vault.keys is not None:
             final = self._forgeable(vault.view(vault.keys, vault.store.writing(may_share=True)))
             response.warnings = list(dict.fromkeys([*response.warnings, *final]))
         return response
 
     def _revoke(self, ctx: RequestContext, body: Revocation) -> Response:
         require_no_stop(ctx.view)
+        # A request that revokes only the batch tokens also works once replication is disabled, but not on a secondary. One
+        # without any field counts as ending a pairing, and fails for its empty id.
         ends_pairing = bool(body.id) or not body.revoke_batch_tokens
         if ends_pairing or read_role(ctx.view).is_secondary:
-            _primary_role(ctx)
+            _require_primary(ctx)
         others = read_pairings(ctx.view)
         if ends_pairing and others.pop(body.id, None) is None:
             raise InvalidRequest(UNKNOWN_ID)
@@ -200,6 +211,7 @@ class PrimaryOperations:
         return Response(warnings=self._forgeable(ctx.view))
 
     def _forgeable(self, view: StateView) -> list[str]:
+        """Return a warning if earlier keys, which a revoked secondary has, still validate batch tokens."""
         time = old_keys_expiry(self.vault, view)
         if not time:
             return []
@@ -210,13 +222,19 @@ class PrimaryOperations:
     @operation("replication/dr/primary/resume", update=True, sudo=True, works=Works.ON_SECONDARY)
     def resume_primary(self, ctx: RequestContext) -> Response:
         """Resume rotations and revocations despite an unreadable or empty archive. Only if no secondary was promoted."""
+        # A primary that cannot read its archive is *in doubt*: another cluster may have been promoted. The role gate then
+        # holds back changes in external systems (`core/standing.py`). Here the operator ends that doubt, which is refused if
+        # the archive is known to have writes that this cluster lacks.
         gate = self.vault.role_gate
-        if read_archives(ctx.view)[_primary_role(ctx).archive].is_behind or gate.doubt == BEHIND:
+        if read_archives(ctx.view)[_require_primary(ctx).archive].is_behind or gate.doubt == BEHIND:
             raise InvalidRequest(BEHIND)
         if not gate.reason_to_wait(is_requested=False):
             ctx.warn("nothing was waiting; if the archive cannot be read now, this outage will hold no job")
-        store_loss(ctx.view, structs.replace(read_loss(ctx.view).without(), is_resumed=True))
-        # Jobs must not start within this step.
+        # Without names, `without` only ends the wait after a `raft recover`, and only if no archive has lost writes.
+        loss = read_loss(ctx.view).without()
+        store_loss(ctx.view, structs.replace(loss, is_resumed=True))
+        # `resume` may start jobs, which must not happen within this step. It gets the present `check_count`, so that it does
+        # not end a doubt that arises in between.
         asyncio.get_running_loop().call_soon(gate.resume, gate.standing.check_count)
         return Response()
 
@@ -232,6 +250,8 @@ class PrimaryOperations:
             await ctx.atomically(lambda step: self._demote_at_once(core_context(step)))
             return Response({"last_dr_wal": self.vault.role.last_segment})
         await ctx.atomically(lambda step: self._begin_demotion(core_context(step)))
+        # The *demoter* is the background task that archives the last writes. It then ends `is_demoting`, and sets
+        # `last_segment` unless another cluster has taken the archive over.
         vault = self.vault
         demoter = self.archives.archiver.demoter if self.archives.archiver else None
         if demoter is not None:
@@ -244,23 +264,26 @@ class PrimaryOperations:
 
     def _begin_demotion(self, ctx: RequestContext) -> None:
         role = read_role(ctx.view)
-        if not (role.is_demoting or role.last_segment):
-            self._running_writer(_primary_role(ctx).archive)
+        if not (
+            role.is_demoting or role.last_segment
+        ):  # Otherwise the request is a repeat: the demotion runs, or is done.
+            self._require_writer(_require_primary(ctx).archive)
             self.vault.propose_audit_checkpoints()
-            # Written again, because a secondary's leader of 0.3.0 may have skipped a change.
+            # The settings are written again unchanged, because a secondary whose leader ran release 0.3.0 may have skipped a
+            # change of them.
             store_archives(ctx.view, read_archives(ctx.view))
             store_role(ctx.view, structs.replace(role, mode=Mode.SECONDARY, is_demoting=True))
 
     def _demote_at_once(self, ctx: RequestContext) -> None:
         role = read_role(ctx.view)
         if not role.is_secondary:
-            _primary_role(ctx)
+            _require_primary(ctx)
             self.vault.propose_audit_checkpoints()
         store_role(ctx.view, structs.replace(role, mode=Mode.SECONDARY, is_demoting=False))
         store_pairings(ctx.view, {})
 
-    def _running_writer(self, name: str) -> Writer:
-        """Return the writer of an archive, or raise a `RequestError`."""
+    def _require_writer(self, name: str) -> Writer:
+        """Return the writer of an archive; raise a `RequestError` if this node has none, or if it is paused."""
         writer = self.archives.archiver.writers.get(name) if self.archives.archiver else None
         if writer is None:
             raise Unavailable(NO_LEADER)
@@ -269,7 +292,8 @@ class PrimaryOperations:
         return writer
 
 
-def _primary_role(ctx: RequestContext) -> Role:
+def _require_primary(ctx: RequestContext) -> Role:
+    """Return the cluster's role; raise `InvalidRequest` unless it is a primary."""
     role = read_role(ctx.view)
     if not role.is_primary:
         raise InvalidRequest(f"{NOT_A_PRIMARY}; its mode is {role.mode.value}")

@@ -25,11 +25,12 @@ _EXPLANATIONS: Final = {
     "must be specified": _MALFORMED,
     "invalid key": _WRONG,
 }
-"""For parts of Vault's messages, which name the failed step and not the cause."""
+"""The explanation to show if an error of `sys/unseal` contains this text. The API's messages are Vault's, which name the
+failed step and not the cause."""
 _REPEATED: Final = "This share was already entered. Enter another one."
 
 
-@page("vault/unseal", authenticated=False, while_sealed=True)
+@page("vault/unseal", authenticated=False, while_sealed=True)  # the address of this page in Vault
 @page(UNSEAL_PATH, authenticated=False, while_sealed=True)
 async def unseal_page(ctx: PageContext) -> Response:
     return await _render(ctx)
@@ -42,11 +43,15 @@ async def enter_share(ctx: PageContext) -> Response:
     fields = {"key": one_word(ctx.form.get("share", "")), "migrate": "migrate" in ctx.form}
     try:
         after = (await api.write("sys/unseal", fields)).data
-    except RequestError as error:  # any failure is shown here: the page of failures would send the share back
+    except RequestError as error:
+        # Each failure is shown on this page, because the general failure page would send the share back to the browser.
         text = filters.message(error)
         explained = next((explanation for part, explanation in _EXPLANATIONS.items() if part in text), text)
         return await _render(ctx, STATUS[kind_of(error)], explained)
-    if after["progress"] and (after["nonce"], after["progress"]) == (before["nonce"], before["progress"]):
+    # The API ignores a repeated share without an error. That shows as the same attempt (`nonce`) with the same number of
+    # shares (`progress`). A progress of 0 is no such sign: it is also 0 once the node is unsealed.
+    is_unchanged = after["nonce"] == before["nonce"] and after["progress"] == before["progress"]
+    if after["progress"] and is_unchanged:
         return await _render(ctx, 400, _REPEATED)
     return ctx.redirect(step_address(ctx, UNSEAL_PATH))
 
@@ -58,6 +63,7 @@ async def discard_shares(ctx: PageContext) -> Response:
 
 
 async def _render(ctx: PageContext, status: int = 200, error: str = "") -> Response:
+    """Show the page, or redirect if the node needs another one, as when it is unsealed or not initialised."""
     progress = await progress_of(ctx)
     if address := address_after(ctx, progress, UNSEAL_PATH):
         return ctx.redirect(address)

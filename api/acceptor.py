@@ -3,8 +3,8 @@
     accepted ──▶ PROXY header? ──▶ TLS? ──▶ a connection like any other
 
 A client that speaks plain HTTP to a TLS port gets an explanation in plain HTTP. Each step before HTTP has a limit of
-`HANDSHAKE_SECONDS_MAX`. Connections count towards the limit from the start (`load/capacity.py`). A failed handshake is
-logged, unless the client has sent nothing, like a check of the port.
+`HANDSHAKE_SECONDS_MAX`. From the moment it is accepted, a connection counts towards the process's limit of open connections
+(`load/capacity.py`). A failed handshake is logged, unless the client has sent nothing, like a check of the port.
 
 A new TLS context applies to new connections; open connections keep theirs.
 """
@@ -73,6 +73,9 @@ class Acceptor:
         sockets: listening; other processes may accept from them, too.
         tls_context: returns the TLS context for the next connection; None for plain HTTP.
         proxy: the rules for PROXY headers; None if there are none.
+
+    Attributes:
+        arrivals: the connections that have a transport, and have not reached HTTP.
     """
 
     def __init__(
@@ -88,7 +91,8 @@ class Acceptor:
         self.arrivals: set[_Arrival] = set()
         self.warning = ClientWarning(log, "TLS handshake error")
         self._loop = asyncio.get_running_loop()
-        self._opening: dict[_Arrival, asyncio.Task[None]] = {}
+        self._opening: dict[_Arrival, asyncio.Task[None]] = {}  # accepted, but still without a transport
+        # An `Intake` watches one listening socket, and calls `_accept` while there is room for another connection.
         self._intakes = [Intake(context.capacity, each, partial(self._accept, each)) for each in sockets]
 
     def sweep(self) -> None:
@@ -106,11 +110,15 @@ class Acceptor:
 
     def _accept(self, listening: socket.socket) -> None:
         accepted, peer = listening.accept()
+        # An IPv6 address has further fields after its host and port. The client of a Unix socket has neither.
         arrival = _Arrival(self, peer[:2] if isinstance(peer, tuple) else ("", 0))
         self._opening[arrival] = asyncio.Task(self._open(accepted, arrival), loop=self._loop)
 
     async def _open(self, accepted: socket.socket, arrival: _Arrival) -> None:
-        """Get a transport, which waits for no client. The loop's own servers need no task, but cannot pause accepting."""
+        """Give an accepted socket its asyncio transport. This never waits for the client, so `stop` can await it.
+
+        A server from `loop.create_server` would need no task for this, but such a server cannot pause accepting.
+        """
         try:
             accepted.setblocking(False)
             await self._loop.connect_accepted_socket(lambda: arrival, accepted)
@@ -204,20 +212,22 @@ class _Arrival(asyncio.Protocol, Occupant):
     def _begin(self, data: bytes) -> None:
         """Continue after the PROXY header, with the bytes that have arrived so far."""
         if data and self._context.update_rules is not None:
-            self._context.update_rules()  # A handshake needs the newest certificates.
+            self._context.update_rules()  # Only a worker has this callback. A handshake needs the newest certificates.
         tls_context = self._acceptor.tls_context()
         self._seconds_left = HANDSHAKE_SECONDS_MAX
         if tls_context is None:
-            self._end("")
+            self._end(failure="")
             self._pass_to(self._connection, data)
-        elif data[:1].isalpha():  # Anything that is neither TLS nor HTTP is left for TLS to reject.
+        elif data[:1].isalpha():
+            # An HTTP request starts with the letters of its method, and TLS never starts with a letter. Anything that is
+            # neither TLS nor HTTP is left for TLS to reject.
             self._is_rejected = True
             self._seconds_left = LINGER_SECONDS_MAX
             self._acceptor.warning.log("the client sent an HTTP request to an HTTPS server", self._peer[0])
             self._transport.write(_PLAIN_HTTP)
             with contextlib.suppress(OSError):  # The client may have reset the connection.
                 self._transport.write_eof()
-        elif data:
+        elif data:  # Without data, `data_received` calls this method again for the first byte.
             self._pass_to(TlsTransport(tls_context, self._connection, self._schedule, self._end), data)
 
     def _pass_to(self, protocol: asyncio.Protocol, data: bytes) -> None:
@@ -237,7 +247,7 @@ class _Arrival(asyncio.Protocol, Occupant):
             handshakes.later_steps.run(step)
             return
         self._has_begun_tls = True
-        self._idle_since = math.inf
+        self._idle_since = math.inf  # This means "in use", so `Capacity` does not close the connection to make room.
         handshakes.begin(self, partial(self._first_step, step))
         if self._idle_since == math.inf:  # `_first_step` has not run yet, so it is queued.
             self._seconds_left += QUEUE_SECONDS_MAX

@@ -2,8 +2,11 @@
 
     u32 length (big endian, of what follows) | u8 version | u8 type | msgpack array
 
-An unknown version or type, a length above the type's limit, and a malformed body each raise a `FrameError`, after which the
-connection is unusable. The length is checked as soon as the header has arrived, so no peer can fill the buffer beyond the
+A connection starts with a `Hello` from the node that has dialed it, and a `Welcome` or `Rejected` from the other node. A
+`Hello` and a `Welcome` name the sender's *incarnation*: the random id of its data directory (`membership/records.py`).
+
+An unknown version or type, a length above the connection's limit, and a malformed body each raise a `FrameError`, after which
+the connection is unusable. The length is checked as soon as the header has arrived, so no peer can fill the buffer beyond the
 limit. Before the HELLO of a peer is accepted, a much lower limit applies (`Decoder.limit_bytes`).
 
 `tls.py` decides which frames a peer may send. New fields go last and have defaults; type numbers are never reused.
@@ -32,6 +35,8 @@ BULK_BYTES_MAX: Final = 36 * 1024 * 1024
 """Limit of a frame on a bulk connection: a forwarded request of 32 MiB (Vault's max_request_size) and its overhead."""
 
 _HEADER: Final = struct.Struct(">IBB")
+_LENGTH_BYTES: Final = 4
+_VERSION_AND_TYPE_BYTES: Final = 2  # A frame's length counts these and the body.
 
 
 class FrameError(Exception):
@@ -79,6 +84,7 @@ class Hello(Struct, array_like=True, frozen=True):
     """The first frame of the dialing side. It repeats the data of the certificate, and adds the expected peer.
 
     Attributes:
+        source, to: the Raft ids of the sender, and of the peer that it expects.
         continues: whether this connection takes over from an open one of the same process.
     """
 
@@ -111,7 +117,7 @@ class Messages(Struct, array_like=True, frozen=True):
 
 
 class Forward(Struct, array_like=True, frozen=True):
-    """A request for the leader of one term only."""
+    """A request for the leader of `term`, and no other leader. Some services run on any member instead; see `Service`."""
 
     request_id: int
     term: int
@@ -139,11 +145,14 @@ class Announce(Struct, array_like=True, frozen=True):
 
     Attributes:
         session: random, generated when the process started to take part; 0: unknown.
-        began_with_index: the last index of its log at that time.
+        began_with_index: the last index of its log at that time. With `session`, it shows that a node has restarted on
+            an older copy of its data directory (`membership/roster.py`).
+        is_sealed: None if the node has not reported that yet.
         is_corrupt: unused; it keeps its position.
         protocol: the sender's `features.PROTOCOL`; release 0.1.0 sends none.
         unsealing: random, generated at each unsealing of the node; 0: sealed since its start, or unknown.
-        authority_serial: as in `Peer`.
+        authority_serial: identifies the last change of the cluster's certificate authority that the sender has completed
+            (`Peer` in `cluster/replica.py`).
     """
 
     node_id: str
@@ -167,7 +176,7 @@ class Announce(Struct, array_like=True, frozen=True):
 
 
 class ChunkRequest(Struct, array_like=True, frozen=True):
-    """A follower's request for the next chunk of a snapshot."""
+    """A follower's request for the next chunk of a snapshot. `progress` encodes how far it has come; the reply repeats it."""
 
     snapshot_id: bytes
     progress: bytes
@@ -189,7 +198,11 @@ class Committed(Struct, array_like=True, frozen=True):
 
 
 class ReadIndex(Struct, array_like=True, frozen=True):
-    """A follower's request for a read index, on an external store. Raft has a message of its own."""
+    """A follower's request for a read index, on an external store. Raft has a message of its own.
+
+    Attributes:
+        context: identifies the request; the reply repeats it.
+    """
 
     context: int
 
@@ -228,14 +241,14 @@ _encode = msgspec.msgpack.Encoder().encode
 
 def encode(frame: Frame) -> bytes:
     body = _encode(frame)
-    return _HEADER.pack(len(body) + 2, VERSION, _NUMBERS[type(frame)]) + body
+    return _HEADER.pack(len(body) + _VERSION_AND_TYPE_BYTES, VERSION, _NUMBERS[type(frame)]) + body
 
 
 class Decoder:
     """Decodes a stream of bytes, in pieces of any size, into frames.
 
     Attributes:
-        limit_bytes: the current limit of a frame, without its header.
+        limit_bytes: the current limit of the length in a frame's header.
     """
 
     __slots__ = ("_buffer", "limit_bytes")
@@ -263,9 +276,9 @@ class Decoder:
         decoder = _DECODERS.get(number)
         if decoder is None:
             raise FrameError(f"unknown frame type {number}")
-        if not 2 <= length <= self.limit_bytes:
+        if not _VERSION_AND_TYPE_BYTES <= length <= self.limit_bytes:
             raise FrameError(f"a frame of {length} bytes; at most {self.limit_bytes} are accepted here")
-        end = 4 + length
+        end = _LENGTH_BYTES + length
         if len(buffer) < end:
             return None
         with memoryview(buffer) as view:

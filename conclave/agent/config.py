@@ -1,4 +1,11 @@
-"""The blocks and keys of the configuration, as the manual explains them. Source: Vault's pages on Agent and Proxy."""
+"""The schema of the configuration file of the agent and the proxy. `Config`, at the end, is its top level.
+
+Each struct is a block of the file, and each field a key; `field(name=…)` gives the key if the field has another name.
+`config_reader.py` fills the structs, and a field's type decides how its value is read. So the `NewType`s below each select a
+conversion there. `docs/reference/agent.md` explains the keys.
+
+Source: Vault's pages on Agent and Proxy.
+"""
 
 import signal
 from typing import Annotated, Final, Literal, NewType
@@ -12,12 +19,16 @@ SERVICE_ACCOUNT_FILE: Final = "/var/run/secrets/kubernetes.io/serviceaccount/tok
 Verbatim = NewType("Verbatim", str)
 """A string whose surrounding white space counts."""
 Mode = NewType("Mode", int)
+"""A file's permissions, such as "0640"."""
 Command = NewType("Command", tuple[str, ...])
+"""A program and its arguments. The file may also have a single string."""
 Share = NewType("Share", float)
+"""A fraction above 0 and up to 1, such as 0.9."""
 Place = NewType("Place", str)
 """An address, which may have templates such as `{{ GetPrivateIP }}`."""
 type AutoAuthMode = Literal["false", "true", "force"]
 type Interval = Annotated[float, Meta(ge=0.01)]
+"""Seconds. The minimum holds only for a written value, so a default of 0 means that the key is not set."""
 RENEWAL_THRESHOLD: Final = Share(THRESHOLD)
 
 
@@ -156,7 +167,7 @@ class AutoAuth(Struct, frozen=True):
 
 
 class Wait(Struct, frozen=True):
-    """`template.wait`."""
+    """`template.wait`. Without a `max`, the longest wait is four times `min`."""
 
     min_seconds: float = field(default=0.0, name="min")
     max_seconds: float = field(default=0.0, name="max")
@@ -204,7 +215,7 @@ class EnvTemplate(AnyTemplate, frozen=True, kw_only=True):
 
 
 class TemplateConfig(Struct, frozen=True):
-    """`template_config`. Templates share one connection, which meets every `max_connections_per_host`."""
+    """`template_config`. `max_connections_per_host` has no effect, because all templates share one connection."""
 
     exit_on_retry_failure: bool = False
     static_seconds: Interval = field(default=STATIC_SECONDS, name="static_secret_render_interval")
@@ -302,6 +313,6 @@ class Config(Struct, frozen=True):
 
     @property
     def auto_auth_mode(self) -> AutoAuthMode:
-        """The value of `use_auto_auth_token`, from either of its places."""
+        """The value of `use_auto_auth_token` in `api_proxy`; if that is "false" or missing, the value in `cache`."""
         choices = [block.auto_auth_mode for block in (self.api_proxy, self.cache) if block]
         return next((choice for choice in choices if choice != "false"), "false")

@@ -1,4 +1,7 @@
-"""A CA for TLS servers, and its certificates, with the extensions that the strictest clients require."""
+"""A small certificate authority (CA), which issues TLS server certificates such as those of a cluster's own listeners.
+
+The CA signs them directly, without intermediates. They have all extensions that the strictest clients require.
+"""
 
 import ipaddress
 import re
@@ -33,7 +36,11 @@ class Ca(Struct, frozen=True, array_like=True):
         return Ca(_signed(builder, key, now, lifetime), key_pem(key))
 
     def issue(self, key: ec.EllipticCurvePublicKey, names: Sequence[str], now: datetime, lifetime: timedelta) -> str:
-        """Return a server's certificate in PEM, for host names and IP addresses; raises `ValueError` for other than ASCII."""
+        """Return the certificate for a server's public key, in PEM. `names` are its host names and IP addresses.
+
+        Raises:
+            ValueError: a name is not ASCII.
+        """
         own_key = serialization.load_pem_private_key(self.key.encode(), None)
         assert isinstance(own_key, ec.EllipticCurvePrivateKey), "it is from `new_key`"
         issuer = x509.load_pem_x509_certificate(self.certificate.encode()).subject

@@ -1,4 +1,8 @@
-"""`operator import`: moves the data of Vault or OpenBao into this cluster."""
+"""`operator import`: moves the data of Vault or OpenBao into this cluster.
+
+The source is a snapshot file, or with -from a running server. This file checks that the flags fit one of these two sources,
+and `cli/importing/` does the work.
+"""
 
 from typing import Final
 
@@ -50,15 +54,15 @@ def import_snapshot(call: Call) -> int:
 
         $ conclave operator import -from=https://vault.example.com:8200 -from-token-file=old-token
     """
-    given = [flag.name for flag in _SERVER_FLAGS if call.flags.is_given(flag.name)]
-    if "from" in given:
-        others = [f"-{name}" for name in _SNAPSHOT_FLAG_NAMES if call.flags.is_given(name)]
-        if others or call.arguments:
-            raise UsageError(f"-from cannot be combined with {others[0] if others else 'a snapshot'}")
+    server_flags = [flag.name for flag in _SERVER_FLAGS if call.flags.is_given(flag.name)]
+    if "from" in server_flags:
+        snapshot_flags = [f"-{name}" for name in _SNAPSHOT_FLAG_NAMES if call.flags.is_given(name)]
+        if snapshot_flags or call.arguments:
+            raise UsageError(f"-from cannot be combined with {snapshot_flags[0] if snapshot_flags else 'a snapshot'}")
 
         return import_from_server(call)
-    if given:
-        raise UsageError(f"-{given[0]} needs -from")
+    if server_flags:
+        raise UsageError(f"-{server_flags[0]} needs -from")
     if not call.arguments:
         raise UsageError("Name a snapshot, or a running server with -from")
 

@@ -1,4 +1,15 @@
-"""Secrets of the key/value engine: put, get, patch, list, delete, undelete, destroy, rollback."""
+"""Secrets of the key/value engine: put, get, patch, list, delete, undelete, destroy, rollback.
+
+Each command first resolves its argument to a *place*: the mount, the key, and whether the engine has versions
+(`cli/kv_paths.py`). A versioned engine has several *families* of API paths for one key, such as `secret/data/app` and
+`secret/undelete/app`.
+
+The API reports success even if a deletion finds no secret or version. So `matching` (`kv_matches.py`) checks that with
+further requests. These would spend the uses of a token with a use limit, so `with_uses` asks the server whether the token
+has one.
+
+*Advice* is text beyond Vault's messages, such as "did you mean…". Scripts get it only if they ask (`Call.wants_advice`).
+"""
 
 from collections.abc import Mapping
 from functools import partial
@@ -154,7 +165,7 @@ def _deletion_notice(metadata: Mapping[str, Any], asked_version: int) -> str:
 
 
 def advice_at(call: Call, place: KvPath) -> str:
-    """Return a further line for a secret that is not found, or ""."""
+    """Return a line of advice for a secret that is not found, or "". This may send requests for listings and metadata."""
     return probed(call, partial(missing_advice, place, call.flags.integer("version")))
 
 
@@ -208,7 +219,7 @@ def patch(call: Call) -> int:
         raise UsageError(f'the method "{method}" is neither "patch" nor "rw"')
     place = versioned(call, is_change=True)
     try:
-        secret = _merge_here(call, place, data) if method == "rw" else _merge_there(call, place, data)
+        secret = _merge_in_client(call, place, data) if method == "rw" else _merge_on_server(call, place, data)
     except Missing as error:
         if call.wants_advice:
             error.args = (f"{str(error).rstrip()}\n\n{place.shown} is missing or deleted.{advice_at(call, place)}",)
@@ -216,8 +227,8 @@ def patch(call: Call) -> int:
     return show_version(call, secret, place)
 
 
-def _merge_there(call: Call, place: KvPath, data: dict[str, Any]) -> Secret | None:
-    """Let the server merge the fields into the secret."""
+def _merge_on_server(call: Call, place: KvPath, data: dict[str, Any]) -> Secret | None:
+    """Let the server merge the fields into the secret. If it refuses, merge in the client, unless -method is "patch"."""
     options = {"cas": call.flags.integer("cas")} if call.flags.is_given("cas") else {}
     try:
         with doing(f"Error writing data to {place.api_path()}"):
@@ -226,13 +237,15 @@ def _merge_there(call: Call, place: KvPath, data: dict[str, Any]) -> Secret | No
         # Older servers, and policies without the capability "patch", still allow a read followed by a write.
         if error.received_status not in (403, 405) or call.flags.text("method") == "patch":
             raise
-    return _merge_here(call, place, data)
+    return _merge_in_client(call, place, data)
 
 
-def _merge_here(call: Call, place: KvPath, data: dict[str, Any]) -> Secret | None:
+def _merge_in_client(call: Call, place: KvPath, data: dict[str, Any]) -> Secret | None:
     """Read the secret, merge the fields into it, and write it back. A field with the value None is removed."""
     path = place.api_path()
     with doing(f"Error doing pre-read at {path}"):
+        # The command needs this response itself, so the user's options must not hide it: `show` would print the request
+        # instead of sending it, and `wrap_ttl` would wrap the response. `undelete` and `rollback` read in the same way.
         before = call.client.replaced(show="", wrap_ttl="").needing_results().read(path)
     content = before.data if before is not None and isinstance(before.data, dict) else {}
     if not isinstance(content.get("data"), dict):
@@ -330,6 +343,7 @@ def destroy(call: Call) -> int:
 
 
 def _change_versions(call: Call, family: str) -> int:
+    """Run "undelete" or "destroy", the `family`, on the versions in -versions. Only "undelete" defaults to the newest."""
     numbers = version_numbers(call)
     if not numbers and family == "destroy":
         raise UsageError(f"No versions provided: use -versions to select the versions to {family}")
@@ -342,6 +356,7 @@ def _change_versions(call: Call, family: str) -> int:
 
 
 def _newest_deleted(call: Call, place: KvPath) -> str:
+    """Return the number of the newest version; raise `ServerError` unless that version is deleted and can be restored."""
     path = place.api_path("metadata")
     with doing(f"Error reading {path}, which is needed without -versions"):
         found = call.client.replaced(show="", wrap_ttl="").needing_results().read(path)

@@ -1,4 +1,10 @@
-"""Finds applications and their grants. Each role with which a program logs in counts, also a hand-written one."""
+"""Finds applications and their grants.
+
+An *application* is a role of an auth method with which a program logs in, even if `application create` has not made that
+role. Its *platform* is the kind of system that it runs on, such as Kubernetes (`platforms.py`). A *grant* is a record that
+gives somebody one level of access at one path, beside their policies. A *gap* is a sentence that tells the user what a
+result lacks, because the token may not read it.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -12,7 +18,8 @@ from conclave.client.spelling import did_you_mean
 _METHOD_TYPES: Final = ("approle", "kubernetes", "jwt", "oidc")
 
 type Grant = Mapping[str, Any]
-"""A row of `sys/access/grants`."""
+"""A row of `sys/access/grants`. Its "kind" says who has the grant: a "group", a "role", or an entity. An entity is an
+"application" if all its logins are roles, and otherwise a "person". Its "login" lists these logins, separated by ", "."""
 
 
 class Application(NamedTuple):
@@ -42,7 +49,7 @@ class Application(NamedTuple):
         return self.login if self.kind == "approle" else self.role_path
 
     def reading(self, path: str) -> dict[str, Any]:
-        """Return the request that lets it read a path."""
+        """Return the body of the request for a grant that lets the application read a path."""
         return {"name": self.subject, "level": "read", "path": path}
 
     def credentials(self, options: str) -> str:
@@ -58,7 +65,7 @@ class Access(NamedTuple):
 
     own: list[Grant]
     inherited: list[Grant]  # of its groups, or of an entity that also has other logins
-    policies: list[str]  # the written ones, without `default`
+    policies: list[str]  # see `written_policies`
     gaps: list[str]  # sentences about records that the token may not read
 
 
@@ -80,8 +87,12 @@ async def applications(api: Api, auth_path: str) -> tuple[list[Application], lis
 async def find(api: Api, typed: str, auth_path: str = "", kind: str = "") -> Application:
     """Return the one application with a name, such as "shop" or "approle/shop".
 
+    Args:
+        auth_path: the only auth method to search; by default, the one in `typed`, or else all.
+        kind: the platform that the application must have; empty for any.
+
     Raises:
-        UsageError: several have that name.
+        UsageError: several have that name, or it has another platform.
         ServerError: none has it.
     """
     typed_method, _, name = typed.strip().rpartition("/")
@@ -131,6 +142,7 @@ def _unlisted(method: str) -> str:
 
 
 async def _methods(api: Api, auth_path: str) -> dict[str, str]:
+    """Return the types of the auth methods that can have applications, by path; only the one at `auth_path`, if given."""
     types = {path: each for path, each in (await types_of_methods(api)).items() if each in _METHOD_TYPES}
     if not auth_path:
         return types
@@ -141,6 +153,7 @@ async def _methods(api: Api, auth_path: str) -> dict[str, str]:
 
 
 async def _application(api: Api, method: str, method_type: str, name: str) -> Application | None:
+    """Read a role; None if it does not exist, or if people log in with it and not programs."""
     role = await api.read(f"{method}/role/{name}")
     if not role:
         return None
@@ -172,11 +185,17 @@ def own_grants(app: Application, rows: Sequence[Grant]) -> list[Grant]:
 
 
 def written_policies(names: Sequence[str]) -> list[str]:
-    """Return the policies that people have assigned. Until an upgrade is finished, old grants are policies, too."""
+    """Return the policies that people have assigned: all but `default`, and those named "grant-…".
+
+    The latter are old grants, which are stored as policies until an upgrade is finished.
+    """
     return [name for name in names if name != "default" and not name.startswith("grant-")]
 
 
 def gaps_in(response: Mapping[str, Any]) -> list[str]:
-    """Return what a response of `sys/access` lacks, without its general caveats."""
+    """Return the sentences about what a response of `sys/access` lacks.
+
+    Its field "incomplete" has them, but also repeats the general remarks of the field "caveats", which are left out.
+    """
     caveats = response.get("caveats") or ()
     return [each for each in response.get("incomplete") or () if each not in caveats]

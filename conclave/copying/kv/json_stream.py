@@ -1,4 +1,10 @@
-"""Reads JSON text value by value, with only the current value in memory. Errors name the line, and never quote the text."""
+"""Reads JSON text value by value, with only the current value in memory. Errors name the line, and never quote the text.
+
+The caller walks through the outer arrays and objects with `members`, and takes each inner value as text, to decode it itself:
+
+    for _ in stream.members("[]"):
+        item = json.loads(stream.value())
+"""
 
 import json
 import re
@@ -9,13 +15,16 @@ from conclave.formats.text import TextError
 
 VALUE_CHARACTERS_MAX: Final = 256 << 20
 _NEAR_END_CHARACTERS: Final = 16
-"""An error this close to the end of the buffer may be a word or an escape that continues in the next piece."""
+"""A piece can end within a word, a number or an escape. "tr" then looks like an error, and "12" like a whole value, although
+the next piece makes them "true" and "123". So a result this close to the end of the buffer is checked again with more
+text."""
 _SPACE: Final = re.compile(r"\s*")
-_SCANNER: Final = json.JSONDecoder(parse_int=len, parse_float=len)  # only finds the end of a value
+# This decoder only finds the end of a value. Its result is dropped, so `len` replaces the conversion of numbers.
+_SCANNER: Final = json.JSONDecoder(parse_int=len, parse_float=len)
 
 
 class JsonStream:
-    """The position in a text that arrives in pieces."""
+    """A reader of a text that arrives in pieces. `source` names the text in errors, and `line` is the current line."""
 
     def __init__(self, pieces: Iterator[str], source: str) -> None:
         self._pieces = pieces
@@ -41,32 +50,38 @@ class JsonStream:
         self.peek()
         while True:
             try:
-                end = _SCANNER.raw_decode(self._text, self._position)[1]
+                _, end = _SCANNER.raw_decode(self._text, self._position)
             except RecursionError:
                 raise self.error("is nested too deeply") from None
             except json.JSONDecodeError as error:
-                is_open = error.msg.startswith("Unterminated") or len(self._text) - error.pos < _NEAR_END_CHARACTERS
-                if is_open and self._read_more():
+                is_near_end = len(self._text) - error.pos < _NEAR_END_CHARACTERS
+                may_be_cut_off = error.msg.startswith("Unterminated") or is_near_end
+                if may_be_cut_off and self._read_more():
                     continue
                 self._advance(error.pos)
                 raise self.error(
-                    "is not valid JSON, or the text is incomplete" if is_open else "is not valid JSON"
+                    "is not valid JSON, or the text is incomplete" if may_be_cut_off else "is not valid JSON"
                 ) from None
-            if len(self._text) - end >= _NEAR_END_CHARACTERS or not self._read_more():
-                text = self._text[self._position : end]
-                self._advance(end)
-                return text
+            may_be_cut_off = len(self._text) - end < _NEAR_END_CHARACTERS
+            if may_be_cut_off and self._read_more():
+                continue
+            text = self._text[self._position : end]
+            self._advance(end)
+            return text
 
     def members(self, brackets: str) -> Iterator[None]:
         """Yield once before each member of an array ("[]") or an object ("{}"); the caller reads it."""
-        self.expect(brackets[0])
-        while self.peek() != brackets[1]:
+        opening = brackets[0]
+        closing = brackets[1]
+        self.expect(opening)
+        while self.peek() != closing:
             yield
-            if self.peek() != brackets[1]:
+            if self.peek() != closing:
                 self.expect(",")
-        self.expect(brackets[1])
+        self.expect(closing)
 
     def expect(self, character: str) -> None:
+        """Skip white space and this character, which must come next."""
         found = self.peek()
         if found != character:
             raise self.error(f'lacks a "{character}"' if found else "is the last one, but the text is incomplete")
@@ -81,11 +96,16 @@ class JsonStream:
         self._position = position
 
     def _read_more(self) -> bool:
-        """Double the unread text, so that a long value is scanned only a few times."""
-        parts = [self._text[self._position :]]
-        if len(parts[0]) > VALUE_CHARACTERS_MAX:
+        """Add pieces to the buffer, and drop its text before the position; return False if no piece is left.
+
+        `value` scans a value from its start after each call. So this doubles the unread text, and a long value is scanned
+        only a few times.
+        """
+        unread = self._text[self._position :]
+        if len(unread) > VALUE_CHARACTERS_MAX:
             raise self.error(f"starts a value of more than {VALUE_CHARACTERS_MAX >> 20} MiB")
-        missing = len(parts[0])
+        parts = [unread]
+        missing = len(unread)
         for piece in self._pieces:
             parts.append(piece)
             missing -= len(piece)

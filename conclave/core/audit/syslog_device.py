@@ -2,9 +2,10 @@
 
     <86>Dec 18 17:41:02 conclave[4711]: {"time":…}
 
-The daemon accepts a message completely or not at all, and nothing waits for it. It may truncate messages above its own limit,
-which must be raised for large records: rsyslog's `$MaxMessageSize` is 8 KiB by default. Options are Vault's: `facility`,
-`tag`.
+The socket accepts a message completely or not at all. A write never waits: if the daemon's queue is full, it raises
+`DeviceBusy`. The daemon may truncate messages above its own limit, which must be raised for large records: rsyslog's
+`$MaxMessageSize` is 8 KiB by default. Options are Vault's: `facility`, `tag`.
+
 Sources: RFC 3164, section 4.1; syslog(3).
 """
 
@@ -25,8 +26,8 @@ FACILITIES: Final = (
     *("", "", "", ""),  # unnamed
     *(f"LOCAL{number}" for number in range(8)),
 )
-"""In numerical order."""
-_INFO: Final = 6
+"""The position of a name is the facility's number."""
+_INFO: Final = 6  # the severity of all messages
 _TAG: Final = re.compile(r"[\x21-\x39\x3b-\x5a\x5c-\x7e]{1,32}")  # printable, without ":" and "["
 
 
@@ -49,7 +50,7 @@ class SyslogDevice(Device):
             raise InvalidRequest(f"{facility!r} is not a syslog facility, such as AUTH or LOCAL0")
         if not _TAG.fullmatch(tag):
             raise InvalidRequest("the tag must have 1 to 32 letters, digits or signs, without colon, bracket or space")
-        self._priority = FACILITIES.index(name) * 8 + _INFO
+        self._priority = FACILITIES.index(name) * 8 + _INFO  # the number in "<86>", by the RFC's formula
         self._tag = f"{tag}[{os.getpid()}]: ".encode() + prefix
         self._address = address
         self._socket: socket.socket | None = None
@@ -79,7 +80,8 @@ class SyslogDevice(Device):
     def write(self, line: bytes) -> None:
         when = time.strftime("%b %e %H:%M:%S")
         message = f"<{self._priority}>{when} ".encode() + self._tag + line.rstrip(b"\n")
-        for is_last in (False, True):
+        # After a restart of the daemon, the old connection fails. So a second attempt is made with a new one.
+        for is_last_attempt in (False, True):
             try:
                 if self._socket is None:
                     self.reopen()
@@ -89,7 +91,7 @@ class SyslogDevice(Device):
                 raise DeviceBusy("the syslog daemon is too slow") from error
             except OSError as error:
                 self.close()
-                if is_last:
+                if is_last_attempt:
                     raise DeviceFailed(f"cannot send to the syslog daemon: {error.strerror}") from error
             else:
                 self._is_stalled = False
@@ -101,13 +103,17 @@ class SyslogDevice(Device):
             if self._socket is None:
                 self.reopen()
             assert self._socket is not None, "reopen() sets it"
-            self._socket.connect(self._address)
+            self._socket.connect(self._address)  # Connecting again shows that a daemon listens, without a message.
         except OSError as error:
             self.close()
             raise DeviceFailed(f"cannot connect to the syslog daemon: {error.strerror}") from error
-        was_stalled, self._is_stalled = self._is_stalled, not poll(self._socket.fileno(), select.POLLOUT)
+        # Clients can fill the daemon's queue with a burst of requests. So a full queue is a failure only if it was also full
+        # at the last check, and no write has succeeded since.
+        was_stalled = self._is_stalled
+        self._is_stalled = not poll(self._socket.fileno(), select.POLLOUT)
         if self._is_stalled:
-            raise (DeviceFailed if was_stalled else DeviceBusy)("the syslog daemon accepts no messages")
+            error_type = DeviceFailed if was_stalled else DeviceBusy
+            raise error_type("the syslog daemon accepts no messages")
 
     @override
     def close(self) -> None:

@@ -1,16 +1,23 @@
 """Compares this node's state with those of the other members, one range of keys at a time, without log entries.
 
+Encryption proves that a record is authentic, but only another member can show that a record is missing or outdated. So the
+members compare a *digest*, a hash of the records, of each range. A *round* goes through all ranges once. For one range:
+
     this node     hashes a range at its index i, and follows the writes to that range from then on
     each member   hashes the same range at its own index j >= i, and responds with both
     this node     applies the log up to j, and compares its digest at j
 
 Each node judges only itself (`digests.py`). One that is outvoted reports corruption, which starts its repair. In a tie it
-stops serving, and asks again until a majority exists. The records stay encrypted, so a sealed member takes part.
-But a sealed member may have passed its damage on in a snapshot, so one member of that majority must have decrypted the range.
-A copy also repeats a missing or outdated record of its source, so it outvotes only members that it has matched once.
-
-A *copy* is a state that was copied from another member. A range is *suspect* if a member has found a difference in it.
+stops serving, and asks again until a majority exists. A range is *suspect* if a member has found a difference in it.
 A member that lags, is corrupt, or whose state is being replaced gives no digest.
+
+A majority can be wrong. Suppose that B is damaged, and sends C a snapshot. C's state is then a *copy* with the same damage,
+and B and C would outvote the intact A. Two rules prevent that:
+
+* Digests cover the encrypted records, so a sealed member takes part, but it cannot notice that a record does not decrypt. So
+  one member of the majority must have decrypted the range.
+* Decrypting does not reveal a missing or outdated record. So a copy votes only against members that it has *matched*: all its
+  ranges have agreed with that member's once. C has never matched A, so it *abstains*.
 
 Three activities compare, each through `_ask`:
 
@@ -48,9 +55,11 @@ DIGEST_PREFIX: Final = b"state digest 1:"
 """Starts a message between members."""
 STEP_RECORDS: Final = 1024
 STEP_BYTES: Final = 1 << 20
-"""The size of a range: about two milliseconds. A member hashes up to twice as much, because the range may have grown."""
+"""The size of a range, which takes about two milliseconds to hash. A member that responds hashes up to twice as much,
+because the range may have grown."""
 STEP_SECONDS: Final = 0.8
-"""Pause between two ranges, for each member: a node also hashes for the others. That takes under half a percent of a core."""
+"""The pause between two ranges is this times the number of members, because a node also hashes for the others' rounds.
+All that hashing takes under half a percent of a core."""
 FIRST_STEP_SECONDS: Final = 0.02
 """Replaces `STEP_SECONDS` in the first round on a state."""
 REST_SECONDS: Final = 30.0
@@ -60,7 +69,7 @@ RETRY_SECONDS: Final = 1.0
 MATCH_RETRY_SECONDS: Final = 0.2
 """Replaces `RETRY_SECONDS` while a backup waits."""
 TIES_MAX: Final = 3
-"""A node stops after so many ties in a row, which gives a slow member time to settle them."""
+"""A node stops serving after so many ties in a row, which gives a slow member time to settle them."""
 APPLY_SECONDS_MAX: Final = 2.0
 """How long a node waits until it has applied another member's index."""
 APPLY_POLL_SECONDS: Final = 0.005
@@ -68,7 +77,7 @@ RESPONSE_SECONDS_MAX: Final = 3.0
 UNSEAL_SECONDS_MAX: Final = 1.0
 """How long unsealing waits for the first round. After a difference, it also waits for the verdict."""
 CONFIRM_SECONDS_MAX: Final = 60.0
-"""Enough for millions of records. Slow members must not keep a store from being compacted."""
+"""How long `confirm` compares: enough for millions of records. Slow members must not keep a store from being compacted."""
 
 OUTVOTED: Final = "its records differ from those of the majority of the members"
 TIED: Final = (
@@ -100,7 +109,9 @@ class Match(Enum):
     """The result of one round without pauses."""
 
     EQUAL = auto()  # For each range, another member has matched.
-    INCOMPLETE = auto()  # also without members: an external store forgets those that have stopped
+    # No member differs, but for some range none has responded in time. Having no other members counts as this, too,
+    # because an external store forgets those that have stopped.
+    INCOMPLETE = auto()
     SUSPECT = auto()  # A member differs, or the state has turned out to be corrupt.
 
 
@@ -144,12 +155,15 @@ class Comparison:
         self._scope = ENDED
         self._unmatched: dict[str, KeyRange] = {}  # by node id: what a copy has yet to match; all keys if absent
         self._suspect: KeyRange | None = None  # a disputed range, for `_pause_and_settle`
-        self._wake = asyncio.Event()
-        self._has_differed = False
+        self._wake = asyncio.Event()  # ends the pause in `_pause_and_settle`
+        self._has_differed = False  # whether a round has ever found a tie, or a majority against this node
         self._deadline = 0.0  # of all waits for the first round
 
     def start(self, scope: Scope) -> None:
-        """Compare one state regularly. The digests and verdicts of the last one are dropped only now, not at a stop."""
+        """Start the regular rounds. After a repair or a restore has replaced the state, this is called with a new scope.
+
+        The matches and the reported tie of the previous state are dropped only here, and not when its scope ends.
+        """
         self._scope = scope
         self._unmatched = {}
         self._node.health.report(Check.STATE_AGREEMENT, "")
@@ -166,13 +180,14 @@ class Comparison:
             return
         self._deadline = self._deadline or clock() + UNSEAL_SECONDS_MAX
         while not (self.completed_seconds or node.store.gate.fault):
-            if clock() > self._deadline + (TIES_MAX * RETRY_SECONDS if self._has_differed else 0):
+            verdict_seconds = TIES_MAX * RETRY_SECONDS if self._has_differed else 0
+            if clock() > self._deadline + verdict_seconds:
                 return
             self._wake.set()  # Right after a start, the members may not be connected yet.
             await asyncio.sleep(FIRST_STEP_SECONDS)
 
     async def confirm(self, receiver: int | None, fallback: StateCheck | None) -> bool:
-        """Implement `StateMachine.confirm_state`."""
+        """Tell whether a copy of this state may be used; see `StateMachine.confirm_state` in `cluster/replica.py`."""
         has_started = self._node.level >= Level.RUNNING or self._node.is_stopping
         match = await self.match_member(receiver, CONFIRM_SECONDS_MAX) if has_started else Match.INCOMPLETE
         if match is Match.SUSPECT or self._node.membership.store_fault:
@@ -233,13 +248,17 @@ class Comparison:
         state = self._node.store.overlay.state
         while state.is_copy:
             await together(map(self._match, self._others()))
-            await asyncio.sleep(RETRY_SECONDS)  # first, because the list of members follows the state
+            # The pause comes before the check, because the list of members is updated only after the state.
+            await asyncio.sleep(RETRY_SECONDS)
             if self._node.membership.peers() and all(map(self._has_matched, self._others())):
                 with contextlib.suppress(OSError):
                     state.clear_copy_mark()
 
     async def _match(self, node_id: str) -> None:
-        """Continue up to the first difference. There are no pauses, because new damage causes a tie until then."""
+        """Compare the unmatched ranges with one member, until one differs or the member is silent.
+
+        There are no pauses: until this copy has matched, it abstains, so new damage on that member causes a tie.
+        """
         while not self._has_matched(node_id):
             try:
                 compared = await self._ask(self._unmatched.get(node_id, ALL_KEYS), [node_id])
@@ -311,7 +330,11 @@ class Comparison:
             await self._settle(suspect, is_suspect=False)
 
     async def _settle(self, remaining: KeyRange, *, is_suspect: bool) -> None:
-        """Ask all members about a range until there is no tie, and report the verdict."""
+        """Ask all members about a range until there is no tie, and report the verdict.
+
+        With `is_suspect`, and after a tie, the query makes the members decrypt the range and compare it themselves.
+        A majority against this node that is not confirmed (`_is_confirmed_outvoted`) counts as a tie.
+        """
         known: Differences = {}  # A member that falls silent still differs.
         tie_count = 0
         while not remaining.is_empty:
@@ -350,8 +373,9 @@ class Comparison:
         }
 
     def _verdict(self, differences: Differences) -> Verdict:
-        silent_count = sum(is_voter for node_id, is_voter in self._others().items() if node_id not in differences)
-        return verdict_on([each for each in differences.values() if each is not None], silent_count)
+        voters = {node_id for node_id, is_voter in self._others().items() if is_voter}
+        silent_voters = voters - differences.keys()
+        return verdict_on([each for each in differences.values() if each is not None], len(silent_voters))
 
     async def _ask(self, keys: KeyRange, members: Collection[str], *, is_suspect: bool = False) -> _Compared:
         """Compare the start of a range: as many records as one step may hash.
@@ -364,12 +388,14 @@ class Comparison:
         while members and self._is_comparable:
             local = self._digest(keys, scale=1)
             query = Query(local.keys, overlay.applied_index, is_suspect, node.node_id)
+            # A member may respond with a later index. So `local` follows all writes, and then has a digest for each index.
             unsubscribe = overlay.subscribe(None, local.follow)
             try:
                 found = await together(self._call(node_id, query) for node_id in members)
             finally:
                 unsubscribe()
             replies = {node_id: reply for node_id, reply in zip(members, found, strict=True) if reply is not None}
+            # All these ranges have the same start, so the least is the shortest.
             keys = min((reply.keys for reply in replies.values()), default=local.keys)
             if keys == local.keys and self._is_comparable:
                 differences = _differences(local, replies)
@@ -377,7 +403,7 @@ class Comparison:
         return _Compared(keys, {}, confirms_outvoted=False)
 
     def _is_confirmed_outvoted(self, differences: Differences, replies: Mapping[str, Reply]) -> bool:
-        """Tell whether a majority against this node is reliable: it may only share the damage of one snapshot.
+        """Tell whether a majority against this node is reliable. Its members might all have the damage of one snapshot.
 
         So a member that differs from this node must have decrypted the records, and the majority must hold without the
         copies that abstain.
@@ -394,7 +420,7 @@ class Comparison:
         except ClusterError:
             return None
         reply = msgpack.decode(response, type=Reply)
-        return reply if await self._has_applied(reply.index) else None
+        return reply if await self._await_applied(reply.index) else None
 
     # -- responding --
 
@@ -407,7 +433,7 @@ class Comparison:
         query = msgpack.decode(message.removeprefix(DIGEST_PREFIX), type=Query)
         if self._node.store.is_corrupt:
             return msgpack.encode(Reply(query.keys))
-        if not (await self._has_applied(query.index) and self._is_comparable):
+        if not (await self._await_applied(query.index) and self._is_comparable):
             raise NotLeader("this node's state is not up to date")
         index = self._node.store.overlay.applied_index
         decrypts = query.is_suspect and not self._node.is_sealed
@@ -420,7 +446,8 @@ class Comparison:
             self._suspect = query.keys
             self._wake.set()
         abstains = self._node.store.overlay.state.is_copy and not self._has_matched(query.sender)
-        return msgpack.encode(Reply(local.keys, index, local.at(index).to_bytes(DIGEST_BYTES), decrypts, abstains))
+        digest = local.at(index).to_bytes(DIGEST_BYTES)
+        return msgpack.encode(Reply(local.keys, index, digest, is_authentic=decrypts, abstains=abstains))
 
     # -- for comparing and responding --
 
@@ -430,13 +457,15 @@ class Comparison:
         return not (node.store.is_corrupt or node.store.overlay.is_swapping or node.membership.store_fault)
 
     def _digest(self, keys: KeyRange, *, scale: int, decrypts: bool = False) -> RangeDigest:
+        """Hash the start of `keys`, up to `scale` times the size of a step. With `decrypts`, a damaged record raises."""
         overlay = self._node.store.overlay
         covered, records = overlay.read_range(keys, scale * STEP_RECORDS, scale * STEP_BYTES)
         if decrypts:
             self._node.store.check_records(overlay.applied_index, records)
         return RangeDigest(covered, overlay.applied_index, records)
 
-    async def _has_applied(self, index: int) -> bool:
+    async def _await_applied(self, index: int) -> bool:
+        """Wait until this node has applied an index; return False if that takes too long."""
         for _ in range(round(APPLY_SECONDS_MAX / APPLY_POLL_SECONDS)):
             if self._node.store.overlay.applied_index >= index:
                 return True
@@ -445,10 +474,13 @@ class Comparison:
 
 
 def _differences(local: RangeDigest, replies: Mapping[str, Reply]) -> Differences:
-    return {
-        node_id: local.at(reply.index) ^ int.from_bytes(reply.digest) if reply.digest else None
-        for node_id, reply in replies.items()
-    }
+    differences: Differences = {}
+    for node_id, reply in replies.items():
+        if reply.digest:
+            differences[node_id] = local.at(reply.index) ^ int.from_bytes(reply.digest)
+        else:  # The member's state is corrupt.
+            differences[node_id] = None
+    return differences
 
 
 async def _wait(event: asyncio.Event, seconds_max: float) -> None:

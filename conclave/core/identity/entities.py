@@ -9,7 +9,12 @@ affects existing tokens. When entities are merged, the tokens of the removed one
     merged/<id of a removed entity>          → id of the entity that it was merged into
     entity_external_id/<hash of the external id>  → id
 
-All records are in the area `identity`. The names of entities are case-insensitive.
+All records are in the area `identity`, one of the core's directories (`core/state/view.py`). The names of entities are
+case-insensitive. Those of aliases need not be: "Kate" and "kate" are *spellings* of one name, and each can have its own
+alias.
+
+The members of an *external* group come from an auth mount: a login reports the names of the user's groups, and a group alias
+ties each name to a group. An *enforcement* is a rule that demands a second factor at login (`mfa.py`).
 
 Source: Vault's page "Identity" and its API pages; JSON measured on a real server.
 """
@@ -42,7 +47,7 @@ CLEARED_BYTES_MAX: Final = 256 * 1024
 GRANTS_OF: Final = "grant_of/"
 """The directory with the grants of each subject (`core/grants/store.py`)."""
 RETIRED_MAX: Final = 8
-"""The deleted logins that an entity remembers."""
+"""Limit of `Entity.retired_aliases`; the newest are kept."""
 MISSPELLED_USER: Final = (
     "permission denied: the name differs only in case from the alias of an entity that is disabled or needs a second factor; "
     f"an administrator must create an alias for this spelling; {CASE_ADVICE}"
@@ -66,7 +71,7 @@ class Entity(Struct, array_like=True, frozen=True):
     alias_ids: list[str] = []
     merged_entity_ids: list[str] = []
     external_id: str = ""  # its id in an external system; unique
-    # Of deleted users and AppRoles. No login finds them, but questions about people do.
+    # The aliases of deleted users and AppRoles. No login finds them, but `sys/access` still knows the entity by them.
     retired_aliases: list[Alias] = []
 
 
@@ -136,6 +141,7 @@ class Identities:
         return DisabledMethods(self._storage)
 
     def _changed(self) -> None:
+        """Give the area a new version, so that cached results from its records are no longer used."""
         self._storage.put(GENERATION, self._random(8))
 
     # -- data for tokens --
@@ -156,7 +162,7 @@ class Identities:
         return entity
 
     def direct_group_ids(self, entity_id: str) -> list[str]:
-        path = f"member/{entity_id}/"
+        path = f"member/{entity_id}/"  # `groups.py` writes these records.
         return self._storage.list(path) if self._storage.exists(path) else []  # A listing costs more than a read.
 
     def groups_of(self, entity_id: str) -> list[GroupHead]:
@@ -282,6 +288,7 @@ class Identities:
         moving = []
         dropped = []
         clashes = []
+        # An entity has at most one alias at each mount. The target's alias there is the rival of the source's.
         rivals = {alias.mount_accessor: alias for alias in self.aliases_of(target)}
         for alias in self.aliases_of(source):
             rival = rivals.get(alias.mount_accessor)
@@ -322,7 +329,9 @@ class Identities:
     def main_spelling(self, mount_accessor: str, name: str) -> str:
         """Return the spelling that a user has if the mount's option ignores case.
 
-        While case mattered, a login as `Kate` may have created an empty entity. That must not hide the one of `kate`.
+        While case mattered, a login as `Kate` may have created an entity that `is_empty`. That entity must not hide the one
+        of `kate`, which has the user's policies. So the result is the first spelling whose entity is not empty: this name's
+        own alias, then the others by age. If all are empty, it is the oldest.
         """
         oldest_first = self.names.in_any_case(mount_accessor, name)
         if len(oldest_first) <= 1:
@@ -336,7 +345,10 @@ class Identities:
         return oldest_first[0].name
 
     def merge_spellings(self, mount_accessor: str, name: str) -> None:
-        """Merge the empty entities whose `main_spelling` is this name, so that their tokens follow its blocks and groups."""
+        """Merge the empty entities whose `main_spelling` is this name into the entity of this name.
+
+        Their tokens then get that entity's groups, and stop working when it is disabled.
+        """
         for alias in self.names.in_any_case(mount_accessor, name):
             if alias.name == name or self.main_spelling(mount_accessor, alias.name) != name:
                 continue
@@ -364,7 +376,7 @@ class Identities:
         has_grants = self._storage.exists(f"{GRANTS_OF}{entity.id}/")
         if has_grants:
             return False
-        if self.mfa.authenticators(entity.id) or self.mfa.naming({entity.id}):
+        if self.mfa.authenticators(entity.id) or self.mfa.naming({entity.id}):  # the enforcements that select it
             return False
         groups = map(self.groups.head, self.direct_group_ids(entity.id))
         return all(group.type == EXTERNAL for group in groups if group is not None)
@@ -393,16 +405,15 @@ class Identities:
 
         Raises:
             InvalidRequest: the name belongs to another entity at that mount, the entity has another alias there or does not
-                exist, or a field exceeds its limit.
-            Unavailable: the name has another spelling, which some member would not tell from it.
+                exist, the name has too many spellings, or a field exceeds its limit.
         """
         before = self.alias(alias.id)
         if before is None or before.name != alias.name:
             check_name(alias.name)
         if before is None or before.custom_metadata != alias.custom_metadata:
             check_metadata(alias.custom_metadata)
-        holder = self.alias_named(alias.mount_accessor, alias.name)
-        if holder is not None and holder.id != alias.id:
+        namesake = self.alias_named(alias.mount_accessor, alias.name)
+        if namesake is not None and namesake.id != alias.id:
             raise InvalidRequest("alias with combination of mount accessor and name already exists")
         entity = self.entity(alias.entity_id)
         if entity is None:
@@ -469,7 +480,7 @@ class Identities:
 
         Raises:
             PermissionDenied: the name is unknown, and another spelling of it is restricted.
-            Unavailable: as for `save_alias`.
+            InvalidRequest: as for `save_alias`.
         """
         alias = self.alias_named(mount_accessor, name)
         entity = None if alias is None else self.entity(alias.entity_id)
@@ -489,17 +500,23 @@ class Identities:
         return entity
 
     def _check_spellings(self, mount_accessor: str, name: str) -> None:
-        """Reject a new name that may be another spelling of a restricted user: a new entity would have no restrictions."""
+        """Reject a new name that may be another spelling of a user who is disabled, or who needs a second factor.
+
+        Otherwise the disabled `kate` could log in as `Kate`, and get a new entity without restrictions.
+        """
         for alias in self.names.spellings(mount_accessor, name):
             other = self.entity(alias.entity_id)
             if other is not None and (other.is_disabled or self.mfa.naming(self.ids_of(other))):
                 raise PermissionDenied(MISSPELLED_USER)
 
     def check_missed_groups(self, entity: Entity, groups: Iterable[GroupHead]) -> None:
-        """Check the groups that a login would have under another name or spelling, after `follow_groups`.
+        """Check that a login does not avoid a second factor by missing a group. Call this after `follow_groups`.
+
+        `groups` are those that the login would have under another name or spelling. For example, the provider reports
+        "admins", but the group's alias is "Admins".
 
         Raises:
-            PermissionDenied: with one of them, a further enforcement of MFA would apply.
+            PermissionDenied: an enforcement selects one of these groups, and does not apply to the entity anyway.
         """
         group_ids = {group.id for group in groups}
         if not group_ids:
@@ -546,7 +563,7 @@ class Identities:
         return list(wanted.values())
 
     def group_names(self, mount_accessor: str, entity_id: str, since_ns: int) -> list[str]:
-        """Return the names of an entity's external groups at an auth mount, if their aliases are unchanged since a time."""
+        """Return the names that an entity's external groups have at an auth mount; omit aliases changed after `since_ns`."""
         names = []
         for _, alias in self._external(self.direct_group_ids(entity_id)):
             if alias is None or alias.mount_accessor != mount_accessor:
@@ -563,9 +580,12 @@ class Identities:
                 yield group.id, aliases.of(group.id)
 
     def mount_removed(self, mount_accessor: str, limit: int, on_last: Callable[[Entity], None] = lambda _: None) -> int:
-        """Remove aliases of entities and groups at a removed auth mount: at most `limit`, and within the limit of an entry.
+        """Remove some aliases of entities and groups at a removed auth mount. The caller repeats this in further steps.
+
+        One log entry must hold the changes, so a call also stops once it has rewritten `CLEARED_BYTES_MAX` of entities.
 
         Args:
+            limit: the most records of the index of aliases to examine. One record lists all spellings of a name.
             on_last: gets each entity that has lost its last alias.
 
         Returns:

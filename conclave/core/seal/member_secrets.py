@@ -1,8 +1,11 @@
-"""The records of `AREA_CLUSTER` that lead to membership, a listener's certificate, key shares or the root key.
+"""Keeps the *member secrets* from DR secondaries, by wrapping (encrypting) them with the root key.
 
-A secondary has the keyring, and reads every record of its primary in the archive. It lacks the root key, so that key wraps
-these records. The entry with a new root key wraps them again. The active node wraps those of an older release
-(`system/keys/members.py`).
+Member secrets are the records in the core's directory `AREA_CLUSTER` whose reader could become a member, or get a listener's
+certificate, key shares or the root key. `MEMBER_SECRETS` names them. The barrier's encryption is not enough for them: a
+secondary has the keyring, and reads every record of its primary in the archive. But it lacks the root key.
+
+The entry with a new root key wraps these records again. An older release has stored them unwrapped, and the active node wraps
+those (`system/keys/members.py`). Such a value stays marked as *exposed*, because a secondary may have read it. A record is:
 
     marker (8 bytes) + whether the value was ever stored unwrapped (1) + the result of `wrap`
 """
@@ -25,13 +28,16 @@ _PURPOSE: Final = b"conclave member secret under root key\0"
 
 
 def read_secret(view: StateView, keys: Keys, name: str) -> bytes | None:
-    """Return one of these records; None if it does not exist, or if a restore has brought it and it awaits `wrap_secrets`."""
+    """Return a member secret; None if it does not exist, or if none of this node's root keys opens it.
+
+    The latter happens if a restore has brought back the record under an earlier root key, until `wrap_secrets` has run.
+    """
     stored = view.area(AREA_CLUSTER).get(name)
     return None if stored is None else _opened(name, stored, keys.root_keys)
 
 
 def store_secret(view: StateView, keys: Keys, name: str, value: bytes, *, is_exposed: bool = False) -> None:
-    """Replace one of these records. `is_exposed`: see `was_exposed`."""
+    """Replace a member secret. Set `is_exposed` when storing a value again for which `was_exposed` is true."""
     assert name in MEMBER_SECRETS, "otherwise, the next root key would not wrap it again"
     root_key, _ = keys.stored_in(view.transaction)
     header = _ONCE_EXPOSED if is_exposed else _NEVER_EXPOSED
@@ -39,7 +45,10 @@ def store_secret(view: StateView, keys: Keys, name: str, value: bytes, *, is_exp
 
 
 def wrap_secrets(view: StateView, keys: Keys, earlier: Iterable[bytes] = ()) -> None:
-    """Wrap each of these records by the state's root key, unless it is already. `earlier` has further keys to open them."""
+    """Wrap each member secret with the root key of this transaction's state, unless that key wraps it already.
+
+    `earlier` has former root keys, which are tried after this node's own. A record that no key opens stays as it is.
+    """
     cluster = view.area(AREA_CLUSTER)
     root_key = keys.stored_in(view.transaction)[0]
     known = (*keys.root_keys, *earlier)
@@ -63,6 +72,7 @@ def _wrapped(name: str, value: bytes, root_key: bytes, header: bytes) -> bytes:
 
 
 def _opened(name: str, stored: bytes, root_keys: Iterable[bytes]) -> bytes | None:
+    """Return the value of a record, which may also be stored unwrapped; None if none of these keys opens it."""
     if not stored.startswith(_MARKER):
         return stored
     header = stored[: len(_NEVER_EXPOSED)]

@@ -1,12 +1,15 @@
 """The replicated state: applied entries, the outcome of proposals, and the feed of changes.
 
-`ReplicatedState` is the state machine of a `Replica`. It combines the overlay, the barrier's transactions and the
-replica: `commit` proposes a transaction's effects within one entry, and reports its outcome exactly once, as determined by
-the log:
+`ReplicatedState` is the state machine of a `Replica`; other code knows it as `node.store`. Its records are in the *overlay*
+(`storage/state/overlay.py`), which keeps proposed and recently committed changes in memory. A background task *flushes* the
+committed ones to the *state environment*, the LMDB database on disk.
+
+`commit` proposes a transaction's effects within one entry. The proposal is *in flight* until it is *settled*: its outcome is
+reported exactly once, as determined by the log:
 
 * COMMITTED  the entry was applied in the term in which it was proposed;
 * NOTHING    there was nothing to change and nothing in flight: the result is valid if this node led at that moment;
-* LOST       an entry of a later term has its index, or an earlier one: it did not happen, and never will;
+* LOST       an entry of a later term was applied at its index, or before it: the write did not happen, and never will;
 * UNKNOWN    its index was not applied within the deadline (this node is cut off).
 
 A transaction without changes (a rejected check-and-set, a write with the same value) may have seen effects in flight, so
@@ -116,7 +119,8 @@ class Freeze:
         changes_keys: whether the new state has other keys, so that this node seals itself with the swap.
 
     Attributes:
-        time_ns: of its entries; 0 for this node's time.
+        time_ns: the time that the entries of the restore carry; 0 for this node's time. The caller may set it.
+        swap_index: the index of the swap; 0 until it is proposed.
     """
 
     __slots__ = ("changes_keys", "swap_index", "time_ns")
@@ -137,6 +141,17 @@ class ReplicatedState(StateMachine):
 
     Attributes:
         finding: why the state is corrupt; empty if it is not. The node's health reports each change.
+        gate: tells whether the node may serve from this state (`gate.py`); it exists after `connect`.
+        clock_gate: holds requests after a jump of the wall clock.
+        last_swap: the index of the last swap that this node has proposed, and the time of its staged state.
+
+    Other parts of the node set these attributes:
+        owner: the node, which gets this state's reports (`core/node/vault.py`).
+        barrier: encrypts records; None while this node is sealed.
+        has_role: whether the cluster has a role in replication, which may forbid writes (`core/node/role_gate.py`).
+        ahead_ns: `now_ns` minus the wall clock (`system/lifecycle/clocks/timekeeper.py`).
+        on_rewind: called when a restore has set the cluster's time back; it is `ClusterClock.rewind`.
+        observe_commit: traces each proposal; it is `Observer.commit`, or None without tracing.
     """
 
     def __init__(
@@ -150,21 +165,22 @@ class ReplicatedState(StateMachine):
         self.overlay = overlay
         self.owner = Owner()
         self.finding = ""
-        self.observe_commit: Callable[..., None] | None = None  # `Observer.commit`
-        self.has_role = False  # in replication
-        self.last_swap = 0, 0  # that this node has proposed: its index, and the time of the staged state
+        self.observe_commit: Callable[..., None] | None = None
+        self.has_role = False
+        self.last_swap = 0, 0
         self.advice_on_corruption = WHAT_TO_DO_ABOUT_CORRUPTION
         self._followers: tuple[_Follower, ...] = ()
-        self.barrier: Barrier | None = None  # while this node is unsealed
-        self._last_row = b""  # the key of the event log's last row, once this leader has needed it
+        self.barrier: Barrier | None = None
+        self._last_row = b""  # the key of the event log's last row; while it is empty, `_begin_row` looks it up
         self._shared: _OpenEntry | None = None
         self._wall_clock_ns = wall_clock_ns
-        self.ahead_ns = 0  # `now_ns` minus the wall clock
+        self.ahead_ns = 0
         self.clock_gate = ClockGate()
-        self.on_rewind: Callable[[], None] = lambda: None  # `ClusterClock.rewind`
+        self.on_rewind: Callable[[], None] = lambda: None
         self.monotonic_seconds = monotonic_seconds
         self._replica: Replica | None = None
-        # An index that was truncated and reused has several; any of them may be committed.
+        # The proposals in flight, by index. If the log was truncated and this node has used an index again, that index has
+        # one proposal for each term, and any of them may be the one that is committed.
         self._pending: dict[int, list[_Pending]] = {}
         self._settled_term = 0
         self._flusher: asyncio.Task[None] | None = None
@@ -173,7 +189,7 @@ class ReplicatedState(StateMachine):
         self._health = Health()  # the replica's, once it is connected
         self._flush_again_seconds = 0.0  # by the monotonic clock: no flush before this time, after a full disk
         self._has_work = asyncio.Event()  # a proposal is pending, or an applied entry is not flushed
-        self._is_idle = asyncio.Event()
+        self._is_idle = asyncio.Event()  # no flush is running
         self._is_idle.set()
         self._is_being_replaced = False
         self._freeze: Freeze | None = None
@@ -224,6 +240,7 @@ class ReplicatedState(StateMachine):
 
     @override
     def check_records(self, index: int, records: Iterable[tuple[bytes, bytes]]) -> None:
+        # After a swap that is later than `index`, the records belong to the replaced state, which may have had other keys.
         if self.barrier is not None and self.overlay.swapped_at <= index:
             authenticate_earlier(self.barrier, records, partial(self.overlay.get, uncommitted=False))
 
@@ -293,6 +310,7 @@ class ReplicatedState(StateMachine):
         self.gate.require_intact()
         if self._freeze is not None or transaction.is_outdated:
             raise Unavailable(self._freeze_reason)
+        # `has_role` follows only the committed state, so a change of the role that is still in flight counts, too.
         if self.has_role or self.overlay.proposes_under(REPLICATION_DIRECTORY):
             self.owner.check_write(transaction, write_set)
         propose = self._share if may_share and not request_id else self._propose_with
@@ -307,7 +325,7 @@ class ReplicatedState(StateMachine):
         if self._freeze is not None:
             raise Unavailable(self._freeze_reason)
         self._propose_with([], structs.replace(write_set, time_ns=max(write_set.time_ns, self.now_ns())), done)
-        self._last_row = b""
+        self._last_row = b""  # The primary's rows are among the puts, so the last one must be looked up again.
 
     def mark_time(self) -> None:
         """Propose an entry that has only the time, unless others are in flight; raises like `commit`."""
@@ -325,6 +343,8 @@ class ReplicatedState(StateMachine):
         if size_bytes > WRITE_BYTES_MAX:
             self._propose_with(events, write_set, done)
             return
+        # The entry's row is encrypted only when the entry is closed, and that must not fail. So the first write with events
+        # reserves the encryption, before anything is proposed.
         encrypt_row = None if self._shared is None else self._shared.entry.encrypt_row
         if events and encrypt_row is None:
             encrypt_row = self._begin_row()
@@ -342,12 +362,14 @@ class ReplicatedState(StateMachine):
             entry.close()
 
     def _encode_shared(self, entry: SharedEntry) -> bytes:
+        """Return the data of the open entry. `SharedEntry.close` calls this, once."""
         assert self._shared is not None, "only the open entry is closed"
         index = self._shared.index
         write_set = entry.write_set(self.now_ns())
         self._shared = None
         if entry.encrypt_row is not None:
             write_set = self._with_row(write_set, entry.events, entry.encrypt_row)
+            # `_share` has given the overlay each write already, so the overlay lacks only the row, which is the last put.
             self.overlay.propose(index, WriteSet(write_set.time_ns, write_set.puts[-1:]))
             self._last_row, _ = write_set.puts[-1]
         return write_set.encode()
@@ -368,7 +390,12 @@ class ReplicatedState(StateMachine):
         return self.barrier.reserve_encryption()
 
     def _with_row(self, write_set: WriteSet, events: list[bytes], encrypt: Callable[[bytes, bytes], bytes]) -> WriteSet:
-        """Add a row as the last put. The entry carries its time, so that no later row has it, even after a restore."""
+        """Add the row of these events as the last put.
+
+        A row's key has its time and the size of the event log up to its end (`storage/state/event_rows.py`). That time must
+        be unique, so it is later than the last entry's and the last row's. The entry takes the row's time, which advances the
+        cluster's time. So no later row gets the same time, even after a restore.
+        """
         row = msgpack.encode(events)
         time_ns = max(write_set.time_ns, self.overlay.now_ns + 1, time_of(self._last_row) + 1)
         key = row_key(time_ns, end_of(self._last_row) + len(row) + ROW_OVERHEAD_BYTES, events)
@@ -438,7 +465,11 @@ class ReplicatedState(StateMachine):
         return self._freeze
 
     def thaw(self, freeze: Freeze) -> None:
-        """End a freeze. While its swap may still be applied, transactions that saw the old state cannot propose."""
+        """End a freeze, unless its swap is still in flight.
+
+        That swap may yet be applied, so transactions that saw the old state must not propose. The freeze then ends when the
+        swap is applied, or with leadership.
+        """
         if self._freeze is freeze and freeze.swap_index <= self.overlay.applied_index:
             self._freeze = None
 
@@ -475,8 +506,9 @@ class ReplicatedState(StateMachine):
             freeze: from `freeze()`.
             count: the expected number of records.
             done: as for `commit`.
-            time_ns: of the staged state. With an earlier time, its tokens would live too long.
-            rewinds: whether the cluster's time may go back to that. With a later time, its tokens would end early.
+            time_ns: the time of the staged state. The cluster's time advances at least to it, because otherwise the staged
+                tokens would live too long.
+            rewinds: set the cluster's time to `time_ns` even if that is earlier, so that those tokens do not expire early.
 
         Returns:
             the entry's index: the swap has happened if `overlay.swapped_at` becomes this index.
@@ -515,7 +547,10 @@ class ReplicatedState(StateMachine):
     @property
     @override
     def durable_index(self) -> int:
-        """The index of the durable state, which other nodes can use, too; staged records are not part of their snapshots."""
+        """The index up to which the state is on disk, and a snapshot of it can replace the log for other nodes.
+
+        A snapshot lacks staged records. So during a restore, this stays before the first entry that has staged any.
+        """
         overlay = self.overlay
         return min(overlay.durable_index, overlay.staging_since - 1) if overlay.staging_since else overlay.durable_index
 
@@ -529,7 +564,7 @@ class ReplicatedState(StateMachine):
         began_seconds = self.monotonic_seconds()
         self._has_work.set()
         write_set = self.overlay.apply(index, term, data)
-        if self.overlay.swapped_at == index:
+        if self.overlay.swapped_at == index:  # This entry is the swap of a restore.
             if write_set is not None and write_set.stage is Stage.REWIND:
                 self.on_rewind()
             self._freeze = None
@@ -573,7 +608,8 @@ class ReplicatedState(StateMachine):
         old_index = self.overlay.applied_index
         old_ns = self.overlay.now_ns
         self.overlay.reload()
-        if self.overlay.applied_index > old_index and self.overlay.now_ns < old_ns:  # It covers a `REWIND`.
+        # Only a `REWIND` sets the time back. So a snapshot with a later index and an earlier time covers such an entry.
+        if self.overlay.applied_index > old_index and self.overlay.now_ns < old_ns:
             self.on_rewind()
         self._report_flush(None)
         self._end_corruption()

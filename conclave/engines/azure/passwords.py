@@ -1,6 +1,13 @@
-"""Leased passwords of an application that stays.
+"""Leased passwords of an Azure application that outlives its leases.
 
-A password's record is stored before the call, and deleted only when the password is certainly gone.
+Each lease adds a password, and its revocation removes it. The role names an existing application, or has one that the engine
+has created for `persist_app` (`applications.py`).
+
+The response to a call can be lost, and that must leave no forgotten password. So a password's record is stored before the
+call that adds it, and deleted only when the password is certainly gone. Its unique `name` is also its display name in Azure,
+which finds it if its key id is unknown.
+
+Azure takes a while to *replicate* a change. So for `REPLICATION_NS` after an object was created, "not found" proves nothing.
 """
 
 from functools import partial
@@ -33,16 +40,21 @@ async def issue(azure: Session, name: str, role: Role, expires_ns: int) -> str:
     ctx = azure.ctx
     path = PASSWORDS + name
     password = Password(role.application_object_id, ctx.now_ns, application=role.application)
-    own = ctx.storage.get(APPLICATIONS + role.application, Application) if role.application else None
-    if role.application and (own is None or own.is_revoked):
+    # `role.application` is set only if the engine has created the application, and so has a record of it.
+    created = ctx.storage.get(APPLICATIONS + role.application, Application) if role.application else None
+    if role.application and (created is None or created.is_revoked):
         raise InvalidRequest("the role's application was deleted; write the role again, or delete it")
     add = partial(add_password, azure, password.object_id, name, expires_ns)
-    is_new = own is not None and ctx.now_ns - own.changed_ns < REPLICATION_NS
+    is_new = created is not None and ctx.now_ns - created.changed_ns < REPLICATION_NS
     async with locked(ctx, [path]):
         await ctx.atomically(lambda step: step.storage.put(path, password))
         try:
-            added = await (azure.patiently(add) if is_new else add())
+            if is_new:  # Azure may not show the application yet, so the call is repeated until it does.
+                added = await azure.patiently(add)
+            else:
+                added = await add()
         except InvalidRequest, NotReplicated, NotSent:
+            # These errors prove that no password was added. After any other, the record stays for `revoke`.
             await ctx.atomically(lambda step: step.storage.delete(path))
             raise
         await ctx.atomically(
@@ -62,7 +74,7 @@ async def revoke(azure: Session, name: str) -> None:
     path = PASSWORDS + name
     async with locked(ctx, [path]):
         password = await latest(ctx, path, Password)
-        if password is not None and not _is_deleted(ctx, password):
+        if password is not None and not _is_application_deleted(ctx, password):
             is_new = ctx.now_ns - password.added_ns < REPLICATION_NS
             if password.key_id:
                 is_removed = await remove_password(azure, password.object_id, password.key_id, is_new=is_new)
@@ -73,7 +85,7 @@ async def revoke(azure: Session, name: str) -> None:
         await ctx.atomically(lambda step: step.storage.delete(path))
 
 
-def _is_deleted(ctx: Context, password: Password) -> bool:
+def _is_application_deleted(ctx: Context, password: Password) -> bool:
     """Tell whether the engine has deleted the application of a password."""
     if not password.application:
         return False

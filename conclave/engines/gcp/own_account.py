@@ -1,6 +1,10 @@
 """Keeps rolesets, static and impersonated accounts from handing out the mount's own service account.
 
-Only Google's library knows the account of the node's default credentials, so a report cannot compare with it.
+A client with credentials of that account would have the mount's rights (`sdk/root_credentials/own_account.py`). So requests
+are rejected by `check_not_own`, and `conclave report` lists the stored records that `risks_of_account` finds.
+
+A mount without a key in its configuration uses the node's default credentials. Their account is known only after Google's
+library has fetched a token. A report only reads storage, so it finds no risk in such a mount.
 """
 
 from collections.abc import Iterator
@@ -12,16 +16,18 @@ from conclave.sdk.root_credentials.own_account import is_among, own_account_erro
 
 
 async def check_not_own(ctx: MountContext, email: str) -> None:
-    """Raise `InvalidRequest` if the mount acts as this account. An imported record may have its id instead."""
+    """Raise `InvalidRequest` if the mount acts as this account. In an imported record, `email` may be the account's id."""
     if is_among(email, *await google_of(ctx).own_names()):
         raise own_account_error("service_account_email")
 
 
 def risks_of_account(ctx: Context, email: str, *, has_bindings: bool = False) -> Iterator[Risk]:
-    """Yield the risk of a record that has the mount's account."""
+    """Yield a risk if a record's account is the mount's own. `has_bindings` tells whether the record grants it IAM roles."""
     if not is_among(email, *access_of(ctx).own_names):
         return
-    if has_bindings:  # Its deletion would take these roles from the mount.
+    # The report usually advises to delete the record. But that would remove its bindings, and so take IAM roles from the
+    # mount's account. The advice is then to configure the mount with the key of another account.
+    if has_bindings:
         yield own_account_risk({"credentials": "@OTHER_KEY_FILE"}, path="config")
     else:
         yield own_account_risk()

@@ -1,5 +1,7 @@
 """rules/NAME: which service accounts get tokens, for how long, and for which audiences.
 
+Kubernetes' API server asks this engine to sign the `Claims` of a service account's token, and `check_rules` decides.
+
 A token needs a rule that matches its account, and must satisfy every such rule. So rules have no order, and a narrow rule
 limits what a broad one allows. All rules are one record, which each process keeps decoded.
 """
@@ -84,7 +86,7 @@ def check_rules(rules: dict[str, Rule], claims: Claims, max_token_ttl_seconds: i
         if rule.denies:
             raise InvalidRequest(f'rule "{name}" denies tokens for {claims.account}')
     limit_seconds = max_token_ttl_seconds
-    limiter = "max_token_ttl"
+    limiter = "max_token_ttl"  # the source of the lowest limit, for the message
     for name, rule in matching.items():
         _check_audiences(name, rule, claims)
         if 0 < rule.max_ttl_seconds <= limit_seconds:
@@ -93,6 +95,7 @@ def check_rules(rules: dict[str, Rule], claims: Claims, max_token_ttl_seconds: i
     if claims.ttl_seconds > limit_seconds:
         limit = format_duration(limit_seconds)
         requested = format_duration(claims.ttl_seconds)
+        # The API server sets the claim `warnafter` in a token whose lifetime it has extended.
         advice = "; the API server has extended it, see --service-account-extend-token-expiration"
         raise InvalidRequest(
             f"{limiter} limits tokens for {claims.account} to {limit}, but {requested} was requested"
@@ -101,7 +104,9 @@ def check_rules(rules: dict[str, Rule], claims: Claims, max_token_ttl_seconds: i
 
 
 def _check_audiences(name: str, rule: Rule, claims: Claims) -> None:
-    for audience in claims.audiences if rule.audiences else ():
+    if not rule.audiences:  # The rule allows any audience.
+        return
+    for audience in claims.audiences:
         if not _fits(rule.audiences, audience):
             raise InvalidRequest(
                 f'rule "{name}" limits tokens for {claims.account} to the audiences {quoted(", ".join(rule.audiences))}, '
@@ -188,12 +193,14 @@ def _changed(before: Rule, sent: WriteRule) -> Rule:
     _check_names("service_accounts", rule.service_accounts)
     if 0 < rule.max_ttl_seconds < TOKEN_SECONDS_MIN:
         raise InvalidRequest("max_ttl must be 0 or at least 10m, because Kubernetes requests no shorter tokens")
-    if rule.denies and rule.audiences not in ([], before.audiences):  # its author may expect to deny only these
+    # The author of a rule with `deny` and new audiences may expect it to deny only those. Unchanged audiences are accepted.
+    if rule.denies and rule.audiences not in ([], before.audiences):
         raise InvalidRequest("deny applies to all audiences; to limit them, list the allowed ones without deny")
     return rule
 
 
 def _cleaned(patterns: list[str] | None) -> list[str] | None:
+    """Return the patterns without empty and repeated ones; None if the field was not sent."""
     return None if patterns is None else list(dict.fromkeys(filter(None, map(clean_value, patterns))))
 
 

@@ -2,6 +2,8 @@
 
 Only a hash of the password is stored. The verification deletes it in the same atomic step, so it works once in the whole
 cluster. An unused password expires with its lease.
+
+A role serves the hosts in its `cidr_list`, except those in `exclude_cidr_list`. The *zero-address* roles serve every host.
 """
 
 import ipaddress
@@ -37,7 +39,7 @@ from conclave.sdk.formats import clean_value
 
 
 class Password(Struct, frozen=True, array_like=True):
-    """The stored purpose of a password. New fields go last, with defaults."""
+    """The user and host that a password is for, stored at its `password_path`. New fields go last, with defaults."""
 
     username: str
     ip: str
@@ -49,7 +51,7 @@ class Password(Struct, frozen=True, array_like=True):
 class PasswordLease(Struct, frozen=True, array_like=True):
     """The data of a password's lease. New fields go last, with defaults."""
 
-    path: str
+    path: str  # of the `Password` record
 
 
 class Host(Struct):
@@ -152,7 +154,7 @@ def _address(text: str) -> str:
         address = ipaddress.ip_address(clean_value(text))
     except ValueError:
         raise InvalidRequest(f'Invalid IP "{text}"') from None
-    return str(getattr(address, "ipv4_mapped", None) or address)
+    return str(getattr(address, "ipv4_mapped", None) or address)  # "::ffff:10.0.0.1" becomes "10.0.0.1".
 
 
 def _username(role: Role, requested: str) -> str:

@@ -3,7 +3,11 @@
 A malformed batch is rejected as a whole; an item that fails gets an `error` instead of a result. A single request is treated
 as a batch of one, so both share their code.
 
-Work whose amount the client determines runs in a thread, in steps, so that other requests are not delayed.
+A handler gets the items from `parse_items`, and responds with `run`. The client determines how much work that is. So a large
+batch runs in a thread, in pieces, and other requests are not delayed.
+
+A policy can restrict the value of a field, such as `context`. A client must not avoid that rule by sending the field within
+an item, or in another spelling. `also_in_items` and `BASE64` mark such fields (`sdk/fields/marks.py`).
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -26,7 +30,7 @@ AT_ONCE_BYTES_MAX: Final = 64 << 10
 PIECE_MICROSECONDS: Final = 20_000
 """How long a thread works on a batch before other work, such as logins, can run."""
 MISSING: Final = "\0"
-"""The value of a missing field; an empty text is a value."""
+"""The default of a text field that must be sent. An empty text cannot mean "missing", because a client may send that."""
 RESULTS_HELP: Final = "The response has `batch_results` in the items' order; each repeats its item's `reference`."
 
 _GO_TYPES: Final = {
@@ -39,7 +43,11 @@ _GO_TYPES: Final = {
 
 
 def also_in_items(name: str, normalize: Callable[[str], str | int] = str) -> Meta:
-    """Mark a field that each item of a batch can have, so that rules for the field hold for the items."""
+    """Mark a field that each item of a batch can have, so that a policy's rules for the field hold for the items.
+
+    `normalize` turns an item's text into the value that rules compare, such as `str.lower`. By default, the text is
+    unchanged.
+    """
 
     def values_of(given: Mapping[str, Any]) -> list[Any]:
         items = given.get("batch_input")
@@ -47,7 +55,7 @@ def also_in_items(name: str, normalize: Callable[[str], str | int] = str) -> Met
             return []
         # The handler rejects a longer batch, so further items need no check.
         sent = [item.get(name) for item in items[:ITEMS_MAX] if isinstance(item, dict)]
-        if normalize is not str:
+        if normalize is not str:  # Normalizing takes time for each character, so their number is limited.
             _check_total_length(name, sent)
         values: list[Any] = []
         for value in sent:
@@ -83,7 +91,7 @@ def _normal_base64(text: str) -> str:
 
 
 BASE64: Final = normalized(_normal_base64, only_denies=True)
-"""Marks a field whose bytes a policy may deny."""
+"""Marks a base64 field. The same bytes have several encodings, and a policy that denies one of them denies all."""
 type KeyContext = Annotated[
     str, Meta(description="For a key with `derived`: the context, base64."), also_in_items("context"), BASE64
 ]
@@ -97,7 +105,8 @@ def parse_items[Item: Struct](
     Args:
         raw: the field of the request.
         kind: the type of an item: a Struct of optional strings and numbers.
-        required: required fields, with their purpose. Missing ones have the value `MISSING`.
+        required: the name of each required field, and its purpose for the error message: ("plaintext", "encrypt"). In
+            `kind`, the default of these fields must be `MISSING`.
 
     Raises:
         InvalidRequest: the batch is empty, too long or malformed.
@@ -181,7 +190,8 @@ def run[Item: Struct](
         items: each has a `reference`, which is returned with its result.
         perform: raises InvalidRequest if an item fails; may be called in a thread.
         item_microseconds: estimated time per item.
-        failure_code: HTTP status if some items fail; it is 400 if all fail. 0 for that of a success in both cases.
+        failure_code: the HTTP status if only some items fail; if all fail, the status is 400. With 0, the response has the
+            status of a success, however many fail.
         on_error: additional fields in the result of a failed item.
     """
 

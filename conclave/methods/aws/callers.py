@@ -1,7 +1,11 @@
-"""Asks STS who has signed a request.
+"""Asks STS, AWS's Security Token Service, who has signed a request.
 
-Only the configuration selects the address; with `use_sts_region_from_client`, the client selects one of AWS's own. The
-response counts only if it is exactly one identity, whose parts agree.
+To log in, a client signs a GetCallerIdentity request (`signed_requests.py`). This module sends it to STS, which checks the
+signature, and responds with the signer's ARN, account and id.
+
+A client that could choose the server could make up that response. So only the configuration selects the address; with
+`use_sts_region_from_client`, the client selects one of AWS's own. The response counts only if it has exactly one identity,
+whose ARN belongs to its account.
 """
 
 import re
@@ -24,11 +28,14 @@ _REGION: Final = re.compile(
     r"(af|ap|ca|cn|eu|eusc-de|il|me|mx|sa|us|us-gov|(?P<isolated>us-iso[bf]?|eu-isoe))"
     r"-(central|east|west|(north|south)(east|west)?)-[1-9][0-9]?"
 )
-"""Other words can name hosts of AWS's customers: `sts.s3-us-west-2.amazonaws.com` is a bucket."""
+"""The forms of AWS's regions. The client's region becomes part of a host name, and other words there can name hosts of AWS's
+customers: the "region" `s3-us-west-2` would give `sts.s3-us-west-2.amazonaws.com`, which is a bucket."""
 _USER_ID: Final = re.compile(r"\w{1,128}(:[!-~]{1,128})?", re.ASCII)
 
 
 class _Sts(Struct, frozen=True):
+    """The settings of the mount's HTTP clients. `ctx.resource` keeps the clients open until these change."""
+
     address: str
 
 
@@ -41,7 +48,8 @@ def sts_address(config: Config, region: str) -> str:
     if config.sts_endpoint or not config.use_sts_region_from_client:
         return config.sts_endpoint or GLOBAL_STS.address
     found = _REGION.fullmatch(region)
-    # The domains of an isolated partition are AWS's only within its own network.
+    # A partition is a group of regions. The domains of an isolated one are AWS's only within that partition's own network,
+    # so a client may name such a region only if the mount works in the same partition.
     if not found or (found["isolated"] and not is_own_partition(AwsSettings(region=config.sts_region), region)):
         raise InvalidRequest(f"unable to get regional STS endpoint for region: {region[:64]}")
     return sts_endpoint(region).address
@@ -59,6 +67,8 @@ async def caller_of(ctx: MountContext, config: Config, request: SignedRequest) -
     def send() -> Awaitable[Reply]:
         return clients.call(request.method, address + request.target, value=request.body, headers=request.headers)
 
+    # `watching` records `Unavailable` as a failure of STS, and a normal end as a success. A rejection shows that STS works,
+    # so `_outcome` returns it as text, and it is raised only after the block.
     try:
         with health_of(ctx, "aws").watching("sts"):
             outcome = _outcome(await send_with_retries(send, config.max_retries), request)
@@ -81,4 +91,5 @@ def _outcome(reply: Reply, request: SignedRequest) -> Caller | str:
     principal = principal_of(arn)
     if principal.account != account:
         raise Unavailable("AWS responded to GetCallerIdentity with an ARN of another account")
-    return Caller(arn, user_id.partition(":")[0], principal)
+    unique_id, _, _ = user_id.partition(":")  # For a role, the name of its session follows the colon.
+    return Caller(arn, unique_id, principal)

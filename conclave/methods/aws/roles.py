@@ -1,4 +1,11 @@
-"""Roles of the aws method, and their validation. Pure."""
+"""Roles of the aws method, and their validation. Pure.
+
+A role lists the ARNs of the IAM users and roles that may log in. An ARN that ends in `*` is a *wildcard*; `directory.py`
+matches those. An IAM user or role that is deleted and created again has the same ARN, but another *unique id*. So by
+default, a role *resolves* its other ARNs to these ids when they are written, and compares a caller's id instead of the ARN.
+
+Only Vault's auth type `iam` is supported. The fields of its type `ec2` are accepted if they are empty.
+"""
 
 from collections.abc import Iterator
 from typing import Annotated, Any, Final
@@ -38,7 +45,7 @@ class Role(Struct, frozen=True, array_like=True):
     """A role as it is stored. New fields come last, with defaults.
 
     Attributes:
-        unique_ids: with `resolves_ids`, those of the ARNs without a wildcard, from the time when they were written.
+        unique_ids: with `resolves_ids`, the ids that the ARNs without a wildcard had when they were written.
     """
 
     id: str
@@ -59,13 +66,15 @@ class Role(Struct, frozen=True, array_like=True):
         return [arn for arn in self.arns if not is_wildcard(arn)]
 
     def names(self, caller: Caller) -> bool:
-        """Tell whether the role accepts a caller without its wildcards."""
+        """Tell whether the role names a caller exactly, by ARN or by unique id. Wildcards are not tried."""
         if not self.resolves_ids:
             return caller.principal.canonical_arn in self.arns
-        accounts = (arn.replace(":sts::", ":iam::", 1) for arn in self.arns)
-        return caller.unique_id in self.unique_ids and any(
-            arn.startswith(caller.principal.account_prefix) for arn in accounts
-        )
+        if caller.unique_id not in self.unique_ids:
+            return False
+        # The caller must also be in the account of one of the ARNs. `account_prefix` has the form "arn:aws:iam::ACCOUNT:",
+        # while the ARN of a role's session has "sts" in place of "iam".
+        iam_arns = (arn.replace(":sts::", ":iam::", 1) for arn in self.arns)
+        return any(arn.startswith(caller.principal.account_prefix) for arn in iam_arns)
 
 
 @common("bound_iam_principal_arn", "resolve_aws_unique_ids", "token_policies", "token_ttl")
@@ -140,6 +149,7 @@ def _cleaned(arns: list[str]) -> list[str]:
 def warnings(role: Role) -> Iterator[str]:
     """Yield a sentence for each ARN that Vault accepts too, but that matches nobody."""
     for arn in role.arns:
+        # A wildcard may also start with `*` (`principals.matches`), so neither of its ends is checked.
         literal_part = arn[1:-1] if is_wildcard(arn) else arn
         is_compared_as_text = not role.resolves_ids and not is_wildcard(arn)
         has_path = arn.count("/") > 1  # as in role/team/name

@@ -1,7 +1,11 @@
-"""Two people must not share an entity because their entries have the same `userattr`. Pure.
+"""Detects a configuration under which two LDAP users could share one entity, and so its policies. Pure.
 
-The name of a login finds one entry. If it is compared with another attribute than `userattr`, nothing proves that the value
-of `userattr` is unique, so the alias is the name of the login instead.
+A login's *alias* selects its entity. By default, the alias is the value of the attribute `userattr` in the user's entry.
+
+The name that a user types must find exactly one entry. If the search compares that name with `userattr`, this proves that the
+value is unique. But suppose that it compares the name with `mail`, and `userattr` is `cn`. Two people with the `cn` "Kim Lee"
+can then both log in, and get the same alias. `method.py` prevents that with `username_as_alias`, which makes the typed name
+the alias.
 """
 
 from typing import Final
@@ -10,13 +14,16 @@ from conclave.methods.ldap.names import name_sources
 from conclave.methods.ldap.settings import Config
 
 _UNIQUE: Final = frozenset({"samaccountname", "userprincipalname", "distinguishedname", "entrydn", "entryuuid"})
-"""The directory itself keeps the values of these attributes apart."""
+"""The directory itself ensures that no two entries have the same value in these attributes."""
 
 
 def merges_namesakes(config: Config) -> bool:
     """Whether two users who can both log in may get the same alias."""
     if config.username_as_alias or config.userattr in _UNIQUE:
         return False
-    if not (config.has_reader or config.discoverdn or config.upndomain):  # The name is then part of the entry's DN.
+    # Without a search or a UPN domain, the typed name is the value of `userattr` in the entry's DN, which is unique.
+    binds_by_dn = not (config.has_reader or config.discoverdn or config.upndomain)
+    if binds_by_dn:
         return False
+    # `name_sources` are the attributes with which the search compares the typed name.
     return all(source.attribute.lower() != config.userattr for source in name_sources(config))

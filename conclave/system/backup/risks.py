@@ -1,4 +1,8 @@
-"""The archives that `conclave report` lists as unsafe."""
+"""The archives (continuous backups) that `conclave report` lists as unsafe; `sdk/engine/risks.py` explains such declarations.
+
+An archive keeps its newest `retain` base snapshots, which are full copies of the state. With only one, each new base deletes
+all earlier backups, unless the archive is append-only. The report then proposes the default `retain`.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -12,7 +16,9 @@ lazy from conclave.formats.retention import default_retain
 
 def _names(ctx: MountContext) -> list[str]:
     view = core_context(ctx).view
-    return [] if view.namespace.id else list(read_archives(view))
+    if view.namespace.id:  # Only the root namespace, whose id is empty, has archives.
+        return []
+    return list(read_archives(view))
 
 
 def _risks(ctx: MountContext, name: str) -> Iterator[Risk]:

@@ -1,4 +1,6 @@
-"""An event in Vault's protobuf form, `EventReceived`. Importing this takes a while, so only its subscribers do.
+"""Encodes an event as Vault's protobuf message `EventReceived`, for subscribers that want binary events.
+
+Importing protobuf takes a while, so `subscriber.py` imports this module only when a subscriber needs it.
 
 Source: the field numbers in Vault's `sdk/logical/event.proto`.
 """
@@ -12,6 +14,7 @@ from conclave.core.events.log import Cursor
 from conclave.formats.protobuf import message
 from conclave.system.events.formats import plugin_info
 
+# `message` returns a class. Each field has its number and its type.
 _PluginInfo: Final = message(
     "EventPluginInfo",
     mount_class=(1, str),
@@ -20,6 +23,7 @@ _PluginInfo: Final = message(
     plugin=(4, str),
     version=(6, str),
 )
+# `metadata` is a nested `Struct`, protobuf's form of a JSON object. On the wire, that is the same as its serialized bytes.
 _Data: Final = message("EventData", id=(1, str), metadata=(2, bytes))
 _Received: Final = message(
     "EventReceived", event=(1, _Data), namespace=(2, str), event_type=(3, str), plugin_info=(4, _PluginInfo)
@@ -27,7 +31,7 @@ _Received: Final = message(
 
 
 def to_protobuf(cursor: Cursor, namespace_path: str, event: Event) -> bytes:
-    """Return the message of an event; its id is the cursor."""
+    """Return the message of an event. The event's id is `cursor`, its position in the event log."""
     metadata = Struct()
     metadata.update(event.full_metadata())
     received = _Received(

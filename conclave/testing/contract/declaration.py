@@ -1,4 +1,12 @@
-"""What an author tells the contract test about an engine and its external system."""
+"""What an author tells the contract test about an engine and its external system.
+
+The contract test checks that an engine leaves no forgotten account and returns no invalid credential, whatever fails. The
+author subclasses `Contract`, and lists the requests to test as `Action`s.
+
+A *call* is one exchange between the engine and its system. Calls pass through a *relay* (`relay.py`), which can hold one of
+them. A *trial* runs one action on a new server, and injects one *fault*, such as a broken connection, during one of its
+calls. `trials.py` runs a trial for each call and each fault, and has the checks.
+"""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
@@ -19,7 +27,7 @@ class Action(Struct, frozen=True):
         path: after `/v1/`.
         fields: the body; the query of a GET.
         lease_of: a path that is read first, without faults. Its lease becomes the field `lease_id`.
-        prepare: more set-up, without faults.
+        prepare: more set-up before the request, without faults.
         after_seconds: the clock moves by this first, so that a lease expires or a rotation is due.
         overlaps: other actions that run during each of its calls. A copy of itself always does.
         is_rejected: it must fail, for example because somebody else's account has the name.

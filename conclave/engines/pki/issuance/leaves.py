@@ -1,4 +1,11 @@
-"""Certificates for servers, clients and people: from a request and a role to a checked draft, and into storage."""
+"""*Leaf* certificates, those for servers, clients and people: from a request and a role to a checked draft, and into storage.
+
+A *draft* is a certificate that has passed all checks, and lacks only its public key and signature (`drafts.py`).
+`operations/issuing.py` gets one from `draft_leaf` or `draft_verbatim`, signs it, and passes the certificate to `keep`.
+
+The names come from the request's fields, or from a certificate signing request (CSR). The role chooses between the two,
+separately for the common name and for the subject alternative names (SANs).
+"""
 
 from cryptography import x509
 from cryptography.x509.oid import NameOID
@@ -30,7 +37,8 @@ def draft_leaf(
         issuer: from `Catalog.signer`.
         role: decides everything but the names and the lifetime.
         fields: the requested names and lifetime.
-        csr: from `parse_csr` or `check_csr`. Only its names are used.
+        csr: from `parse_csr` or `check_csr`; None if the mount generates the key. The role must allow its kind of key. Only
+            its names go into the draft.
 
     Raises:
         InvalidRequest: the role or the issuer does not allow the request.
@@ -46,14 +54,15 @@ def draft_leaf(
             'the common_name field is required, or must be provided in a CSR with "use_csr_common_name" set to true, '
             'unless "require_cn" is set to false'
         )
-    NameRules(ctx, role).check(names, "CSR" if csr is not None and role.use_csr_sans else "the API")
+    sans_source = "CSR" if csr is not None and role.use_csr_sans else "the API"  # for error messages
+    NameRules(ctx, role).check(names, sans_source)
     subject = names.subject(role.fixed_subject)
     extensions = role.fixed_extensions + names.alternatives(subject)
     return new_draft(ctx, issuer, role, subject, validity(ctx, role, fields, issuer), extensions)
 
 
 def draft_verbatim(ctx: Context, issuer: Issuer, role: Role, fields: CertificateFields, csr: SigningRequest) -> Draft:
-    """Return a draft with the subject and the extensions of a signing request. It never becomes an authority."""
+    """Return a draft with the subject and the extensions of a signing request. It never becomes a CA certificate."""
     check_key(role, csr.kind)
     constraints = find(csr, x509.BasicConstraints)
     if constraints is not None and constraints.ca:
@@ -67,9 +76,12 @@ def draft_verbatim(ctx: Context, issuer: Issuer, role: Role, fields: Certificate
 def keep(
     ctx: Context, catalog: Catalog, issuer: Issuer, role: Role, certificate: Issued, *, has_key: bool = False
 ) -> list[Issuer]:
-    """Store a new certificate, unless the role says `no_store`, and return its chain; `catalog` is that of this step.
+    """Store a new certificate, unless the role says `no_store`; emit its event, and return its issuer's chain.
 
-    `has_key` tells whether the mount has generated its key.
+    Args:
+        catalog: the mount's issuers, as of this step.
+        issuer: the one that has signed. Other requests may have run since, so it is looked up again in `catalog`.
+        has_key: whether the mount has generated the certificate's key. That selects the type of the event.
 
     Raises:
         InvalidRequest: the issuer was deleted or revoked while the certificate was being signed.
@@ -92,11 +104,13 @@ def taken_from_csr(role: Role, csr: SigningRequest) -> list[str]:
 
 
 def _names_with_csr(ctx: Context, role: Role, fields: CertificateFields, csr: SigningRequest) -> Names:
-    subject = attributes_of(csr.subject)
+    """Combine the names in a CSR with those in the request's fields, as the role says, and warn of ignored fields."""
+    subject = attributes_of(csr.subject)  # An attribute can have several values. Of a common name, the last one counts.
     common_name = subject.get(NameOID.COMMON_NAME, [""])[-1] if role.use_csr_common_name else ""
     if common_name and fields.common_name not in ("", common_name):
         ctx.warn('the common_name field was provided but the role is set with "use_csr_common_name" set to true')
     names = names_in(fields, common_name)
+    # This is the attribute of the subject, not the certificate's serial number. With "json", only the field can set it.
     if not names.serial_number and role.serial_number_source != "json":
         names.serial_number = subject.get(NameOID.SERIAL_NUMBER, [""])[-1]
     names.user_ids = names.user_ids or subject.get(NameOID.USER_ID, [])

@@ -1,7 +1,14 @@
 """The operations `issue`, `sign` and `sign-verbatim`.
 
-With P-256 and Ed25519 keys, a request is one atomic step. Larger keys are generated and used in a thread.
-Only the leader signs with an external key.
+Each handler checks the request, and builds a *draft*: a certificate without its public key and signature (`issuance/`). It
+then signs the draft in one of three ways, and `_Issuance.respond` stores and returns the certificate:
+
+* At once, so that the request is one atomic step, which a worker or a standby can prepare. The issuer's key must have at most
+  `AT_ONCE_BITS_MAX` bits, and a key that `issue` generates must be of a *quick* kind, such as P-256 or Ed25519.
+* In a thread, with larger keys.
+* By a call to the HSM or server that holds the issuer's key, if that is an *external* key. Only the leader makes such calls.
+
+In the last two cases, the handler returns a coroutine, whose result is the request's last step.
 """
 
 from collections.abc import Callable, Coroutine, Iterable
@@ -99,6 +106,7 @@ class IssuingOperations(Engine):
 
     @override
     def unused_fields(self, ctx: Context, route: Match, body: Any) -> Iterable[str]:
+        # This is called for all writes of the engine. `use_csr_values` is a field of `sign-intermediate`.
         if isinstance(body, SignVerbatim) or getattr(body, "use_csr_values", False):
             yield from _NAME_FIELDS
         elif isinstance(body, Sign):
@@ -119,8 +127,14 @@ class IssuingOperations(Engine):
         if catalog.external_ref(issuer):
             return issuance.with_new_key(ctx, draft, wanted)
         if kind.is_quick and _signs_at_once(issuer):
-            return issuance.respond(ctx, catalog, *_certified(draft, issuer.spare_keys.take(wanted, ctx.now_ns)))
-        return ctx.in_thread(lambda: issuance.last_step(*_certified(draft, *new_keys(wanted, 1))))
+            key = issuer.spare_keys.take(wanted, ctx.now_ns)  # Quick keys are generated in batches.
+            return issuance.respond(ctx, catalog, draft.sign_at_once(key.public, key.identifier), key)
+
+        def generate_and_sign() -> Step:
+            (key,) = new_keys(wanted, 1)
+            return issuance.last_step(draft.sign_at_once(key.public, key.identifier), key)
+
+        return ctx.in_thread(generate_and_sign)
 
     @operation("issuer/{issuer_ref}/sign/{role}", update=Sign)
     @operation("sign/{role}", update=Sign)
@@ -145,12 +159,14 @@ class IssuingOperations(Engine):
 
 
 def _used_role(ctx: Context, name: str) -> Role:
+    """Return a role, and note its use for the report of unused roles."""
     role = role_of(ctx.storage, name)
     ctx.note_use(REPORTED_ROLES, name)
     return role
 
 
 def _verbatim_role(base: Role, body: SignVerbatim) -> Role:
+    """Return a role that accepts any key, and has the request's usages and signature settings instead of its own."""
     return structs.replace(
         base,
         key_type="any",
@@ -175,7 +191,9 @@ def _issuer_for(ctx: MountContext, catalog: Catalog, reference: str, body: LeafF
         raise InvalidRequest("certificate metadata is not supported; omit cert_metadata")
     issuer = catalog.signer(reference)
     if external_ref := catalog.external_ref(issuer):
-        ctx.external_key(external_ref)  # A worker or standby stops here, before any costly work.
+        # The result is not needed yet. In a worker or on a standby, this call raises and so leaves the request to the
+        # leader, before any costly work.
+        ctx.external_key(external_ref)
     if body.issuer_ref and catalog.find_issuer(body.issuer_ref) is not issuer:
         ctx.warn("issuer_ref has no effect: the path or the role names the issuer")
     return issuer
@@ -210,12 +228,11 @@ def _sign(
 
 
 def _signs_at_once(issuer: Issuer) -> bool:
-    """Only a handler without a thread can be prepared. These signatures take a few milliseconds at most."""
+    """Tell whether the issuer's key is small enough to sign on the event loop, which takes a few milliseconds at most.
+
+    That delay is accepted, because only a handler without a thread can be prepared.
+    """
     return issuer.kind.bits <= AT_ONCE_BITS_MAX
-
-
-def _certified(draft: Draft, key: NewKey) -> tuple[Issued, NewKey]:
-    return draft.sign_at_once(key.public, key.identifier), key
 
 
 class _Issuance(Struct, frozen=True):

@@ -1,16 +1,21 @@
 """Builds the full and delta CRLs of each authority, and decides when.
 
+A CRL is a signed list of revoked certificates. A *full* CRL has all of them, and a *delta* CRL only those since a full one,
+its *base*. An *authority* is the issuers with one subject and key (`catalog.py`). `crl_store.py` keeps its revocations as
+*entries* at consecutive positions, in pages. A `Selection` is a range of these, without those that expired before the
+*cutoff*.
+
 A CRL is renewed before it expires, and a revocation is published within seconds, whatever the settings.
 
 A small CRL is built in the step that makes it necessary. A large one is read cooperatively and signed in a thread, by
 the task `crl/<authority>`; revocations that arrive meanwhile share the next build. Of two concurrent builds, only the
-first to finish is published, so CRL numbers never repeat. After a restore, they continue at its time in microseconds.
+first to finish is published, so CRL numbers never repeat. A restore would set them back; see `lowest_number`.
 
-An external key never signs in a step, so no change depends on its holder. The task is retried until the holder signs.
+An *external* key stays in an HSM or on another server, its *holder*. Such a key never signs within the step that makes a CRL
+necessary, so that change is stored even while the holder is down. The task is retried until the holder signs.
 
-An *authority* is the issuers with one subject and key (`catalog.py`). `crl_store.py` explains the positions of entries, the
-`Selection` and the cutoff. A revocation appends an entry and calls `update` or `schedule`. Other changes call `refresh`,
-which raises the `revision`. In both cases `_due_times` compares the state with the published CRLs.
+A revocation appends an entry and calls `update` or `schedule`. Other changes call `refresh`, which raises the `revision`. In
+both cases `_due_times` compares the state with the published CRLs.
 """
 
 import asyncio
@@ -63,7 +68,7 @@ _NO_BASE: Final = -1
 class _Draft(NamedTuple):
     """A CRL that lacks its signature."""
 
-    record: Published  # without its frame
+    record: Published  # still without `before` and `after`, the bytes around its entries, which include the signature
     unsigned: der.UnsignedCrl
 
     def signed(self, crl_signature: bytes) -> Published:
@@ -86,7 +91,8 @@ class _Build:
         self._store = CrlStore(ctx.storage, issuer.authority)
         self._state = _state_of(ctx, self._store)
         self._number = max(self._state.crl_number + 1, lowest_number(ctx))
-        self._base = self._store.published(FULL) if kind == DELTA else None  # None: this build is a full one
+        # Without a base, this build is a full one. That includes a requested delta CRL while no full one is published.
+        self._base = self._store.published(FULL) if kind == DELTA else None
         self._validity = now, now + parse_seconds(settings.expiry)
         self._is_disabled = settings.disable
         self._selection = Selection(self._first_position(), self._state.end, self._state.cutoff)
@@ -126,7 +132,10 @@ class _Build:
         return partial(self._publish, crls, self._next_start(pages))
 
     def _next_start(self, pages: Sequence[Entries]) -> int:
-        """Let later builds skip the leading pages that tidy has emptied."""
+        """Return the position at which later builds can start: after the leading pages without a selected entry.
+
+        Only a full CRL that is not disabled has read the pages from the start, so other builds keep the position.
+        """
         if self._base is not None or self._is_disabled:
             return self._state.start
         emptied_pages = list(takewhile(lambda page: not page.entry_count, pages))
@@ -188,7 +197,11 @@ class _Build:
 
 
 def lowest_number(ctx: MountContext) -> int:
-    """Return a number above those of all CRLs from before the last restore, also the lost ones (RFC 5280, section 5.2.3)."""
+    """Return the lowest number for a new CRL: the time of the last restore, in microseconds.
+
+    CRL numbers must rise (RFC 5280, section 5.2.3), but a restore sets the stored number back, and clients may have CRLs with
+    higher ones. This time is above the numbers of all CRLs from before the restore, including those that it has lost.
+    """
     return ctx.restored_ns // 1000
 
 
@@ -249,7 +262,9 @@ async def run_task(ctx: MountContext, authority: str) -> Step:
     build = _due_build(ctx, authority)
     try:
         publish = None if build is None else await build.cooperatively(ctx)
-    except InvalidRequest as error:  # A grant is missing. A rejected task would pause for up to ten minutes.
+    except InvalidRequest as error:
+        # The mount lacks the grant to use its external key. With this type of error, the task would pause for up to ten
+        # minutes before its next attempt.
         raise Unavailable(*error.messages) from error
 
     def conclude(step: MountContext) -> Response:
@@ -264,11 +279,14 @@ async def run_task(ctx: MountContext, authority: str) -> Step:
 async def rotate(ctx: MountContext, authority: str, kind: str) -> None:
     """Return when a new CRL of this kind is published that covers all revocations so far."""
     store = CrlStore(ctx.storage, authority)
-    first = store.state()
+    at_start = store.state()
+    # A build is dropped if the state has changed meanwhile. It is then repeated, unless another build has published such a
+    # CRL.
     while (issuer := _signer(ctx, authority)) is not None:
-        await ctx.atomically(await _Build(ctx, issuer, kind).cooperatively(ctx))
+        publish = await _Build(ctx, issuer, kind).cooperatively(ctx)
+        await ctx.atomically(publish)
         crl = store.published(kind)
-        if crl is not None and crl.number > first.crl_number and crl.selection.end >= first.end:
+        if crl is not None and crl.number > at_start.crl_number and crl.selection.end >= at_start.end:
             return
 
 
@@ -299,6 +317,7 @@ def is_published(ctx: Context, authority: str, position: int) -> bool:
 
 
 def _signer(ctx: Context, authority: str) -> Issuer | None:
+    """Return the issuer that signs an authority's CRLs; None if none of its issuers can."""
     return catalog_of(ctx.storage).representative(authority, CRL_SIGNING)
 
 
@@ -335,7 +354,11 @@ def _due_times(ctx: Context, authority: str) -> dict[str, int]:
 
 
 def _grace_seconds(settings: CrlSettings) -> int:
-    """Return how long before its expiry a CRL is renewed. Only with `auto_rebuild` is the period known to fit the expiry."""
+    """Return how long before its expiry a CRL is renewed.
+
+    The settings ensure that the grace period is shorter than a CRL's lifetime only if they have `auto_rebuild`. Without it,
+    the result is therefore at most half of that lifetime.
+    """
     grace = parse_seconds(settings.auto_rebuild_grace_period)
     half = parse_seconds(settings.expiry) // 2
     if not grace:
@@ -349,5 +372,5 @@ def schedule(ctx: MountContext, authority: str) -> None:
         times = _due_times(ctx, authority)
         due_ns = max(ctx.now_ns, ctx.from_wall(min(times.values()) * NANOSECONDS))
         planned_ns = ctx.planned(TASK_PREFIX + authority)
-        if planned_ns is None or planned_ns > due_ns + NANOSECONDS:
+        if planned_ns is None or planned_ns > due_ns + NANOSECONDS:  # A plan that is up to a second late stays.
             ctx.schedule(TASK_PREFIX + authority, due_ns, target=external_ref(ctx, authority))

@@ -1,10 +1,13 @@
-"""The leader's OCSP responses for one external key, and its budget for signing more. Anybody can send requests.
+"""The leader's OCSP responses for one external key, and its budget for signing more.
+
+An OCSP response is a signed statement on whether a certificate is revoked. With an external key, each signature is a call to
+an HSM or another server, and anybody can send requests without a token. So responses are reused, and signatures are limited.
 
 A response is found by its `Answer`, which each request reads from storage. So a revocation needs no invalidation.
 
 Responses, budgets and unfinished signatures each have two shares, by `is_known`: True for certificates that the mount
-stores, and False for unknown serial numbers. So invented requests cannot use up the share of real ones. A response with a
-nonce is never kept, and its signature counts as unknown.
+stores, and False for unknown serial numbers. So invented requests cannot use up the share of real ones. A request may
+have a *nonce*, a value that the response must repeat. Such a response is never kept, and its signature counts as unknown.
 """
 
 from collections import Counter, OrderedDict, defaultdict
@@ -38,13 +41,16 @@ class Answer(NamedTuple):
 
 
 class _NoSettings(Struct, frozen=True):
-    pass
+    """`ctx.resource` replaces a resource when its settings change. The cache has none, so it stays."""
 
 
 class OcspCache:
+    """The responses and budgets of one external key. Each `now` is in seconds since 1970."""
+
     def __init__(self) -> None:
+        # The key of each `dict` and `Counter` is `is_known`. Each response is kept with the second of its signature.
         self._responses: dict[bool, OrderedDict[Answer, tuple[int, bytes]]] = defaultdict(OrderedDict)
-        self._second = 0
+        self._second = 0  # the second for which `_spent` counts
         self._spent: Counter[bool] = Counter()
         self._waiting: Counter[bool] = Counter()
 
@@ -54,12 +60,16 @@ class OcspCache:
         return ctx.resource(f"ocsp/{reference}", _NoSettings(), lambda _: cls())
 
     def get(self, answer: Answer, now: int, age_seconds_max: int) -> bytes | None:
-        """Return a response that is at most so old."""
-        found = self._responses[answer.is_known].get(answer)
-        if found is None or not 0 <= now - found[0] <= age_seconds_max:
+        """Return the cached response; None if there is none, or if it is too old or dated in the future."""
+        responses = self._responses[answer.is_known]
+        found = responses.get(answer)
+        if found is None:
             return None
-        self._responses[answer.is_known].move_to_end(answer)
-        return found[1]
+        signed_at, response = found
+        if not 0 <= now - signed_at <= age_seconds_max:
+            return None
+        responses.move_to_end(answer)  # `put` drops the least recently used response.
+        return response
 
     def put(self, answer: Answer, now: int, response: bytes) -> None:
         """Keep a response that has no nonce."""
@@ -69,7 +79,7 @@ class OcspCache:
             responses.popitem(last=False)
 
     def spend(self, now_ns: int, *, is_known: bool) -> bool:
-        """Count a signature; return whether this second's budget has it."""
+        """Take one signature from this second's budget; return False if that is used up, or too many are unfinished."""
         if now_ns // NANOSECONDS != self._second:
             self._second = now_ns // NANOSECONDS
             self._spent = Counter()
@@ -80,7 +90,7 @@ class OcspCache:
 
     @contextmanager
     def waiting(self, *, is_known: bool) -> Iterator[None]:
-        """Count a signature as unfinished."""
+        """Count a signature as unfinished during the `with` block."""
         self._waiting[is_known] += 1
         try:
             yield
@@ -88,5 +98,5 @@ class OcspCache:
             self._waiting[is_known] -= 1
 
     async def aclose(self) -> None:
-        """Forget the responses."""
+        """Forget the responses. The mount calls this when it closes its resources."""
         self._responses.clear()

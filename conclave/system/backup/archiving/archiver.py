@@ -1,11 +1,19 @@
 """A node's part in archiving: it buffers entries, and runs a writer for each archive while it is active.
 
-The leader announces how far all archives have come, and each node trims its buffer to that.
+An *archive* is a continuous backup in a bucket or directory: *bases*, which are snapshots, and *segments* with the log
+entries that follow. A primary's secondaries replay one of its archives, the *archive of replication*. A cluster takes an
+archive over, as a promoted secondary does, by writing a segment called a *claim*. `writer.py` defines the further terms.
+
+`Archiver.follow` starts and stops the writers as the state and the node's level change. Every node buffers the applied
+entries, so that it could continue the archives as the next leader. The leader announces how far all archives have come, and
+each node trims its buffer to that.
 
 Writers make *findings* that a later leader could not repeat, such as that an archive has writes which this cluster lacks.
 `_keep_reporting` stores them in the archives' settings and in the record of a loss (`core/state/loss.py`), together with the
-*breaks* of the log (`history.py`). The *look* is the first read of the archives after the process has started, to learn
-whether this cluster is still the newest one. `core/standing.py` says what waits for it.
+*breaks* of the log: the times without entries around each change of the term (`history.py`).
+
+The *look* is the first read of the archives after the process has started, to learn whether this cluster is still the newest
+one. This module reports its progress to `vault.role_gate`, and `core/standing.py` says what waits for it.
 """
 
 import asyncio
@@ -81,6 +89,7 @@ class _Wanted(NamedTuple):
         archives: those that get a writer, by name.
         keyring: None if this node writes nothing, because it is not active or cannot read its state.
         keyring_copies: the keyring, encrypted for each secondary.
+        root_keys: the current and earlier ones, which may open a keyring that a buffered entry stores.
     """
 
     archives: dict[str, ArchiveSettings]
@@ -102,13 +111,14 @@ class Archiver:
     """The buffer and the writers of one node.
 
     Attributes:
-        readers: the name of an archive for each download from it.
+        readers: the name of an archive for each running download from it. Its old objects are not deleted meanwhile.
         writers: by the archive's name. A secondary has none for the archive that it follows.
-        demoter: while the archive of replication has a writer.
+        demoter: watches the archive of replication for another cluster's claim (`demotion.py`), while it has a writer.
     """
 
     def __init__(self, vault: Vault, snapshots: Snapshots, allowed_paths: Sequence[Path]) -> None:
-        self._wake = asyncio.Event()  # A crash loses the findings that are not stored yet.
+        # This makes `_keep_reporting` run at once, because a crash would lose the findings that are not stored yet.
+        self._wake = asyncio.Event()
         self.buffer = Buffer(vault.store, self._wake.set)
         self.readers: list[str] = []
         self._vault = vault
@@ -116,8 +126,9 @@ class Archiver:
         self._allowed_paths = allowed_paths
         self.writers: dict[str, Writer] = {}
         self.demoter: Demoter | None = None
-        self._buffering = ENDED
+        self._buffering = ENDED  # a scope that is open while the state has archives
         self._stored_breaks: dict[int, int] = {}
+        # For the next writer of each archive: the checksum of the last segment that an earlier writer knew to be genuine.
         self._known_checksums: dict[str, bytes] = {}
         self._last_uploads: set[asyncio.Task[str]] = set()
         self._follow_metrics()
@@ -135,8 +146,10 @@ class Archiver:
         self._give_keys_to_writers(wanted)
         is_writing = wanted.keyring is not None
         vault.role_gate.standing.has_secondaries = is_writing and has_been_paired(vault.store.reading())
-        self._watch(self.writers.get(wanted.role.archive))
-        asyncio.get_running_loop().call_soon(self._report)  # Consensus may be calling, and reacts to a node's health.
+        self._set_demoter(self.writers.get(wanted.role.archive))
+        # The report may change the node's health, to which consensus reacts. It is deferred, because consensus may be the
+        # caller of this method.
+        asyncio.get_running_loop().call_soon(self._report)
 
     def _stop_outdated_writers(self, wanted: _Wanted) -> None:
         """Stop each writer whose archive is gone or has other settings. New findings alone do not restart a writer."""
@@ -148,7 +161,7 @@ class Archiver:
                 continue
             self._known_checksums[name] = writer.known_checksum
             chain = self.writers.pop(name).stop()
-            if chain and chain.unsent:
+            if chain and chain.unsent:  # The writer has made segments that it has not uploaded yet.
                 task = asyncio.create_task(_send_last(chain))  # It outlasts the core's tasks.
                 self._last_uploads.add(task)
                 task.add_done_callback(self._last_uploads.discard)
@@ -178,7 +191,11 @@ class Archiver:
             writer.is_replicated = is_replicated
 
     def _wanted(self) -> _Wanted:
-        """Read only the committed state. The node's own keyring may have the key term of a proposed revocation."""
+        """Return what the committed state asks for.
+
+        The keyring is read from that state, too. The node's own keyring may already have a new key term from the revocation
+        of a secondary that is only proposed.
+        """
         vault = self._vault
         if vault.level < Level.ACTIVE:
             return _Wanted.nothing()
@@ -203,6 +220,7 @@ class Archiver:
             status.mark = settings.mark
         if settings.reports_loss:
             status.report_loss()
+        # A restored or copied cluster has the original's settings, and must not write to the original's archive.
         is_inherited = settings.owner != self._vault.membership.cluster_id
         if self._vault.jobs.is_paused and (is_inherited or not settings.ignores_pause):
             status.pause = PAUSED_JOBS
@@ -216,13 +234,16 @@ class Archiver:
             self._snapshots,
             self.buffer,
             status,
-            partial(self._open, name, status),
-            lambda: name in self.readers,
-            self.look_again,
+            open_archive=partial(self._open, name, status),
+            has_readers=lambda: name in self.readers,
+            on_paused=self.look_again,
             is_final=is_final,
         )
         writer.known_checksum = self._known_checksums.get(name, b"")
-        if settings.is_behind:  # Otherwise, an older release has stored the decision.
+        # The writer takes over the stored `Lack`, which describes the archive's writes that this cluster lacks. If the
+        # settings are no longer behind, that record is outdated: an older release, which ignores it, has stored the
+        # operator's decision.
+        if settings.is_behind:
             with contextlib.suppress(StorageError):  # The role gate reports a damaged record.
                 writer.lack = read_loss(self._vault.reading()).lacks.get(name)
         writer.on_looked = self._wake.set
@@ -235,7 +256,7 @@ class Archiver:
         self._wake.set()
 
     def lacking_new_base(self) -> list[str]:
-        """Return the archives that still need a base after the last full epoch, except paused ones."""
+        """Return the archives that still need a base from after the last full rotation of the keys, except paused ones."""
         return sorted(name for name, it in self.writers.items() if it.lacks_new_base and not it.status.pause)
 
     def is_behind(self, name: str) -> bool:
@@ -243,13 +264,14 @@ class Archiver:
         return name in self.writers and self.writers[name].status.pause == BEHIND
 
     def look_again(self) -> None:
-        """Replace a primary's demoter, whose last or running look for a claim may be outdated."""
+        """Search the archive for a claim again, with a new demoter. The last or running search may be outdated."""
         demoter = self.demoter
         if demoter and not demoter.writer.is_final:
-            self._watch(None)
-            self._watch(demoter.writer)
+            self._set_demoter(None)
+            self._set_demoter(demoter.writer)
 
-    def _watch(self, writer: Writer | None) -> None:
+    def _set_demoter(self, writer: Writer | None) -> None:
+        """Ensure that a demoter runs beside this writer, and beside no other. None only stops the present one."""
         if self.demoter and self.demoter.writer is not writer:
             self.demoter.task.cancel()
             self.demoter = None
@@ -258,9 +280,11 @@ class Archiver:
             self.demoter = Demoter(self._vault, writer, opening)
 
     async def _open(self, name: str, status: Status) -> Archive:
-        """A directory that is missing or lacks the newest backups gets new ones, because they may have been moved away.
+        """Open the archive of a writer.
 
-        But a primary must not mistake an empty mount point for its archive, where a promoted secondary stores its claim.
+        A directory that is missing or lacks the newest backups gets new ones, because they may have been moved away. But a
+        primary must not mistake an empty mount point for the archive of replication, where a promoted secondary stores its
+        claim. So that archive is never created here, and must reach the *mark*, a segment that the cluster remembers.
         """
 
         def required_mark() -> Mark | None:
@@ -283,7 +307,7 @@ class Archiver:
             await asyncio.wait(self._last_uploads)
 
     async def flush(self) -> None:
-        """See `Archives.flush`."""
+        """Wait briefly until the writers have archived the writes so far. Failing writers are not waited for."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(WAIT_SECONDS_MAX):
                 await together(writer.flush() for writer in self.writers.values() if writer.keeps_up)
@@ -297,7 +321,9 @@ class Archiver:
             async with asyncio.timeout(WAIT_SECONDS_MAX):
                 await writer.is_known.wait()
         self._report()
-        return writer.status if self.writers.get(name) is writer else await self.status(name)
+        if self.writers.get(name) is not writer:  # It was replaced during the wait.
+            return await self.status(name)
+        return writer.status
 
     async def _keep_reporting(self) -> None:
         while True:
@@ -321,7 +347,10 @@ class Archiver:
 
     @property
     def _has_new_breaks(self) -> bool:
-        """They matter for secondaries, and while an archive has not been compared with the log."""
+        """Whether the buffer has breaks that must be stored.
+
+        Breaks are needed only for secondaries, and while an archive has not been compared with the log, so has no `head`.
+        """
         are_needed = any(
             it.writes_segments and (it.is_replicated or not it.status.head) for it in self.writers.values()
         )
@@ -356,6 +385,8 @@ class Archiver:
         standing = self._vault.role_gate.standing
         lacks = self._lacks()
         if loss.state is not State.STOPPED:
+            # If the cluster has served no request since its start, all its accepted writes are from earlier terms, which
+            # end at `inherited_ns`. Otherwise the time of its last write is unknown: 0.
             until_ns = self.buffer.inherited_ns if lacks and not standing.has_served else 0
             loss = structs.replace(loss, served_until_ns=until_ns)
         loss = structs.replace(loss, lacks=lacks, is_resumed=loss.is_resumed and standing.is_resumed)
@@ -368,8 +399,11 @@ class Archiver:
 
     def _restored(self) -> list[str]:
         """Return the archives whose lost writes a restore has brought back."""
-        index, time_ns = self._vault.store.last_swap
-        return Loss(self._lacks()).restored_by(time_ns) if index == self._vault.store.overlay.swapped_at else []
+        swap_index, restored_time_ns = self._vault.store.last_swap
+        # Only the last restore that this node has proposed counts, and only if the present state comes from it.
+        if swap_index != self._vault.store.overlay.swapped_at:
+            return []
+        return Loss(self._lacks()).restored_by(restored_time_ns)
 
     def _look(self, announced: Sequence[ArchiveStatus]) -> Look:
         """Return how far the cluster has come with its first look; a standby judges by the leader's announcement."""
@@ -381,7 +415,7 @@ class Archiver:
             if not announced:
                 return Look.NOT_BEGUN
             return Look.DONE if all(it.known_checksum for it in announced) else Look.RESPONDING
-        if self._updated_loss(loss).state is not loss.state:
+        if self._updated_loss(loss).state is not loss.state:  # A loss has begun or ended, and that is not stored yet.
             return Look.STORING
         looks = {it.look for it in self.writers.values() if it.writes_segments}
         for look in (Look.RESPONDING, Look.SILENT, Look.FAILED):
@@ -390,22 +424,27 @@ class Archiver:
         return Look.DONE
 
     def _updated(self, writer: Writer) -> ArchiveSettings:
-        """Return the settings of a writer's archive with the writer's findings."""
+        """Return the settings of a writer's archive with the writer's findings. `ArchiveSettings` explains each field."""
         status = writer.status
         settings = writer.status.settings
         if writer.lack and writer in map(self.writers.get, self._restored()):
+            # A restore has brought back the writes that the cluster lacked, so the writer need no longer pause.
             return structs.replace(settings, is_behind=False, abandoned_ns=writer.lack.time_ns)
         if status.inherited_retention:
             settings = settings.keeping(*status.inherited_retention)
-        if not self._vault.jobs.is_paused:  # It runs its jobs now, so a later node with `pause_jobs` may be its copy.
+        # Once the cluster runs its jobs, a later node with `pause_jobs` may be its copy, and must not write.
+        if not self._vault.jobs.is_paused:
             settings = structs.replace(settings, ignores_pause=False)
         settings = structs.replace(settings, reports_loss=status.faults.get("verification") == LOST)
         if status.mark:
             settings = structs.replace(settings, may_be_empty=False, mark=status.mark)
-        if status.head:  # The right to replace a claim ends with its use.
+        # Once the writer has a `head`, the last stored segment, any right to replace a claim has been used, and ends.
+        if status.head:
             generation = max(settings.generation, status.head.generation)
             settings = structs.replace(settings, generation=generation, replaced_claim=0)
-        if status.head and self.buffer.continues(status.head.last):  # See `abandon_history`.
+        # `abandon_history` gives up the archive's writes of any time. Once the archive continues this log again, that covers
+        # only the writes up to its present end, so that a later loss is noticed.
+        if status.head and self.buffer.continues(status.head.last):
             settings = structs.replace(settings, abandoned_ns=min(settings.abandoned_ns, status.head.last.time_ns))
         return structs.replace(settings, is_behind=settings.is_behind or status.pause == BEHIND)
 
@@ -416,6 +455,7 @@ class Archiver:
             for name, writer in self.writers.items()
         )
         needed = (writer.needed_index for writer in self.writers.values() if writer.writes_segments)
+        # Only the active node has writers. The leader of a secondary may have none, but has no leader to follow either.
         leads = bool(archives) or (self._vault.leads and self._vault.role.is_secondary)
         archived_index = min(needed, default=self.buffer.last_index) if leads else 0
         gate = self._vault.role_gate
@@ -452,11 +492,17 @@ class Archiver:
         def by_name(read: Callable[[Status], float]) -> Callable[[], dict[str, float]]:
             return lambda: {name: read(writer.status) for name, writer in self.writers.items()}
 
-        metrics = self._vault.pipeline.metrics
         wall_ns = self._vault.store.wall_ns
+
+        def lag_seconds(status: Status) -> float:
+            if not status.newest_ns:  # Nothing is archived yet.
+                return 0
+            return max(0, wall_ns() - status.newest_ns) / 1e9
+
+        metrics = self._vault.pipeline.metrics
         metrics.archive_failing.follow(by_name(lambda it: it.state == "failing"))
         metrics.archive_paused.follow(by_name(lambda it: it.state == "paused"))
-        metrics.archive_lag.follow(by_name(lambda it: it.newest_ns and max(0, wall_ns() - it.newest_ns) / 1e9))
+        metrics.archive_lag.follow(by_name(lag_seconds))
         metrics.archive_oldest.follow(by_name(lambda it: it.oldest_ns // NANOSECONDS))
         metrics.archive_newest.follow(by_name(lambda it: it.newest_ns // NANOSECONDS))
         metrics.archive_verified.follow(by_name(lambda it: it.last_verified_ns // NANOSECONDS))
@@ -470,7 +516,11 @@ async def _send_last(chain: Chain) -> str:
 def revoke_all_but(
     vault: Vault, ctx: RequestContext, kept: dict[str, Pairing], *, ends_batch_tokens: bool = False
 ) -> None:
-    """End the other pairings, and add a key term that their secondaries never get."""
+    """Revoke all of a primary's secondaries except those in `kept`.
+
+    A *pairing* has the keys that encrypt the keyring for one secondary. The other pairings end, and the keyring gets a new
+    key term, which their secondaries never receive.
+    """
     keep_pairings(ctx.view, kept)
     retire_earlier_root_keys(ctx.view, vault.serving_keys())
     if was_exposed(ctx.view, AUTHORITY_KEY):

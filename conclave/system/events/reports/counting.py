@@ -1,4 +1,8 @@
-"""The metrics of reports: the leader counts the findings of all open namespaces, in slices, at an interval."""
+"""The metrics of reports: at an interval, the leader counts the findings of each kind.
+
+A *finding* is an object that a report would list, such as an expired secret or an unused role (`findings.py`). A count walks
+through all namespaces that are neither sealed nor locked, in short steps, so that requests run in between (`survey.py`).
+"""
 
 import asyncio
 import logging
@@ -18,22 +22,27 @@ PAUSE_FACTOR: Final = 20
 
 
 async def keep_counting(node: LocalNode, settings: ReportSettings, overdue: Counter[str]) -> None:
-    """Update the metrics and `overdue` until cancelled."""
+    """Update the metrics and `overdue` (see `count`) until cancelled."""
     while True:
         began_seconds = node.store.monotonic_seconds()
         try:
-            node.pipeline.metrics.findings.follow((await count(node, settings, overdue)).copy)
+            counts = await count(node, settings, overdue)
+            node.pipeline.metrics.findings.follow(counts.copy)  # The metric takes a function that returns its values.
         except RequestError as error:
             log.warning("cannot count the findings of reports", extra={"reason": str(error)})
         except Exception as error:  # noqa: BLE001  # the edge of the loop: a plugin or a record may be at fault
             node.failure(error)
-        await asyncio.sleep(
-            max(settings.metrics_interval_seconds, PAUSE_FACTOR * (node.store.monotonic_seconds() - began_seconds))
-        )
+        elapsed_seconds = node.store.monotonic_seconds() - began_seconds
+        await asyncio.sleep(max(settings.metrics_interval_seconds, PAUSE_FACTOR * elapsed_seconds))
 
 
 async def count(node: LocalNode, settings: ReportSettings, overdue: Counter[str]) -> dict[str, int]:
-    """Return the number of findings of each kind that can be known; set that of overdue secrets by namespace."""
+    """Return the number of findings of each kind. The kinds of unused objects are left out unless uses are recorded.
+
+    Args:
+        overdue: gets the number of expired and overdue secrets, by the path of their namespace, in place of its earlier
+            contents. The cluster's status shows them.
+    """
     root = node.reading()
     kinds = settings.knowable(frozenset(Kind))
     criteria = Criteria(

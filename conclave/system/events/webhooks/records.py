@@ -1,7 +1,12 @@
 """The stored records of webhooks. New fields go last, with defaults.
 
-A webhook lies in the storage of its namespace's `sys/`, so it is sealed and deleted with that namespace. The leader finds it
-through its registration, which each change renews. Only the leader's senders change the progress, so saving it wakes nobody.
+A webhook sends the event log to a URL, its *receiver*. A *cursor* is a position in that log. A webhook has three records:
+
+* Its `Webhook` lies in the storage of its namespace's `sys/`, so it is sealed and deleted with that namespace.
+* Its `Registration` lies in the root namespace, where the leader finds all webhooks. The leader watches these records, so
+  each change of a webhook also writes its registration.
+* Its `Progress` lies in another directory of the root namespace. Only the leader's senders (`sender.py`) change it, so nobody
+  watches that directory, and saving the progress wakes nobody.
 """
 
 from typing import Final
@@ -28,7 +33,7 @@ DIRECTORY: Final = "webhooks/"
 
 
 class Secret(Struct, frozen=True, array_like=True):
-    """A signing key, and the end of its use; 0 for the current one."""
+    """A key that signs a webhook's messages. `expires_ns` is 0 for the current key; a replaced key signs until that time."""
 
     key: bytes
     expires_ns: int = 0
@@ -38,13 +43,16 @@ class Secret(Struct, frozen=True, array_like=True):
 
 
 class Writer(Struct, frozen=True, array_like=True):
-    """A token that has written a webhook's settings, without anything that could be used to log in."""
+    """The permissions of a token that has written a webhook's settings, without anything that could be used to log in.
+
+    A webhook gets only the events that all its writers may see (`permissions.py`).
+    """
 
     namespace_id: str
     policies: list[str]
     entity_id: str
     display_name: str
-    holding: Holding | None = None
+    holding: Holding | None = None  # which grants the token has, besides those of its entity
 
 
 class Webhook(Struct, frozen=True, array_like=True):
@@ -53,7 +61,7 @@ class Webhook(Struct, frozen=True, array_like=True):
     Attributes:
         id: never used again, unlike its name.
         secrets: the current one first.
-        writers: the one that has sent the URL, and all later ones.
+        writers: the one that has set the URL or has replaced the writers, and all later ones.
         policies: those that an event must satisfy in addition to the writers'.
         skipped_id: of the last message that an operator has skipped.
     """
@@ -89,7 +97,14 @@ class Registration(Struct, frozen=True, array_like=True):
 
 
 class Gap(Struct, frozen=True, array_like=True):
-    """Events between two cursors that are no longer in the log, that a restore has undone, or that were skipped."""
+    """Events between two cursors that are no longer in the log, that a restore has undone, or that were skipped.
+
+    The receiver never gets these events. It gets a *notice* instead, a message that describes the gap.
+
+    Attributes:
+        is_delivered: whether the receiver has accepted the notice.
+        is_notice_skipped: whether an operator has skipped the notice.
+    """
 
     after: Cursor
     resumes_at: Cursor
@@ -131,7 +146,7 @@ class Progress(Struct, frozen=True, array_like=True):
 
     def is_gone(self, revision: int) -> bool:
         """Tell whether the receiver has asked for no more deliveries, and the webhook was not changed since."""
-        return self.status == 410 and self.revision == revision
+        return self.status == 410 and self.revision == revision  # 410 is HTTP's "Gone".
 
 
 class WebhookStore:
@@ -193,14 +208,17 @@ def progress_of(view: StateView, webhook_id: str) -> Progress:
 
 
 def save_progress(view: StateView, webhook_id: str, progress: Progress) -> None:
-    """Store a webhook's progress, and let the log drop earlier events. Forget the webhook if its namespace is gone."""
+    """Store a webhook's progress. Forget the webhook if its namespace is gone.
+
+    The webhook's *hold* asks the event log to keep the events after a cursor. This moves it, so earlier ones may be dropped.
+    """
     registration = registration_of(view, webhook_id)
-    owner = None if registration is None else view.of(registration.namespace_id)
-    if owner is None:
+    namespace_view = None if registration is None else view.of(registration.namespace_id)
+    if namespace_view is None:
         unregister(view, webhook_id)
     else:
         view.root.area(AREA_PROGRESS).put(webhook_id, progress)
-        hold_events(owner, webhook_id, progress.cursor)
+        hold_events(namespace_view, webhook_id, progress.cursor)
 
 
 def unregister(view: StateView, webhook_id: str) -> None:

@@ -1,4 +1,8 @@
-"""The CA of the listeners' certificates, as a member secret. See docs/internals/adr/0053-setup.md."""
+"""The stored certificate authority (CA) with which a cluster issues the TLS certificates of its own listeners.
+
+The record has the CA's private key. So it is a *member secret*: the root key encrypts it, and DR secondaries cannot read it
+(`core/seal/member_secrets.py`). See docs/internals/adr/0053-setup.md.
+"""
 
 import contextlib
 
@@ -18,8 +22,9 @@ class ListenerCa(Struct, frozen=True, array_like=True):
     """The record `LISTENER_CA`. New fields go last, with defaults.
 
     Attributes:
-        names: in every node's certificate, beside its own address.
-        next: during a rotation. Clients should already trust it, but it signs nothing yet.
+        active: the CA that signs.
+        names: the host names and IP addresses that every node's certificate has, beside that node's own address.
+        next: the successor of `active`, during a rotation. Clients should already trust it, but it signs nothing yet.
     """
 
     active: Ca
@@ -43,6 +48,9 @@ def store_listener_ca(view: StateView, keys: Keys, record: ListenerCa) -> None:
 
 def known_listener_ca(node: CoreNode) -> ListenerCa | None:
     """Return the record as far as this node knows; None also while it is sealed, or cannot read its state."""
+    # A sealed node raises a `RequestError`, and a damaged state a `StorageError`.
     with contextlib.suppress(RequestError, StorageError):
-        return read_listener_ca(node.reading(), node.serving_keys()) if node.store.gate.is_open else None
+        # The gate is closed while the state is being checked, is corrupt, or differs from another member's.
+        if node.store.gate.is_open:
+            return read_listener_ca(node.reading(), node.serving_keys())
     return None

@@ -1,5 +1,10 @@
 """The leader's changes of the seal: a migration, a new key in the key service, new recovery keys, or a new root key.
 
+The *unseal key* wraps the root key, which wraps the keyring. With a Shamir seal, the operators' key shares combine to the
+unseal key. With an *automatic* seal, a *key service* such as a KMS encrypts it, and the shares combine to a *recovery key*,
+which only authorises operations (`recovery_keys.py`). The *seal block* of a node's configuration names that service. A
+*migration* moves the stored seal to the one that this block describes.
+
 Rules it enforces:
 
 * Each change is one log entry with a new root key and a new key term (`root_key_rotation.py`). After a crash, the state has
@@ -8,7 +13,8 @@ Rules it enforces:
 * The key service is called before the entry is built. The entry is rejected if the seal has changed in the meantime.
 * A migration needs a quorum of the current shares, entered at this node with `migrate`. The shares stay the same: key shares
   become recovery keys, and recovery keys become key shares.
-* Only a migration returns to the key of the previous configuration, because the operator may be about to delete it.
+* After the seal has moved to another key of the service, the operator may be about to delete the previous, *retired* key. A
+  node whose seal block still names that key must not move the seal back when it leads. Only a migration may do so.
 
 See docs/internals/adr/0017-automatic-unseal.md.
 """
@@ -83,7 +89,8 @@ async def new_seal(service: KeyService, recovery: Recovery) -> tuple[SealConfig,
 def _with_retired_key(before: SealConfig, config: SealConfig) -> SealConfig:
     """Return `config` with its *retired key*: the service key that the seal had before it last moved to another one.
 
-    A move changes both the seal block and the key id. Without a move, the retired key stays the same.
+    A move changes both the key id and the fingerprint, a hash of the seal block's settings that locate the key. If the
+    service only rotates its key, the fingerprint stays. Without a move, the retired key stays the same.
     """
     old = before.stored_key
     new = config.stored_key
@@ -94,7 +101,7 @@ def _with_retired_key(before: SealConfig, config: SealConfig) -> SealConfig:
 
 
 async def _renewed_seal(before: SealConfig, service: KeyService, recovery: Recovery) -> tuple[SealConfig, bytes]:
-    """Return `new_seal`, unless it returns to the retired key."""
+    """Like `new_seal`, but raise `SealFailed` if the service has used the retired key."""
     config, unseal_key = await new_seal(service, recovery)
     assert config.stored_key is not None, "the seal has a service"
     if config.key_id != before.key_id and config.stored_key.service_key == before.retired_key:
@@ -161,6 +168,8 @@ class SealManager:
     async def prepare(self, recovery: Recovery | None = None) -> RootKeyWriter:
         """Prepare a new unseal key for the current automatic seal, optionally with a new recovery key.
 
+        This calls the key service. The returned function stores the new seal, in the entry that has the new root key.
+
         Raises:
             SealFailed: this node lacks the seal, or its service does not work.
             InvalidRequest: a migration is in progress.
@@ -171,8 +180,11 @@ class SealManager:
         service = self._seals.service_for(before)
         assert before.stored_key is not None, "the seal has a service"
         if service.fingerprint != before.stored_key.fingerprint:
-            await service.fetch(before.stored_key)  # a node with an outdated configuration must not revert a change
-        return partial(self._replace, before, *await _renewed_seal(before, service, recovery))
+            # This node's seal block differs from the one that has stored the key. It may be outdated, and must then not
+            # revert a change. So it has to prove that it opens the current seal; otherwise this call raises.
+            await service.fetch(before.stored_key)
+        config, unseal_key = await _renewed_seal(before, service, recovery)
+        return partial(self._replace, before, config, unseal_key)
 
     async def replace_root_key(
         self, ctx: RequestContext, *, is_full: bool = False, ends_batch_tokens: bool = False
@@ -194,6 +206,9 @@ class SealManager:
     def _store_root_key(self, view: StateView, root_key: bytes) -> None:
         """Replace the root key, and keep the unseal key (a `RootKeyWriter`).
 
+        The unseal key of a Shamir seal is not available here. So a public key that was derived from it wraps the root key
+        (`storage/barrier/seal.py`).
+
         Raises:
             InvalidRequest: the current key shares were never entered at an active node.
         """
@@ -205,7 +220,8 @@ class SealManager:
         view.transaction.put(ROOT_KEY_KEY, wrap_root_key_for(public_key, root_key))
 
     async def _keep_up(self) -> None:
-        if self._node.store.gate.holds_writes:
+        """Run one round of the housekeeping: a migration whose shares were entered, or else the check of the key service."""
+        if self._node.store.gate.holds_writes:  # This primary is still checking whether a secondary was promoted.
             return
         before = self._newest()
         if self._seals.is_migration(before):
@@ -223,7 +239,7 @@ class SealManager:
             self.migration_key = None
             log.warning("the shares were replaced during the seal migration; restart this node and enter the new ones")
             return
-        if self._seals.current is None:
+        if self._seals.current is None:  # The new seal is Shamir's, so the entered recovery key becomes the unseal key.
             config = SealConfig(before.secret_shares, before.secret_threshold)
             unseal_key = key
         else:
@@ -241,7 +257,7 @@ class SealManager:
     async def _follow_rotation(self, before: SealConfig) -> None:
         """Check that the service still opens the state, and move to the newest version of its key."""
         recovery = self._recovery()
-        await self._seals.unseal_key(before)
+        await self._seals.unseal_key(before)  # only a check: it raises if the service cannot decrypt the key
         if self._node.role.is_secondary:  # Only the primary adds key terms.
             return
         config, unseal_key = await _renewed_seal(before, self._seals.service_for(before), recovery)
@@ -253,13 +269,16 @@ class SealManager:
     def _replace(
         self, before: SealConfig, config: SealConfig, unseal_key: bytes, view: StateView, root_key: bytes
     ) -> None:
+        """Store a new seal in place of `before`. With its first three arguments bound, this is a `RootKeyWriter`."""
         if self._newest() != before:
             raise Unavailable(CHANGING)
         if before.is_automatic and config.is_automatic:
+            # The stored result of a rekeying is proved with the join key, which changes with the unseal key.
             carry_result(view, self._node.serving_keys())
         put_seal(view, _with_retired_key(before, config), unseal_key, root_key)
 
     def _recovery(self) -> Recovery:
+        """Return what verifies the recovery key. The join key, which is derived from the unseal key, opens that record."""
         node = self._node
         keys = self._node.serving_keys()
         join_key = read_secret(node.view(keys, node.store.writing()), keys, JOIN_KEY)
@@ -267,6 +286,7 @@ class SealManager:
         return Recovery.read(self._newest(), join_key)
 
     def _newest(self) -> SealConfig:
+        """Return the seal configuration, including a change that is proposed but not yet committed."""
         return SealConfig.decode(self._record(SEAL_CONFIG_KEY))
 
     def _record(self, key: bytes) -> bytes:

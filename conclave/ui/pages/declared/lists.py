@@ -1,4 +1,13 @@
-"""The list of a collection, and the form that adds an item."""
+"""The list of a collection, and the form that adds an item.
+
+These pages are built from an engine's declared routes. A `Collection` (`outline.py`) is a listing such as `roles/`, with the
+endpoint of one *item*, such as `roles/{name}`. Its *creator* is the write that adds an item: either the item's own endpoint,
+for which the user chooses a name, or another one, which generates an id. If names may have slashes, a page lists one
+*folder*.
+
+A `Place` (`places.py`) is the mount of the request. Its `allows` methods know only the paths of its last `load_permissions`.
+Its `trail` is the breadcrumbs, as pairs of a text and an address; the address is empty if the token may not open that page.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
@@ -17,15 +26,17 @@ from conclave.ui.pages.declared.values import Row, row_of
 COLUMNS_MAX: Final = 3
 CELL_CHARACTERS_MAX: Final = 80
 _NAME: Final = Field("item-name", label="Name", is_required=True, is_confidential=False)
-"""No declared field has a dash in its name, so this one collides with none."""
+"""The form's field for the name of a new item. No declared field has a dash in its name, so this one collides with none."""
+_SAMPLE_NAME: Final = "new"
+"""Stands for the name of a new item, in the check whether the token may create one."""
 
 
 class Entry(NamedTuple):
     """One name of a list."""
 
     name: str
-    address: str
-    cells: dict[str, Row]
+    address: str  # of its page; empty if the token may not open that
+    cells: dict[str, Row]  # by column, from the listing's `key_info`
 
 
 async def list_page(place: Place, collection: Collection) -> Response:
@@ -58,7 +69,7 @@ def needed_paths(collection: Collection, listing: Listing, folder: str = "") -> 
     if collection.item is not None:
         yield from (collection.item_path(folder + name) for name in listing.names)
     if collection.creator is not None:
-        yield _creation_path(collection, f"{folder}new")
+        yield _creation_path(collection, folder + _SAMPLE_NAME)
 
 
 def entries_of(place: Place, collection: Collection, listing: Listing, folder: str = "") -> list[Entry]:
@@ -93,6 +104,7 @@ def _cells(collection: Collection, name: str, info: Any) -> dict[str, Row]:
 
 
 def _names_then_texts(entry: tuple[str, Any]) -> tuple[bool, bool]:
+    """Order the columns: fields whose keys end in "name" come first, and texts come before other values."""
     key, value = entry
     return not key.endswith("name"), not isinstance(value, str)  # False sorts first.
 
@@ -100,7 +112,7 @@ def _names_then_texts(entry: tuple[str, Any]) -> tuple[bool, bool]:
 def new_address(place: Place, collection: Collection, folder: str = "") -> str:
     """Return the address of the form that adds an item; empty if the token may not."""
     creator = collection.creator
-    is_allowed = creator is not None and place.allows(creator.update, _creation_path(collection, f"{folder}new"))
+    is_allowed = creator is not None and place.allows(creator.update, _creation_path(collection, folder + _SAMPLE_NAME))
     return place.url(collection.list_path + folder, view="new") if is_allowed else ""
 
 
@@ -112,7 +124,10 @@ async def new_page(
     template: str = "declared/form.html",
     **shown: Any,
 ) -> Response:
-    """Show the form for a new item, or take it. A page of an engine may choose its fields and its template."""
+    """Show the form for a new item. For a POST, create the item, or show the form again with its errors.
+
+    An engine's own page may pass other `fields`, `proposed` values for them, a `template`, and values to be `shown` in it.
+    """
     if collection.creator is None:
         raise NotFound("this list has no form for new items")
     is_named = collection.creator is collection.item
@@ -130,9 +145,11 @@ async def new_page(
         return created
     await place.load_permissions([], collection)
     trail = place.trail(collection)
-    if collection.path and trail[-1][1] and not (await place.listing(collection, limit=1)).names:
-        trail[-1] = (collection.title, "")  # an empty list would only lead back here
-    back = trail[-1][1] or place.url("")
+    _, list_address = trail[-1]
+    if collection.path and list_address and not (await place.listing(collection, limit=1)).names:
+        list_address = ""  # An empty list would only lead back to this form, so it gets no link.
+        trail[-1] = (collection.title, list_address)
+    back = list_address or place.url("")
     shown = {"title": f"New {collection.noun}", "trail": trail, "form": form, "is_new": True, "back": back} | shown
     return place.ctx.render(template, status=form.status, **shown)
 
@@ -184,6 +201,7 @@ async def _created(place: Place, collection: Collection, name: str, result: Resu
     """Lead to the new item. A response with secrets is shown first, because no read may return them again."""
     await place.load_permissions([collection.item_path(name)] if name else [], collection)
     trail = place.trail(collection, name)
+    # This is the deepest page that the token may open: the item's, the list's or the mount's.
     address = next(address for _, address in reversed(trail) if address)
     if any(row.is_secret for row in result.rows):
         return place.render("created", title=f"Created {name}", trail=trail[:-1], result=result, address=address)
@@ -196,4 +214,5 @@ def _creation_path(collection: Collection, name: str) -> str:
 
 
 def _folder(place: Place, collection: Collection) -> str:
+    """Return the folder of the requested page: "team/" for `roles/team/`, and "" for `roles/`."""
     return place.path[len(collection.list_path) :]

@@ -1,4 +1,11 @@
-"""Generated values of a secret: the editor of their keys and period, and the rotation."""
+"""Generated values of a secret: the editor of their keys and period, and the rotation.
+
+In a secret's metadata, `generate` maps keys to password policies. A *rotation* writes a new version, in which these keys have
+new random values (`engines/kv/generating.py`). Each row of the editor is one key, with the name of its policy as the `text`.
+
+Somebody else may change the secret while the form is open. So its hidden fields, `seen`, keep two numbers for check-and-set:
+"version" is the version of the metadata, and "newest" is the newest version of the data.
+"""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -39,12 +46,12 @@ async def save_generated(ctx: PageContext, name: str) -> Response:
     if any(row.key_error for row in rows):
         return _render(secret, rows, period, seen, status=400)
     if seen["version"] != saved.get("current_metadata_version", 0):
-        return _render(secret, rows, period, seen, "the metadata has changed meanwhile; reload the page", 409)
+        return _render(secret, rows, period, seen, "the metadata has changed meanwhile; reload the page", status=409)
     fields = {"generate": {row.key: row.text for row in rows}, "rotation_period": period}
     try:
         await ctx.api.write(secret.path("metadata"), {**fields, "metadata_cas": seen["version"]})
     except InvalidRequest as error:
-        return _render(secret, rows, period, seen, ", ".join(error.messages), 400)
+        return _render(secret, rows, period, seen, ", ".join(error.messages), status=400)
     changed_keys = [row.key for row in rows if saved_policies.get(row.key) != row.text]
     if changed_keys:
         return await _rotate(secret, {"keys": changed_keys})
@@ -57,15 +64,17 @@ async def rotate(ctx: PageContext, name: str) -> Response:
 
 
 async def _rotate(secret: Secret, fields: Mapping[str, Any]) -> Response:
+    """Generate new values for the "keys" in `fields`, or without them for all generated keys."""
     ctx = secret.store.ctx
     reply = await ctx.api.write(secret.path("rotate"), {**fields, "options": {"cas": version_in(ctx.form, "newest")}})
     return ctx.redirect(secret.url(), f"Version {reply.data['version']} has the new values.")
 
 
 async def _open(ctx: PageContext, name: str) -> tuple[Secret, dict[str, Any]]:
+    """Return a secret and its saved metadata."""
     secret = await open_secret(ctx, name)
-    saved = await secret.metadata()
-    if not secret.may.read_metadata:  # The form would drop the keys that it does not show.
+    saved = await secret.metadata()  # If the read is denied, this returns nothing, and clears `may.read_metadata`.
+    if not secret.may.read_metadata:  # The form would be empty, and saving it would drop the existing keys.
         raise Denied("read", secret.path("metadata"), ctx.namespace)
     return secret, saved
 

@@ -1,4 +1,9 @@
-"""The list of policies, the page of one policy, its holders, and its deletion."""
+"""The list of policies, the page of one policy, its holders, and its deletion.
+
+A policy's *holders* are the users, roles, entities, groups and tokens that have it. Its *findings* are the errors and
+warnings about its text (`findings.py`). Each page asks for the token's permissions, so that it offers only what the token
+may do. `ctx.follow` makes the open page update itself when the given paths change.
+"""
 
 from typing import Any, Final
 
@@ -20,7 +25,7 @@ ACCESS: Final = "sys/policies/access"
 EXPLAIN: Final = "sys/policies/explain"
 HOLDERS: Final = "sys/access/policy"
 NUMBERED_LINES_MAX: Final = 10_000
-"""A policy with more lines, which must be nearly empty ones, is shown without numbers."""
+"""A policy with more lines is shown without line numbers. Only nearly empty lines let so many fit into a policy."""
 BUILT_IN: Final = {
     DEFAULT: "Every token has it, unless it is created without.",
     CEILING: "For compatibility with Vault; no token has it by default.",
@@ -33,6 +38,7 @@ BUILT_IN: Final = {
 async def list_policies(ctx: PageContext) -> Response:
     ctx.follow(f"{POLICIES}*")
     listing = await ctx.api.listing(POLICIES, ctx.query.get("after", ""))
+    # The name "new" stands for any new policy, in the check whether the token may create one.
     permissions = await ctx.api.permissions(
         [WHO, ACCESS, EXPLAIN, *(POLICIES + name for name in ("new", *listing.names))]
     )
@@ -52,6 +58,7 @@ async def list_policies(ctx: PageContext) -> Response:
 async def _may_write_some(ctx: PageContext) -> bool:
     """Whether the token may write policies with certain names, such as `team-*`."""
     rules = await granted_below(ctx, POLICIES)
+    # A rule for "*" also covers the name "new", so the caller's check of that name has judged it already.
     return any(rule != "*" and is_pattern(rule) and "update" in granted for rule, granted in rules.items())
 
 
@@ -85,7 +92,7 @@ async def show_policy(ctx: PageContext, name: str) -> Response:
 @page(POLICY, view="holders")
 async def show_holders(ctx: PageContext, name: str) -> Response:
     answer = await answers.ask(ctx, HOLDERS, {"name": name})
-    if wanted := ctx.query.get("csv"):
+    if wanted := ctx.query.get("csv"):  # The user downloads a part of the answer as a file.
         return await answers.download(answer, wanted)
     return ctx.render("policies/holders.html", status=answer.status, name=name, answer=answer)
 

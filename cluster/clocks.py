@@ -1,7 +1,10 @@
 """Compares this node's wall clock with those of the other members. Pure.
 
-* Each announcement carries a reading of its sender's clocks, and echoes the last reading of each peer. A reading counts only
-  if that round trip was short, so a delayed frame or a stopped process never looks like a wrong clock.
+A node cannot tell by itself that its wall clock is wrong. So each *announcement*, the frame in which a node describes itself
+to its peers, carries a *reading* of its sender's wall clock and steady clock.
+
+* An announcement also echoes the last reading of each peer. A reading counts only if that round trip was short, so a delayed
+  frame or a stopped process never looks like a wrong clock.
 * Readings are kept relative to this node's steady clock. So a jump of its own wall clock shows at once.
 * A node that disagrees with the majority of the clocks that it knows is an outlier, and uses the majority's time.
 
@@ -25,7 +28,7 @@ ROUND_TRIP_NS_MAX: Final = 2 * 10**9
 KEPT_NS: Final = 15 * 10**9
 """How long the clock of a silent member counts."""
 OLD_NS_MIN: Final = 60 * 10**9
-"""A running node renews its reading in an external store much more often."""
+"""A reading in an external store looks old above this age. A running node renews its reading much more often."""
 
 
 class Progress(Struct, array_like=True, frozen=True):
@@ -35,7 +38,7 @@ class Progress(Struct, array_like=True, frozen=True):
     is_settled: bool  # the time is no longer an estimate that jumps with the wall clock
     is_active: bool
     applied_index: int = 0
-    reached_ns: int = 0  # the time of that entry
+    reached_ns: int = 0  # the cluster's time that the log has reached at `applied_index`
 
 
 class Reading(Struct, array_like=True, frozen=True):
@@ -108,25 +111,28 @@ class Clocks:
         return Reading(now_ns, self.own_wall_ns(), self._progress(), echoes)
 
     def heard(self, name: str, reading: Reading | None) -> bool:
-        """Note the reading of an authenticated peer; return whether that peer waits for one of this node."""
+        """Note the reading of an authenticated peer; return whether to reply to it with an announcement.
+
+        A reply is due if the peer has echoed no reading of this node, or if this node had no sample of the peer until now.
+        """
         if reading is None or self._progress is None:
             return False
         now_ns = self.steady_ns()
-        self._arrivals[name] = Sample(reading, now_ns, 0)
+        self._arrivals[name] = Sample(reading, taken_ns=now_ns, error_ns=0)
         if (echo_ns := reading.echoes.get(self._name)) is None:
             return True
         trip_ns = now_ns - echo_ns  # slightly negative if the steady clocks run at different rates
         if abs(trip_ns) > ROUND_TRIP_NS_MAX:
             return False
         is_new = name not in self._samples
-        self._samples[name] = Sample(reading, now_ns - trip_ns // 2, abs(trip_ns) // 2)
+        self._samples[name] = Sample(reading, taken_ns=now_ns - trip_ns // 2, error_ns=abs(trip_ns) // 2)
         self._on_sample()
         return is_new
 
     def hinted(self, name: str, reading: Reading | None) -> None:
         """Note a recent reading from an external store. It is not authenticated, so it only affects `cautious_ns`."""
         if reading is not None and self._progress is not None and name != self._name:
-            self._hints[name] = Sample(reading, self.steady_ns(), 0)
+            self._hints[name] = Sample(reading, taken_ns=self.steady_ns(), error_ns=0)
 
     def certificate_rejected(self, raft_id: int) -> None:
         """Note that a peer's certificate is not valid by this node's clock, so that no reading can be exchanged."""
@@ -140,12 +146,13 @@ class Clocks:
 
     def compare(self) -> Comparison:
         """Compare the wall clocks now."""
-        now_ns, own_ns = self._read()
+        now_ns, own_ns = self._prune_and_read()
         others = [_wall_at(each, now_ns) for each in self._samples.values()]
         clocks = [own_ns, *others]
         offset_ns = own_ns - _median(clocks)
         if abs(offset_ns) <= max((each.error_ns for each in self._samples.values()), default=0):
             offset_ns = 0
+        # Find a clock with which more than half agree. This node's own comes first, so it is chosen if it qualifies.
         majority_ns = next((each for each in clocks if 2 * _agreeing(clocks, each) > len(clocks)), None)
         # If one of the two members that have outvoted this node stops, no majority is left. This node stays an outlier while
         # the other member still has the former majority's time.
@@ -163,8 +170,11 @@ class Clocks:
         return dt.datetime.fromtimestamp(found.wall_ns / 1e9, dt.UTC) if found.is_outlier else self._utc_now()
 
     def cautious_ns(self, found: Comparison) -> int | None:
-        """Return a time that is unlikely to be ahead, if `found.wall_ns` is in doubt; otherwise None."""
-        now_ns, own_ns = self._read()
+        """Return a time that is unlikely to be ahead, if `found.wall_ns` is in doubt; otherwise None.
+
+        It is in doubt unless most clocks agree with it. Unlike in `compare`, the readings from `hinted` count, too.
+        """
+        now_ns, own_ns = self._prune_and_read()
         clocks = [own_ns, *(_wall_at(each, now_ns) for each in (self._hints | self._samples).values())]
         has_majority = 2 * _agreeing(clocks, found.wall_ns) > len(clocks)
         return None if has_majority else min(found.wall_ns, _median(clocks))
@@ -190,7 +200,10 @@ class Clocks:
         return any(each.taken_ns < steady_ns for each in self._samples.values())
 
     def guide(self) -> Sample | None:
-        """Return the peer with the most reliable cluster's time: a settled one, the active one, the latest."""
+        """Return the sample of the peer with the most reliable cluster's time; None if there is no sample.
+
+        A settled time ranks first, then that of the active node, and then the latest sample.
+        """
 
         def rank(sample: Sample) -> tuple[bool, bool, int]:
             return sample.reading.progress.is_settled, sample.reading.progress.is_active, sample.taken_ns
@@ -199,7 +212,7 @@ class Clocks:
 
     def offset_seconds(self, name: str) -> float | None:
         """Return how far a member's wall clock is ahead of this node's; None if that is unknown."""
-        now_ns, own_ns = self._read()
+        now_ns, own_ns = self._prune_and_read()
         if (sample := self._samples.get(name)) is None:
             return 0.0 if name == self._name else None
         return round((_wall_at(sample, now_ns) - own_ns) / 1e9, 3)
@@ -210,7 +223,7 @@ class Clocks:
 
         Certificates have different dates, so a wrong clock may reject only some.
         """
-        now_ns, own_ns = self._read()
+        now_ns, own_ns = self._prune_and_read()
         differing = len(self._samples) - _agreeing([_wall_at(each, now_ns) for each in self._samples.values()], own_ns)
         if not self._rejected_ns:
             return False
@@ -218,7 +231,7 @@ class Clocks:
         supporting = 1 + len(self._arrivals) - differing  # The 1 is this node.
         return opposing > supporting
 
-    def _read(self) -> tuple[int, int]:
+    def _prune_and_read(self) -> tuple[int, int]:
         """Forget silent members; return the steady clock and the wall clock."""
         wall_ns = self.own_wall_ns()
         now_ns = self.steady_ns()
@@ -230,10 +243,12 @@ class Clocks:
 
 
 def _wall_at(sample: Sample, steady_ns: int) -> int:
+    """Return what a peer's wall clock shows when this node's steady clock shows `steady_ns`."""
     return sample.reading.wall_ns + steady_ns - sample.taken_ns
 
 
 def _agreeing(clocks: Sequence[int], time_ns: int) -> int:
+    """Count the clocks that agree with a time."""
     return sum(abs(each - time_ns) <= TOLERANCE_NS for each in clocks)
 
 

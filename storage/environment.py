@@ -72,15 +72,15 @@ class Environment:
             Fenced: the first sync failed.
         """
         self.directory = directory
-        self._fenced = ""
+        self._fenced = ""  # why no write is allowed any more; empty while writes are allowed
         make_private_directory(directory)
         self._lock = lock_directory(directory)
         try:
             with self._translated():
                 self._env = _open(directory, len(tables), map_bytes)
-                self._env.reader_check()
+                self._env.reader_check()  # as in `forget_dead_readers`
                 self._env.sync(True)  # the previous process may have ended between a write and its sync
-            sync_directory(directory)  # and so may the name of the file
+            sync_directory(directory)  # the file's entry in the directory may be unsynced, too
             for file in directory.iterdir():
                 restrict(file, 0o600)
             with self._translated():
@@ -129,7 +129,7 @@ class Environment:
     def close(self) -> None:
         """Close the environment; no transaction may be open."""
         self._env.close()
-        if self._lock >= 0:
+        if self._lock >= 0:  # It is -1 after the first call.
             os.close(self._lock)
             self._lock = -1
 
@@ -160,8 +160,9 @@ class GuestEnvironment(Environment):
         unfinished = NotCreated(f"{directory.name}: it is not created yet")
         if not exists(file) or not file.stat().st_size:
             raise unfinished
-        # The owner may exchange the directory at any time. Data of one directory with the lock file of another would
-        # corrupt both.
+        # The owner may replace the directory at any time, as when it installs a snapshot. LMDB opens two files by name, and
+        # the data of one directory with the lock file of another would corrupt both. So LMDB gets the path of a descriptor,
+        # which stays with one directory. Here, `_lock` is only that descriptor, and locks nothing.
         self._lock = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         with contextlib.ExitStack() as cleanup, self._translated():
             cleanup.callback(os.close, self._lock)
@@ -212,7 +213,7 @@ def lock_directory(directory: Path) -> int:
 
 
 def _open(directory: Path, table_count: int, map_bytes: int, *, is_read_only: bool = False) -> lmdb.Environment:
-    # readahead reads what lies beside a random key; metasync and sync stay on: every commit is durable.
+    # Keys are random, so readahead would only load unrelated pages. `metasync` and `sync` stay on: every commit is durable.
     return open_lmdb(
         directory, map_bytes, max_dbs=table_count, max_readers=READERS_MAX, readahead=False, readonly=is_read_only
     )
@@ -222,9 +223,11 @@ def open_lmdb(path: Path, map_bytes: int, **options: Any) -> lmdb.Environment:
     """Open a directory or a single file, with a smaller map if the address space lacks room: a Raspberry Pi has 512 GiB."""
     file = path / LMDB_FILE if is_directory(path) else path
     used_bytes = file.stat().st_size if exists(file) else 0
-    if not used_bytes:  # LMDB_DEFAULT_LIB_VERSION could select a format that `state/verification.py` cannot check.
+    if not used_bytes:
+        # Fix the format of a new file. The environment variable LMDB_DEFAULT_LIB_VERSION could otherwise select one that
+        # `state/verification.py` cannot check.
         options["lib_version"] = 0
-    size = max(map_bytes, 2 * used_bytes)
+    size = max(map_bytes, 2 * used_bytes)  # This gives a full map more room at the next start.
     while True:
         try:
             return lmdb.open(str(path), map_size=size, subdir=is_directory(path), mode=0o600, **options)

@@ -18,8 +18,9 @@ Random = Callable[[int], bytes]
 
 _BASE62: Final = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 _UNFAIR: Final = b"-"
-"""Stands for the values that are discarded, because some characters would otherwise be more frequent."""
+"""Stands for the bytes from 248 on, which are discarded. Otherwise the first eight characters would be more frequent."""
 _DIGITS: Final = (_BASE62 * (256 // len(_BASE62))).ljust(256, _UNFAIR)
+"""The table for `bytes.translate`: it maps four bytes to each character, and the remaining eight to `_UNFAIR`."""
 SPARE_BYTES: Final = 8
 """Additional bytes to generate, because one in 32 is unusable."""
 
@@ -76,7 +77,7 @@ def equal(one: bytes, other: bytes) -> bool:
 PASSWORD_BYTES_MAX: Final = 72
 """The limit of bcrypt; longer passwords are rejected instead of truncated."""
 PASSWORD_COST: Final = 10
-"""2**10 rounds: about 50 ms, as in Vault. Only for threads."""
+"""2**10 rounds: about 50 ms, as in Vault. That is too long for the event loop, so hash only in a thread."""
 PASSWORD_COST_MIN: Final = 5
 """The lowest accepted cost of a client's hash: the one of `htpasswd -B`."""
 PASSWORD_COST_MAX: Final = 12
@@ -100,15 +101,20 @@ def password_fits(password: str, hashed: str) -> bool:
 
 
 def pad_password_check(hashed: str, costliest: str) -> None:
-    """Do the work by which `password_fits` takes longer for the hash `costliest` than for `hashed`."""
-    for cost in range(_cost_of(hashed), _cost_of(costliest)):  # Each doubles the work so far.
+    """Follow a `password_fits` for `hashed` with useless work, so that both take as long as one for the hash `costliest`."""
+    # For the costs 10 and 12, the check has taken 2**10 rounds. This adds 2**10 and 2**11, which makes 2**12.
+    for cost in range(_cost_of(hashed), _cost_of(costliest)):
         bcrypt.hashpw(b"", bcrypt.gensalt(cost))
 
 
 def with_usual_cost(password: str, hashed: str) -> str:
-    """Return a hash with `PASSWORD_COST` that accepts the same passwords as one that `password` fits; itself if it has."""
+    """Return a hash with `PASSWORD_COST` that accepts the same passwords as `hashed`, which `password` must fit.
+
+    If `hashed` already has that cost, it is returned unchanged.
+    """
     if _cost_of(hashed) == PASSWORD_COST:
         return hashed
+    # The kind `$2a$` is kept, because `password_fits` accepts longer passwords only for it.
     salt = bcrypt.gensalt(PASSWORD_COST, prefix=b"2a" if hashed.startswith("$2a$") else b"2b")
     return bcrypt.hashpw(password.encode()[:PASSWORD_BYTES_MAX], salt).decode()
 

@@ -30,8 +30,9 @@ class Collection[R]:
         pattern: of one record in the API. Its last segment is its only placeholder.
         directory: in the storage, without a trailing slash.
         record_type: what is stored.
-        stored_name: converts a name for the storage, as `str.lower` does. It may reject the name. A change of case
-            declares the normal spelling, for every route that starts with `pattern`; see `Engine.spellings`.
+        stored_name: converts a name for the storage, as `str.lower` does. It may reject the name. If it is one of
+            `CASE_FOLDS`, policies see the converted name, too, on every route that starts with `pattern`. So a client
+            cannot avoid a `deny` by changing the case; see `Engine.spellings`.
     """
 
     def __init__(
@@ -45,7 +46,9 @@ class Collection[R]:
         self._placeholder = placeholder[1]
         self._record_type = record_type
         self._stored_name = stored_name
-        self._spellings = ((self._placeholder, Spelling(pattern, stored_name)),) if stored_name in CASE_FOLDS else ()
+        self._spellings: tuple[tuple[str, Spelling], ...] = ()
+        if stored_name in CASE_FOLDS:
+            self._spellings = ((self._placeholder, Spelling(pattern, stored_name)),)
         self.directory = directory
 
     def path(self, name: str) -> str:
@@ -64,6 +67,7 @@ class Collection[R]:
     def reader(self, summary: str, describe: Callable[[R], Mapping[str, object]]) -> Callable[..., Response]:
         """Return the handler of a read, which responds with the fields from `describe`, or with `NotFound`."""
 
+        # The placeholder can have any name. Its value arrives in `placeholders`, or else as `name`; likewise in `deleter`.
         def read(_: Engine, ctx: Context, name: str = "", **placeholders: str) -> Response:
             return Response(describe(or_not_found(self.get(ctx, placeholders.get(self._placeholder, name)))))
 
@@ -97,7 +101,8 @@ def item_patterns(engine: type[Engine]) -> dict[str, str]:
     """Return the pattern of each list of an engine, with the pattern of its items; empty if they have no paths.
 
     This reads the routes, so it also finds collections whose handlers are not derived. A list is a LIST, or a read with
-    the hint `lists`. Its items are one placeholder below its path, or below the singular of its path.
+    the hint `lists`. Its items are one placeholder below its path, or below the singular of its path. For example, the
+    routes `roles/` and `role/{name}` give {"roles": "role/{name}"}.
     """
     routes = [(each.pattern.rstrip("/"), each) for each in engine.declarations()]
     has_root = any(not pattern for pattern, _ in routes)
@@ -108,6 +113,7 @@ def item_patterns(engine: type[Engine]) -> dict[str, str]:
         if PLACEHOLDER.fullmatch(last_segment) and not declared.operation.is_listing:
             item_by_folder.setdefault(folder, pattern)
         if declared.operation is Operation.LIST or hints_of(engine, declared).lists:
+            # A list such as `{path...}` stands for the mount's top folder, unless that folder has a route of its own.
             is_whole_mount = not has_root and re.fullmatch(r"\{\w+\.\.\.\}", pattern)
             folder_by_list[pattern] = "" if is_whole_mount else pattern
     item_by_list = {}

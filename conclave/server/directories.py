@@ -1,4 +1,8 @@
-"""The disposable directory for the cache of a node on an external store."""
+"""The disposable directory for the cache of a node on an external store.
+
+Each start creates a new directory, which the process locks, and removes when it ends. A killed node cannot remove its
+directory, but its lock ends. So a start also removes the *leftovers*: the directories that have `CACHE_MARKER` and no lock.
+"""
 
 import contextlib
 import logging
@@ -40,7 +44,8 @@ class CacheDirectory:
                 stack.callback(shutil.rmtree, self.path, ignore_errors=True)
                 stack.callback(os.close, lock_directory(self.path))
                 (self.path / CACHE_MARKER).write_text(_MARKER_TEXT)
-                self._remove = weakref.finalize(self, stack.pop_all().close)  # also after a start that has failed
+                # The finalizer takes over the cleanups. It also runs without `close`, as after a start that has failed.
+                self._remove = weakref.finalize(self, stack.pop_all().close)
         except (OSError, InUse) as error:
             raise StartFailed(
                 f"the cache cannot be created: {error}; set cache_path to a writable directory"
@@ -65,6 +70,6 @@ def _remove_leftovers(parent: Path) -> None:
         with contextlib.suppress(OSError, InUse):  # Its node runs, or another node is removing it.
             found = path.lstat()
             if stat.S_ISDIR(found.st_mode) and found.st_uid == os.geteuid() and exists(path / CACHE_MARKER):
-                os.close(lock_directory(path))
+                os.close(lock_directory(path))  # This only tests the lock: it raises `InUse` if a node holds it.
                 shutil.rmtree(path)
                 log.info("removed the cache of a node that was killed", extra={"directory": str(path)})

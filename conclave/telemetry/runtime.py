@@ -35,7 +35,7 @@ _M_MMAP_THRESHOLD: Final = -3
 _MEMORY: Final = Path("/proc/self/statm")
 _RESIDENT = 1
 _DATA = 5
-"""Its columns: resident memory, and memory for data and stacks."""
+"""The columns of `_MEMORY`: resident memory, and memory for data and stacks."""
 
 
 def settle_memory() -> None:
@@ -49,8 +49,10 @@ def settle_memory() -> None:
 def return_large_blocks() -> None:
     """Make the C library return the memory of large requests to the system, and nothing else.
 
-    By default, glibc raises this threshold with each larger block that is freed. Then the memory of a 28 MB request stays
-    with the process, once per thread. Below the threshold, it would return small blocks only to request them again.
+    glibc returns a freed block at once if its size is above a threshold. By default, it raises that threshold with each
+    larger block that is freed. Then the memory of a 28 MB request stays with the process, once per thread. So the threshold
+    is fixed. Smaller blocks are kept up to `SPARE_BYTES`, because glibc would otherwise return them only to request them
+    again.
     """
     set_option = getattr(ctypes.CDLL(None), "mallopt", None)  # other C libraries lack it, and do not need it
     if set_option is not None:
@@ -64,13 +66,13 @@ def share_interpreter() -> None:
 
 
 class CollectorWatch:
-    """Measures the collector's pauses until `stop`."""
+    """Measures the garbage collector's pauses until `stop`. It also supplies the metrics of memory, tasks and threads."""
 
     def __init__(self, metrics: Metrics) -> None:
         self._metrics = metrics
         self._began_ns = 0
         metrics.alloc_bytes.follow(_resident_bytes)
-        metrics.sys_bytes.follow(lambda: max(_resident_bytes(), _pages(_DATA)))
+        metrics.sys_bytes.follow(lambda: max(_resident_bytes(), _memory_bytes(_DATA)))
         metrics.num_tasks.follow(lambda: len(asyncio.all_tasks()) + threading.active_count())
         gc.callbacks.append(self._collecting)
 
@@ -88,10 +90,10 @@ class CollectorWatch:
 
 
 def _resident_bytes() -> float:
-    return _pages(_RESIDENT)
+    return _memory_bytes(_RESIDENT)
 
 
-def _pages(column: int) -> float:
+def _memory_bytes(column: int) -> float:
     """Return one column of Linux's memory statistics for this process, in bytes; 0 on other operating systems."""
     try:
         return int(_MEMORY.read_text().split()[column]) * os.sysconf("SC_PAGE_SIZE")

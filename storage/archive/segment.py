@@ -2,6 +2,9 @@
 
     "CNCLSEG" | version (1 byte) | msgpack [header, entries] | tag (32) | SHA-256 of all that (32)
 
+An *archive* is a continuous backup of the log. One cluster writes it, the *owner*. Another cluster takes it over with a
+*claim*: the first segment with the new owner. A *key term* is the number of a key in the barrier's keyring.
+
 A *base* is a snapshot file in the archive. A *replay* restores a state: it applies the entries of consecutive segments to a
 base, and stops at a chosen date or index, the *cut*. The *tag* is a MAC under a key of the barrier.
 
@@ -141,6 +144,7 @@ class Header(Struct, frozen=True, array_like=True):
 
     @property
     def is_claim(self) -> bool:
+        """Whether this segment is the latest of the claims."""
         return self.number in self.claims[-1:]
 
     @property
@@ -182,7 +186,8 @@ class Segment:
     """The segment with these bytes, which was found under this number.
 
     Args:
-        sha256: of all its bytes, from the writer that has just hashed them. Hashing is most of what an archive costs.
+        sha256: of all its bytes, from the writer that has just hashed them. The checksum is then not verified, because
+            hashing is most of what an archive costs.
 
     Raises:
         Corrupt: it is damaged, has another number, or a newer version wrote it.
@@ -193,8 +198,10 @@ class Segment:
         self.checksum = encoded[-_HASH_BYTES:]
         self.sha256 = sha256
         content = memoryview(encoded)[:-_HASH_BYTES]
-        if not (sha256 or (encoded.startswith(_MAGIC[:-1]) and hashlib.sha256(content).digest() == self.checksum)):
-            raise Corrupt(f"segment {number} is damaged: its checksum is wrong")
+        if not sha256:
+            is_segment = encoded.startswith(_MAGIC[:-1])  # of any version
+            if not is_segment or hashlib.sha256(content).digest() != self.checksum:
+                raise Corrupt(f"segment {number} is damaged: its checksum is wrong")
         if not encoded.startswith(_MAGIC):
             raise UnsupportedFormat(f"segment {number} was written by a newer version of Conclave")
         try:
@@ -235,16 +242,19 @@ class Segment:
 
 
 def entry_of(index: int, term: int, data: bytes, ahead_ns: int) -> Entry:
-    """Return an applied entry without its request id and its response, which can hold key shares. A staged one has no data.
+    """Return an applied entry without its request id and its response, which can hold key shares.
+
+    An entry that stages records for a restore (`storage/state/writeset.py`) is returned without data.
 
     Args:
         ahead_ns: the cluster's time minus the wall clock, when the entry was applied.
     """
     if not data:
         return Entry(index, term, 0, b"")
+    # The first byte is the version. The outline has only the first fields of a write set, so encoding it drops the others.
     outline = _decode_outline(memoryview(data)[1:])
     kept = data[:1] + msgpack.encode(outline) if data[0] == VERSION else b""
-    return Entry(index, term, outline.time_ns - ahead_ns, kept)
+    return Entry(index, term, date_ns=outline.time_ns - ahead_ns, data=kept)
 
 
 def next_segment(
@@ -286,6 +296,7 @@ def next_segment(
     for entry in entries:
         assert header.after_index < entry.index <= last.index, "an entry is in one segment"
         if entry.data:
+            # Dates never go back, and each entry must be later than `since_ns`, which this segment does not cover.
             date_ns = max(date_ns, entry.date_ns, header.since_ns + 1)
             dated.append(Entry(entry.index, entry.term, date_ns, entry.data))
     next_key_term = max(header.key_term, _last_key_term(dated), active_term)
@@ -335,6 +346,7 @@ def claim_after(
 
 
 def _continued(previous: Segment | None, base: Base | None) -> Header:
+    """Return the draft of the header for a segment whose entries follow `previous`. `base` is a new one, or None."""
     assert previous is not None, "an archive begins with a reset"
     old = previous.header
     if base is not None:
@@ -356,6 +368,7 @@ def _continued(previous: Segment | None, base: Base | None) -> Header:
 
 
 def _reset(previous: Segment | None, base: Base | None, owner: str, date_ns: int) -> Header:
+    """Return the draft of the header for a segment whose entries follow a new base with this date."""
     assert base is not None, "a reset needs a base"
     old = previous.header if previous else None
     number = old.number + 1 if old else 1
@@ -398,6 +411,7 @@ def encode_segment(header: Header, entries: Sequence[Entry], keyring: Keyring) -
     if header.key_term not in keyring.terms:
         raise WrongKey(f"segment {header.number} needs key term {header.key_term}, which this cluster lacks")
     body = msgpack.encode((header, entries))
+    # One running hash gives three digests: the input of the tag, the checksum, and the SHA-256 of the whole segment.
     digest = hashlib.sha256(_MAGIC)
     digest.update(body)
     tag = _tag(keyring.terms[header.key_term].key, digest.digest())

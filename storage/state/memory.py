@@ -1,4 +1,8 @@
-"""The state in memory, for `storage "inmem"` and tests: a `StateStore` without durability."""
+"""The state in memory, for `storage "inmem"` and tests: a `StateStore` without durability.
+
+`store.py` documents the methods and their terms. As on disk, there are two tables of records: the *live* one, and one in
+which a restore *stages* its records. `Applied.is_swapped` is the live table's index: False for 0, and True for 1.
+"""
 
 import bisect
 from collections.abc import Iterator, Mapping
@@ -15,24 +19,27 @@ class MemoryState(StateStore):
     def __init__(self) -> None:
         self._tables = (_NOTHING, _NOTHING)
         self._applied = Applied()
-        self._seen = (self._tables, self._applied)  # as of the last refresh
+        self._seen = (self._tables, self._applied)  # as of the last `refresh`; `get` and `keys` read these
         self._is_copy = False
         self._installer = _MemoryInstaller()
 
     @property
     @override
     def applied(self) -> tuple[int, int]:
-        return self._seen[1].index, self._seen[1].term
+        _, applied = self._seen
+        return applied.index, applied.term
 
     @property
     @override
     def applied_record(self) -> Applied:
-        return self._seen[1]
+        _, applied = self._seen
+        return applied
 
     @property
     @override
     def membership(self) -> bytes:
-        return self._seen[1].membership
+        _, applied = self._seen
+        return applied.membership
 
     @override
     def get(self, key: bytes, table: int | None = None) -> bytes | None:
@@ -51,13 +58,16 @@ class MemoryState(StateStore):
         """Copy everything, so that readers keep their view; states in memory are small."""
         assert applied.index >= self._applied.index, "the applied index never goes back"
         live = self._tables[applied.is_swapped]
-        other = self._tables[not applied.is_swapped]
+        staged = self._tables[not applied.is_swapped]
         if staging is not None:
-            live = _NOTHING if staging.clears_live else live
-            other = _changed(_NOTHING if staging.clears_staged else other, staging.puts)
-            check_staged(applied, len(other.keys))
+            if staging.clears_live:
+                live = _NOTHING
+            if staging.clears_staged:
+                staged = _NOTHING
+            staged = _changed(staged, staging.puts)
+            check_staged(applied, len(staged.keys))
         live = _changed(live, puts)
-        self._tables = (other, live) if applied.is_swapped else (live, other)
+        self._tables = (staged, live) if applied.is_swapped else (live, staged)
         self._applied = applied
 
     @override

@@ -1,7 +1,11 @@
 """Finds the records that the holder of a replaced key may have written. Pure.
 
-Each epoch has its own key for the audit chain. The key of an earlier epoch may have leaked, and its holder can compute valid
-MACs. So the *segments* of a log (consecutive records of one run, from `scanning.py`) must also follow these rules:
+Each audit record has a MAC that also covers the previous record (`core/audit/chain/links.py`). A *run* is an uninterrupted
+series of such records. Its *checkpoint*, in the cluster's state, has the number and the MAC of its last confirmed record.
+
+The key for the MACs is replaced when a rotation begins a new *epoch*. The key of an earlier epoch may have leaked, and its
+holder can compute valid MACs. So the *segments* of a log (consecutive records of one run, from `scanning.py`) must also
+follow these rules:
 
 * A run has one key, that of its checkpoint.
 * The records up to a checkpoint are proven by its MAC. No record follows a final checkpoint.
@@ -38,6 +42,7 @@ class ReplacedKeys:
         # A run has the epoch of its checkpoint, or else that of its first segment.
         self._epochs = {each.first.run: each.epoch for each in reversed(segments)}
         self._epochs |= {run: each.epoch for run, each in checkpoints.items()}
+        # Under a replaced key, a segment ends at its run's checkpoint. So a checkpoint's record must be one of these.
         self._tails = {(each.last.run, each.last.number, each.last.mac) for each in segments}
         # By run: its number of records according to the next run, and the segment that starts that next run.
         self._next_runs: dict[str, tuple[int, Segment]] = {}
@@ -82,9 +87,11 @@ class ReplacedKeys:
         dates_ns = [self._ends_ns[segment.epoch]]
         if checkpoint is not None:
             dates_ns.append(checkpoint.time_ns + LAG_NS_MAX)
-        records, following = self._next_runs.get(segment.first.run, (0, segment))
-        is_counted = records >= segment.last.number and records > (checkpoint.records if checkpoint else 0)
-        if is_counted and following.first.run > segment.first.run:
+        # Without a next run, no record is counted, so `following` is not used.
+        counted_records, following = self._next_runs.get(segment.first.run, (0, segment))
+        confirmed_records = checkpoint.records if checkpoint else 0
+        is_counted = counted_records >= segment.last.number and counted_records > confirmed_records
+        if is_counted and following.first.run > segment.first.run:  # The ids of a node's runs ascend.
             # Workers write in batches, so the times of two runs overlap. The next run is judged, too.
             dates_ns.append(min(_ns_of(following.start.time) + LAG_NS_MAX, _ns_of(following.end.time)))
         return max(dates_ns)

@@ -39,12 +39,12 @@ def find(call: Call) -> int:
     search = {"query": " ".join(call.arguments), "path": f"{mount}/{path.lstrip('/')}" if mount else path}
     results: list[dict[str, Any]] = []
     warnings: list[str] = []
-    after = ""
+    after = ""  # where the next page begins, as the server has named it
     while True:
-        wanted = min(limit - len(results), PAGE_RESULTS) if limit else PAGE_RESULTS
+        wanted = min(limit - len(results), PAGE_RESULTS) if limit else PAGE_RESULTS  # A limit of 0 means all.
         with doing("Error searching"):
             page = _page(call, search | {"limit": str(wanted), "after": after})
-        if page.wrap_info is not None:
+        if page.wrap_info is not None:  # A wrapped response shows neither its results nor the next page.
             return show_secret(call, page)
         results += page.data["results"]
         warnings += page.warnings or []
@@ -64,6 +64,7 @@ def _advice(folder: str, mount: str) -> str:
 
 
 def _page(call: Call, fields: dict[str, str]) -> Secret:
+    """Fetch one page of results. Explain the responses that may come from a server without `sys/search`."""
     given = {name: text for name, text in fields.items() if text}
     try:
         page = secret_of(call.client.fetch("GET", "sys/search", params=given))
@@ -82,7 +83,8 @@ def _page(call: Call, fields: dict[str, str]) -> Secret:
 
 
 def _show(call: Call, results: list[dict[str, Any]], warnings: list[str]) -> int:
-    if not show_document(call, results) and results:
+    is_shown = show_document(call, results)  # as JSON or YAML
+    if results and not is_shown:
         call.out(table(["Path", "Keys", "Custom Metadata"], [_row(result) for result in results]))
     show_warnings(call, warnings)
     if not results and call.format == "table":

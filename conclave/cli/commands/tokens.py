@@ -12,7 +12,7 @@ from conclave.client.errors import EXIT_LOCAL, EXIT_OK, ServerError, UsageError
 from conclave.client.responses import Secret
 from conclave.formats.durations import NANOSECONDS, format_duration_ns
 
-_LENGTHS: Final = {"ttl": "ttl", "period": "period", "explicit-max-ttl": "explicit_max_ttl"}
+_FIELD_BY_DURATION_FLAG: Final = {"ttl": "ttl", "period": "period", "explicit-max-ttl": "explicit_max_ttl"}
 _CAPPED: Final = "Token renewal completed with capped duration, failing the command because of --fail-if-not-fulfilled"
 
 
@@ -52,8 +52,8 @@ def create(call: Call) -> int:
         "renewable": flags.boolean("renewable"),
         "type": flags.text("type"),
     }
-    for flag, field in _LENGTHS.items():
-        body[field] = _length(flags.integer(flag))
+    for flag, field in _FIELD_BY_DURATION_FLAG.items():
+        body[field] = _duration_text(flags.integer(flag))
     role = flags.text("role").strip("/")
     with doing("Error creating token"):
         path = f"auth/token/create/{role}" if role else "auth/token/create"
@@ -63,7 +63,7 @@ def create(call: Call) -> int:
     return show_secret(call, _found(secret))
 
 
-def _length(nanoseconds: int) -> str:
+def _duration_text(nanoseconds: int) -> str:
     return format_duration_ns(nanoseconds) if nanoseconds else ""
 
 
@@ -112,7 +112,7 @@ def renew(call: Call) -> int:
     $ conclave token renew -increment=30m
     """
     token = call.argument(0).strip()
-    increment = _length(call.flags.integer("increment"))
+    increment = _duration_text(call.flags.integer("increment"))
     body = {"increment": increment} if increment else {}
     if call.flags.boolean("accessor") and not token:
         raise UsageError("Not enough arguments with -accessor (expected 1, got 0)")
@@ -154,6 +154,7 @@ def revoke(call: Call) -> int:
     if not is_self and not token:
         raise UsageError("Not enough arguments (expected 1 without -self, got 0)")
     path, body = _revocation(token, mode, is_accessor=is_accessor, is_self=is_self)
+    # A revocation also succeeds if the token or the path does not exist. So the command looks it up, and warns of that.
     find_missing = partial(missing_leases if mode == "path" else missing_token, token)
     # With -self, no name can be misspelt. The server itself warns of an unknown accessor.
     needs_lookup = not is_self and not is_accessor

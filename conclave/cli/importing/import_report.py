@@ -36,10 +36,11 @@ def _paragraphs(report: Mapping[str, Any]) -> Iterator[str]:
 
 def _groups(findings: Sequence[Mapping[str, str]]) -> Iterator[str]:
     """Yield one paragraph for all paths with the same reason and remedy."""
-    paths: dict[tuple[str, str], list[str]] = {}
+    paths_by_cause: dict[tuple[str, str], list[str]] = {}
     for finding in findings:
-        paths.setdefault((finding["reason"], finding.get("remedy", "")), []).append(finding["path"])
-    for (reason, remedy), named in paths.items():
+        cause = (finding["reason"], finding.get("remedy", ""))
+        paths_by_cause.setdefault(cause, []).append(finding["path"])
+    for (reason, remedy), paths in paths_by_cause.items():
         explained = (("Reason", reason), ("Remedy", remedy))
         lines = [wrapped(f"{label}: {printable(text)}", "      ") for label, text in explained if text]
-        yield "\n".join([*(f"  {printable(path)}" for path in named), *lines])
+        yield "\n".join([*(f"  {printable(path)}" for path in paths), *lines])

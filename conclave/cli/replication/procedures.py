@@ -1,5 +1,9 @@
 """Pairing, switchover and promotion, as sequences of requests.
 
+A primary writes its changes to an *archive*, in numbered *segments*, which its secondaries replay. *Pairing* makes a cluster
+a secondary. A *switchover* swaps the roles of two working clusters. A *promotion* makes a secondary the primary on its own:
+it writes a *claim*, a segment that makes it the archive's only writer.
+
 A procedure keeps no state: it finds its next step in the clusters' status. So the operator can repeat it after an
 interruption, and `Run` repeats it after a change of leader. All checks come before the first change.
 
@@ -66,8 +70,9 @@ class Run:
                     raise
                 if deadline is None:  # The time limit starts with the first failure.
                     deadline = time.monotonic() + self._timeout_seconds
-                may_pass = isinstance(error, NoResponse) or (isinstance(error, Rejected) and error.status >= 500)
-                if not may_pass or retries == RETRIES_MAX or time.monotonic() > deadline:
+                is_server_fault = isinstance(error, Rejected) and error.status >= 500
+                is_temporary = isinstance(error, NoResponse) or is_server_fault
+                if not is_temporary or retries == RETRIES_MAX or time.monotonic() > deadline:
                     self._call.warn(self.advice)
                     raise
                 self.say(f"Retrying: {error.cause if isinstance(error, Rejected) else error}")
@@ -100,6 +105,7 @@ class Run:
             self.say(f"Ignored: {problem}")
         if self.is_dry:
             raise OutputOnly("Dry run: nothing was changed.")
+        # Setting the advice also makes `has_begun` true.
         self.advice = "The command has not finished. It is safe to run it again."
 
     def catch_up(self, secondary: Cluster, segment: int) -> None:
@@ -115,7 +121,10 @@ class Run:
 
 
 def pair(run: Run, primary: Cluster, secondary: Cluster, archive: str, name: str) -> None:
-    """Let a new cluster, a former primary or the secondary of a former primary follow a primary."""
+    """Let a new cluster, a former primary or the secondary of a former primary follow a primary.
+
+    `archive` and `name`, that of the pairing, are empty unless the operator has chosen them.
+    """
     source, target = _statuses(primary, secondary)
     if source.mode == "secondary":
         raise ServerError(f"{primary.address} is a secondary; -address must name the primary")
@@ -212,7 +221,7 @@ def _check_switchover(run: Run, old: Cluster, new: Cluster, source: Status, targ
         run.catch_up(new, source.last_dr_wal)  # before the demotion, so that clients need not wait for it
     old_readiness, new_readiness = _compare(old, new)
     problems += _problems(run, new, new_readiness)
-    if not target.reason:
+    if not target.reason:  # Replication works, so also check that `new` can write to the archive.
         problems += [it for it in _problems(run, new, new.readiness(tries_archive=True)) if it not in problems]
     problems += [f"the token lacks the capabilities for {path}" for path in old.forbidden(*_SWITCHOVER_ROUTES)]
     if old_readiness["cluster_version"] < new_readiness["cluster_version"]:
@@ -242,16 +251,16 @@ def promote(run: Run, cluster: Cluster, *, is_forced: bool, ignores_claim: bool)
         )
     if status.superseded:
         run.say(f"{cluster.address} keeps its own data. The writes that only the other cluster has are lost.")
-    position = {}  # of the promotion; empty unless this attempt has performed it
+    report = {}  # how far the cluster had replayed the archive; empty unless this attempt has promoted it
     if status.mode == "secondary":
         if not run.has_begun:
             _check_promotion(run, cluster, status, is_forced=is_forced or ignores_claim)
-        position = cluster.promote(is_forced=is_forced, ignores_claim=ignores_claim)
-        if position and status.secondary_id:
-            run.say(f"Promoted with all writes until {position['last_remote_time']}.")
-        if position and position["writes_may_be_lost"]:
+        report = cluster.promote(is_forced=is_forced, ignores_claim=ignores_claim)
+        if report and status.secondary_id:
+            run.say(f"Promoted with all writes until {report['last_remote_time']}.")
+        if report and report["writes_may_be_lost"]:
             run.say("Accounts that the former primary created later have no lease; remove them from their systems.")
-    if run.has_begun and not position:
+    if run.has_begun and not report:
         run.say(
             "The report of the promotion did not arrive. Check all root credentials, static roles and transit keys."
         )
@@ -259,7 +268,7 @@ def promote(run: Run, cluster: Cluster, *, is_forced: bool, ignores_claim: bool)
 
 
 def _check_promotion(run: Run, cluster: Cluster, status: Status, *, is_forced: bool) -> None:
-    if status.secondary_id:
+    if status.secondary_id:  # Without a pairing, as after a demotion, the cluster follows no primary.
         run.say(f"{cluster.address} has all writes until {status.last_remote_time} ({status.lag_seconds:.0f}s ago).")
         run.say("Later writes are lost unless it can read them from the archive. If the primary works, use switchover.")
         run.say("That includes rotations of root credentials, static roles and transit keys.")
@@ -314,11 +323,15 @@ def _say_differences(run: Run, cluster: Cluster) -> None:
 
 
 def _faults(cluster: Cluster, status: Status) -> list[str]:
+    """Return why a cluster's replication does not work, as a failed check; empty if it works."""
     return [f"{cluster.address}: {status.reason}"] if status.reason else []
 
 
 def _connect(primary: Cluster, secondary: Cluster, name: str) -> None:
-    """Create a pairing. The default name is the same in each attempt, so an unused pairing is replaced."""
+    """Create a pairing. The default name is the same in each attempt, so an unused pairing is replaced.
+
+    The secondary generates a public key, the primary issues a token for that key, and the secondary is given the token.
+    """
     status = secondary.status()
     name = name or status.secondary_id or f"cluster-{secondary.readiness()['consensus_id'][:8]}"
     # A token for a new key would revoke the current pairing, even if the secondary then cannot load the archive. So a
@@ -326,7 +339,8 @@ def _connect(primary: Cluster, secondary: Cluster, name: str) -> None:
     is_repair = name == status.secondary_id and status.follows(primary.status())
     key = secondary.write("secondary/generate-public-key", is_quiet=True, reuse=is_repair)["secondary_public_key"]
     token = primary.write("primary/secondary-token", id=name, secondary_public_key=key)["token"]
-    if name != status.secondary_id and status.follows(primary.status()):  # Its old key must get no more keyrings.
+    # If the name changes, the primary must stop encrypting its keyring for the key of the former pairing.
+    if name != status.secondary_id and status.follows(primary.status()):
         primary.write("primary/revoke-secondary", id=status.secondary_id)
     secondary.write("secondary/enable" if status.mode == "disabled" else "secondary/update-primary", token=token)
 

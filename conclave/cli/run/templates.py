@@ -1,7 +1,7 @@
-"""-template: a variable that a Go template builds from the others. Pure.
+"""`conclave run -template`: an environment variable that a Go template builds from the other variables. Pure.
 
-A missing variable is an error. A bare variable in the login or the query of an address is escaped: otherwise the address
-would work until a password happens to have "@" or "/".
+A missing variable is an error. A *bare* variable is one that an action only prints, as `{{.password}}` does. In the login or
+the query of an address, it is escaped: otherwise the address would work until a password happens to have "@" or "/".
 """
 
 import re
@@ -28,6 +28,10 @@ _ESCAPED_PLACE: Final = re.compile(r"(?<=://)[^\s/?;]*@|[?&][\w.-]+=[^\s&]*")
 class VariableTemplate:
     """One -template.
 
+    Args:
+        flag: its value, NAME=TEXT.
+        allowed: the dangerous names that the user permits; see `check` in `variables.py`.
+
     Raises:
         CommandError: its syntax is wrong, or its name is dangerous.
     """
@@ -39,7 +43,8 @@ class VariableTemplate:
             raise UsageError(
                 "Write -template as NAME=TEXT, such as 'URL=postgres://{{.username}}:{{.password}}@db/shop'"
             )
-        self._variable(text)
+        self._checked_variable(text)  # This rejects a dangerous name before anything is rendered.
+        # These two replace Go's functions of the same names.
         functions: dict[str, Callable[..., str]] = {"index": _index, "urlquery": _urlquery}
         try:
             self._template = Template.parse(_escaping(text), functions, name=self._name, is_strict=True, budget=BUDGET)
@@ -54,7 +59,7 @@ class VariableTemplate:
             CommandError: the template fails, or an environment cannot hold its result.
         """
         try:
-            return self._variable(self._template.render(dict(texts)))
+            return self._checked_variable(self._template.render(dict(texts)))
         except TemplateError as error:
             problem = str(error)
             advice = ""
@@ -64,9 +69,10 @@ class VariableTemplate:
         elif missing := re.search('no entry for key "(.*)"', problem):
             problem = f'template {self._name}: no path sets "{missing[1]}"; the variables are {", ".join(texts)}'
             advice = did_you_mean(missing[1], texts)
+        # A problem starts with "template", so the message names the flag: "Error in -template …".
         raise CommandError(printable(f"Error in -{problem}") + advice)
 
-    def _variable(self, text: str) -> Variable:
+    def _checked_variable(self, text: str) -> Variable:
         variable = Variable(self._name, text, overrides=True)
         check([variable], self._allowed)
         return variable
@@ -94,12 +100,12 @@ def _escaping(text: str) -> str:
 
 
 def _urlquery(*texts: str) -> str:
-    """Go's function writes a space as "+", which is a plus sign in a login."""
+    """Escape texts for an address. Go's function writes a space as "+", which is a plus sign in a login."""
     return quote("".join(texts), safe="")
 
 
 def _index(texts: dict[str, Any], name: str) -> Any:
-    """Go's function returns nothing for a missing key, even in a strict template."""
+    """Return a variable, or fail. Go's function returns nothing for a missing key, even in a strict template."""
     if name not in texts:
         raise ValueError(f'map has no entry for key "{name}"')
     return texts[name]

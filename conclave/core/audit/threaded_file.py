@@ -1,4 +1,4 @@
-"""A time limit for a file device, whose disk may hang and whose reader may pause.
+"""A time limit for an audit device that writes to a file, whose disk may hang, or to a pipe, whose reader may pause.
 
 A write to a file cannot be interrupted or made non-blocking. So a thread makes the system calls, and the caller waits:
 an accepted record is in the kernel, and survives the process. After the time limit the caller gives up, and later calls fail
@@ -21,17 +21,18 @@ from conclave.core.audit.devices import Device, DeviceBusy, DeviceFailed, WriteT
 from conclave.core.audit.file_device import FileDevice
 
 STEP_SECONDS: Final = 0.025
-"""The caller counts waits of this length instead of elapsed time, so that a pause of the whole process is no timeout."""
+"""The caller waits in *steps* of this length. It counts them instead of elapsed time, so that a pause of the whole process is
+no timeout."""
 PIPE_SHARE: Final = 0.25
 """The part of the time limit that callers wait for a pipe. Readers pause more often than disks hang."""
 THREADED_PER_SECOND: Final = 50
 """Writes a second that go through the thread. Each takes 0.1 ms, but a millisecond or more on an overloaded machine."""
 SAVED_SECONDS: Final = 0.1
-"""The unused part of that rate is saved for this long."""
+"""How far `Rate` may lag behind the present after an idle period, which allows a burst of writes through the thread."""
 EXCESS_SECONDS: Final = 1.0
-"""The longest debt that a burst above that rate carries over to the next write."""
+"""How far earlier writes may keep `Rate` ahead of the present, so that the thread is used again soon after a burst."""
 COUNTED_BYTES_MAX: Final = 16 << 10
-"""The records at the start of a batch suffice to tell a high load."""
+"""Records are counted only in this many bytes of a batch, which suffices to tell a high load."""
 NO_RESPONSE: Final = "the disk or the reader of the audit log accepts no data"
 
 
@@ -64,9 +65,9 @@ class ThreadedFile(Device):
         self._open_file = open_file
         self.seconds_max = seconds_max
         self._file: FileDevice | None = None
-        self._calls: SimpleQueue[Callable[[FileDevice], None] | None] = SimpleQueue()
-        self._results: SimpleQueue[DeviceFailed | None] = SimpleQueue()
-        self._is_moved = False
+        self._calls: SimpleQueue[Callable[[FileDevice], None] | None] = SimpleQueue()  # None ends the thread
+        self._results: SimpleQueue[DeviceFailed | None] = SimpleQueue()  # one for each call; None is a success
+        self._is_moved = False  # the file was moved, and `reopen` has not succeeded yet
         self._is_pending = False  # a call has timed out, and its result was not taken
         # While it is pending: the file's `write_count` at the last look, and when that count last changed.
         self._seen_write_count = 0
@@ -80,12 +81,14 @@ class ThreadedFile(Device):
             self._call(lambda file: file.write(line))
 
     def _write_to_pipe(self, line: bytes) -> bool:
-        """Write without the thread, if the load is high and that needs no waiting."""
+        """Write without the thread, if the load is high and that needs no waiting. Return whether it was written."""
         file = self._file
         if file is None or not file.is_pipe or self._is_pending:
             return False
         records = line.count(b"\n", 0, COUNTED_BYTES_MAX) or 1
-        return not self._rate.is_low(records, time.monotonic()) and file.write_if_ready(line)
+        if self._rate.is_low(records, time.monotonic()):  # This also counts the records.
+            return False
+        return file.write_if_ready(line)
 
     def suspect_torn_line(self) -> None:
         """Note that a worker may have left an incomplete line."""
@@ -122,6 +125,7 @@ class ThreadedFile(Device):
         self._calls.put(None)
 
     def _call(self, call: Callable[[FileDevice], None]) -> None:
+        """Run a call on the thread, wait for it up to the time limit, and raise its failure."""
         if self._is_pending:
             self._take_late_result()
         self._calls.put(call)
@@ -130,7 +134,8 @@ class ThreadedFile(Device):
         except Empty:
             failure = self._wait()
         if failure is not None:
-            raise type(failure)(*failure.args)  # The same object would form a cycle with this frame.
+            # Raise a copy. The original's traceback would refer to this frame, and so form a reference cycle.
+            raise type(failure)(*failure.args)
 
     def _wait(self) -> DeviceFailed | None:
         """Wait for a slow call, and return its failure; `WriteTimedOut` if the call is still running at the time limit.
@@ -147,7 +152,7 @@ class ThreadedFile(Device):
             steps.clear()
         while steps and steps[0] < began_seconds - 2 * limit_seconds:
             steps.popleft()
-        steps.append(began_seconds)
+        steps.append(began_seconds)  # the step that `_call` has already waited
         self._seen_write_count = self._write_count()
         self._last_progress_seconds = began_seconds
         while len(steps) * STEP_SECONDS < limit_seconds:

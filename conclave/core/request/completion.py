@@ -1,4 +1,9 @@
-"""Completes the response of a handler within its transaction: the token of a login, the allowed headers, and wrapping."""
+"""Completes the response of a handler within its transaction: the token of a login, the allowed headers, and wrapping.
+
+An auth method creates no token. Its handler returns a `Login`, which this module replaces by a token, or by the demand for a
+second factor (`core/login/mfa.py`). *Wrapping* stores a response, and gives the client a token with which to fetch it.
+`strangers.py` limits what a client without a token can make the cluster store. `activity.py` counts each month's clients.
+"""
 
 from collections.abc import Callable
 from http import HTTPStatus
@@ -30,7 +35,7 @@ class Completion:
     def complete(self, response: Response, plan: Plan, request: Request, view: StateView) -> Response:
         """Complete a response: create the token of a login, and wrap the response on request."""
         mount = plan.location.mount
-        returns_auth = plan.declaration.returns_auth if plan.declaration else ""
+        returns_auth = plan.declaration.returns_auth if plan.declaration else ""  # "new" or "renewed", for a token
         if not plan.is_authenticated:
             strangers.check_step(plan, view, response)
         if response.headers:
@@ -43,7 +48,8 @@ class Completion:
             if returns_auth == "new":
                 self._count_token(response.auth, mount, view)
         with_mount_type(response, plan)
-        if request.wrap_ttl_seconds and not plan.is_local:  # The leader wraps a node's response about itself later.
+        # A local operation is about the node that receives it. That node asks the leader to wrap the response later.
+        if request.wrap_ttl_seconds and not plan.is_local:
             return _wrapped(response, login, plan, request, view)
         return response
 
@@ -53,8 +59,8 @@ class Completion:
         demand = None
         assert plan.info is not None, "a login comes from an auth method's mount"
         assert mount is not None, "as above"
-        if is_enforced(view):
-            # The challenge also confirms the login.
+        # `login.confirm` is the auth method's check that the login is still valid. `challenge` calls it, too.
+        if is_enforced(view):  # Some logins need a second factor. The demand is None if this one may have its token.
             demand = self.second_factors.challenge(view, mount, login, request)
         elif login.confirm is not None:
             login.confirm(view.mount_storage(mount.uuid))
@@ -71,6 +77,7 @@ class Completion:
         auth, warnings = issue.complete_login(view, info, mount.token_type, login, path, remote_address)
         self._count_token(auth, mount, view)
         activity.note_client(view, mount, auth)
+        # If uses are being recorded for reports, note that of the login's role.
         if self._runtime.uses is not None and login.role and (engine := view.engine_of(mount)) is not None:
             self._runtime.uses.add_login(mount.uuid, engine.reported, login.role, view.wall_ns)
         return auth, warnings
@@ -92,7 +99,7 @@ def _keep_allowed_headers(response: Response, plan: Plan) -> None:
 
 
 def _wrapped(response: Response, login: Login | None, plan: Plan, request: Request, view: StateView) -> Response:
-    """Return a wrapping token in place of a response, if that can be wrapped. `login` is the one that it has completed."""
+    """Return a wrapping token in place of a response, if that can be wrapped. `login` is the handler's, if any."""
     if not wrapping.is_wrappable(response):
         return response
     mount = plan.location.mount
@@ -103,7 +110,10 @@ def _wrapped(response: Response, login: Login | None, plan: Plan, request: Reque
 
 
 def with_mount_type(response: Response, plan: Plan) -> Response:
-    """Give a response the type of its mount. As in Vault, those without a token or with a status of their own have none."""
+    """Give a response the type of its mount.
+
+    As in Vault, the type is left out if the operation needs no token, or if the response has a status of its own.
+    """
     if not plan.is_authenticated or response.status or plan.location.mount is None:
         return response
     # An unwrapped response keeps its original type.

@@ -19,7 +19,7 @@ from conclave.sdk.listing import VISITED_AT_ONCE, Page
 from conclave.sdk.records import Records
 from conclave.storage.barrier.sorted_names import LargeListing
 
-_ESCAPE_CHARACTERS: Final = 3
+_ESCAPE_CHARACTERS: Final = 3  # as in "%2F"
 _AFTER_ESCAPES: Final = "&"
 """The character after "%". With a prefix before it, it sorts after all names that continue that prefix with an escape."""
 _FIRST_PLAIN: Final = b"-"
@@ -46,22 +46,22 @@ async def read_encoded_page[T](
 async def _names(storage: Records, after: str) -> AsyncIterator[str]:
     listing = storage.directory.listing("")
     if isinstance(listing, LargeListing):
-        await listing.page_in_steps("", 1)
+        await listing.page_in_steps("", 1)  # This loads the names without blocking, so that `_Merge` need not wait.
         names = _Merge(listing).after(after)
     else:
         decoded = (unquote(name) for name in listing if not name.endswith("/"))
         names = iter(sorted(name for name in decoded if name > after))
     async for name in cooperatively(names, VISITED_AT_ONCE):
-        if name:
+        if name:  # An empty one only lets other requests run.
             yield name
 
 
 class _Range(NamedTuple):
     """The encoded names from `first` up to `end`, which share their first `shared` characters."""
 
-    bound: bytes  # No decoded name is lower.
-    first: str
-    end: str
+    bound: bytes  # No decoded name is lower. The heap is ordered by this field.
+    first: str  # a stored name
+    end: str  # exclusive
     shared: int
 
 
@@ -71,35 +71,40 @@ class _Merge:
         self._ranges: list[_Range] = []
 
     def after(self, after: str) -> Iterator[str]:
-        """Yield the decoded names after one; "" for work that has found none."""
-        start = ""
+        """Yield the decoded names after one, in order. A step that finds no name yields "", so that the caller can pause."""
+        start = ""  # the encoded form of the bytes of `after` that the loop has passed
         # A later name shares a prefix with `after`, and then has a higher byte: either escaped or plain. So each prefix gives
         # two ranges. The `else` adds the names that continue the whole of `after`.
         for byte in after.encode(errors="surrogatepass"):
-            self._add(f"{start}%{byte:02X}{_LAST}", start + _AFTER_ESCAPES, len(start))
-            self._add(start + max(chr(byte), _AFTER_ESCAPES) + _LAST, start + _LAST, len(start))
+            higher_escapes_after = f"{start}%{byte:02X}{_LAST}"
+            higher_plain_after = start + max(chr(byte), _AFTER_ESCAPES) + _LAST
+            self._add(after=higher_escapes_after, end=start + _AFTER_ESCAPES, shared=len(start))
+            self._add(after=higher_plain_after, end=start + _LAST, shared=len(start))
             start += quote_from_bytes(bytes([byte]), safe="")
-            if not self._next(start).startswith(start):
+            if not self._next(start).startswith(start):  # No stored name continues this prefix.
                 break
             yield ""
         else:
-            self._add(start, start + _LAST, len(start))
+            self._add(after=start, end=start + _LAST, shared=len(start))
         while self._ranges:
             yield self._take()
 
     def _take(self) -> str:
+        """Return the first name of the lowest range; "" if that is a subdirectory, or if the range had to be split."""
         _, first, end, shared = heappop(self._ranges)
         escape = first.find("%", shared)
         if escape < 0:
-            self._add(first, end, shared)
+            self._add(after=first, end=end, shared=shared)
             return "" if first.endswith("/") else unquote(first)
         start = first[: escape + _ESCAPE_CHARACTERS]
-        self._push(first, start + _LAST, len(start))
-        self._add(start + _LAST, end, shared)
+        self._push(first, end=start + _LAST, shared=len(start))  # the names with this escape
+        self._add(after=start + _LAST, end=end, shared=shared)  # the rest of the range
         return ""
 
     def _add(self, after: str, end: str, shared: int) -> None:
-        if "" < (first := self._next(after)) < end:
+        """Add the range of the stored names between `after` and `end`, both exclusive, unless it is empty."""
+        first = self._next(after)
+        if first and first < end:
             self._push(first, end, shared)
 
     def _push(self, first: str, end: str, shared: int) -> None:
@@ -111,4 +116,5 @@ class _Merge:
         heappush(self._ranges, _Range(bound, first, end, shared))
 
     def _next(self, after: str) -> str:
+        """Return the first stored name after a text; "" if there is none."""
         return "".join(self._listing.page(after, 1))

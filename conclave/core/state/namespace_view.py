@@ -1,10 +1,11 @@
 """The directories of a namespace, and the encryption under its own key.
 
-In a sealable namespace, a value is encrypted twice: by the namespace's key, and then with its name by the barrier. So
-snapshots and the scrubber can verify the record, and a sealed namespace can be deleted, without that key.
+A *sealable* namespace has its own key, and can be sealed while the cluster runs. A value in it is encrypted twice: by the
+namespace's key, and then with its name by the barrier. So snapshots and the scrubber, which checks records for damage, can
+verify the record without that key, and a sealed namespace can be deleted.
 
-The *keys* of a namespace are all that it has had, joined, the oldest first. The last one encrypts. None is ever removed, so
-events, pending leases and the values in snapshots stay readable.
+The *keys* of a namespace are all that it has had, concatenated, the oldest first. A key's *number* is its position there,
+from 0. The last one encrypts. No key is ever removed, so events, pending leases and the values in snapshots stay readable.
 """
 
 import contextlib
@@ -24,13 +25,14 @@ from conclave.storage.errors import UnsupportedFormat, WrongKey
 NAMESPACE_SEALED: Final = "namespace is sealed"
 
 _NUMBERED: Final = b"\x02"
-"""Starts a value with the number of its key. Those of the first key have no number, and start with `WRAP_VERSION`."""
+"""Starts a value whose next two bytes are the number of its key. Values under key 0 have no such header: they start with
+`WRAP_VERSION` of `storage/barrier/keyring.py`."""
 _NUMBER_BYTES: Final = 2
 _HASH_BYTES: Final = 32
 
 
 class NamespaceRecords(Records):
-    """An area of a namespace below the root.
+    """An area of a namespace below the root. An *area* is a directory of the core's own records, such as tokens (`view.py`).
 
     Attributes:
         namespace_id: of that namespace.
@@ -56,10 +58,14 @@ def fingerprint(keys: bytes) -> bytes:
 
 
 def keys_for(held: bytes, wanted: bytes | None) -> bytes | None:
-    """Return the keys with a fingerprint; None if one is missing. A node may already hold the next key, too."""
+    """Return the keys in `held` up to the one whose fingerprint is `wanted`; None if there is no such key.
+
+    A node may already hold the next key, which is left out.
+    """
     if not (held and wanted):
         return None
-    keys = held[: (_split(wanted[_HASH_BYTES:])[0] + 1) * KEY_BYTES]
+    number, _ = _split(wanted[_HASH_BYTES:])  # After its hash, a fingerprint has the header of a value.
+    keys = held[: (number + 1) * KEY_BYTES]
     return keys if fingerprint(keys) == wanted else None
 
 
@@ -67,7 +73,8 @@ class NamespaceCipher:
     """Encrypts with the newest key of a namespace; without keys, it raises `Sealed`.
 
     Args:
-        held: returns the keys that the node holds by then, for a reader that outlasts a rotation.
+        held: returns the keys that the node holds at the time of the call; by default none. A reader that outlasts a
+            rotation needs them for values under a key that is newer than `keys`.
     """
 
     __slots__ = ("_held", "_keys")
@@ -100,15 +107,18 @@ class NamespaceCipher:
 
     def is_old(self, encrypted: bytes) -> bool:
         """Whether an earlier key has encrypted a value."""
-        return (_split(encrypted)[0] + 1) * KEY_BYTES < len(self.require_key())
+        number, _ = _split(encrypted)
+        return (number + 1) * KEY_BYTES < len(self.require_key())
 
 
 def _header(keys: bytes) -> bytes:
+    """Return the start of a value that the newest key encrypts."""
     number = len(keys) // KEY_BYTES - 1
     return _NUMBERED + number.to_bytes(_NUMBER_BYTES) if number > 0 else b""
 
 
 def _split(encrypted: bytes) -> tuple[int, bytes]:
+    """Return the number of a value's key, and the value without its header."""
     if not encrypted.startswith(_NUMBERED):
         return 0, encrypted
     return int.from_bytes(encrypted[1 : 1 + _NUMBER_BYTES]), encrypted[1 + _NUMBER_BYTES :]
@@ -154,7 +164,7 @@ class SealableDirectory(Directory):
         found = super().record_under(key)
         assert found is not None, "it was listed in the same step"
         name, encrypted = found
-        if not name.endswith("/") and self._cipher.is_old(encrypted):  # A marker has no value.
+        if not name.endswith("/") and self._cipher.is_old(encrypted):  # A subdirectory's record has no value.
             with contextlib.suppress(UnsupportedFormat):  # No key opens it, so it must not hold up the others.
                 self._view.put(key, self._encrypt(key, name.encode(), self._cipher.decrypt(key, encrypted)))
         return name, len(encrypted)

@@ -1,8 +1,8 @@
 """The core's records for its built-in engines (`sys/`, `auth/token/`, cubbyhole), within one transaction.
 
 An ordinary engine only gets a `Context`. The few that are part of the core also access its records: mounts, policies,
-tokens, leases. Each area is a directory of the encrypted tree. All of them share the request's transaction, so a change to
-several is one atomic step.
+tokens, leases. Each kind has an *area*, a directory of the encrypted tree (`storage/barrier/tree.py`). All areas share the
+request's transaction, so a change to several is one atomic step.
 
 A `StateView` belongs to one namespace, and its areas lie below that namespace's directory. Code reaches another
 namespace only explicitly, through `root`, `within`, `of` or `above`.
@@ -35,27 +35,29 @@ AREA_MOUNTS: Final = "mounts"
 AREA_POLICIES: Final = "policies"
 AREA_TOKENS: Final = "tokens"
 AREA_LEASES: Final = "leases"
-AREA_PENDING_DELETIONS: Final = "doomed"
+AREA_PENDING_DELETIONS: Final = "doomed"  # data that is to be deleted in the background
 AREA_AUDIT: Final = "audit"
 AREA_AUDIT_CHAIN: Final = "audit-chain"
 AREA_IDENTITY: Final = "identity"
 AREA_QUOTAS: Final = "quotas"
 AREA_LEASE_QUOTAS: Final = "lease-quotas"
 AREA_SETTINGS: Final = "settings"
-AREA_LOGICAL: Final = "logical"
+AREA_LOGICAL: Final = "logical"  # the data of all mounts, by the mount's id
 TABLE_EXPIRY: Final = "expiry"
-AREA_DISABLED_MOUNTS: Final = "closing-mounts"
-AREA_UNFINISHED_MOUNTS: Final = "unfinished-mounts"
-AREA_HELD: Final = "held-leases"
-AREA_OVERDUE: Final = "overdue"
+AREA_DISABLED_MOUNTS: Final = "closing-mounts"  # those with pending work in external systems
+AREA_UNFINISHED_MOUNTS: Final = "unfinished-mounts"  # those that are being recovered from a snapshot
+AREA_HELD: Final = "held-leases"  # for each token, the leases that are revoked with it
+AREA_OVERDUE: Final = "overdue"  # leases and tokens to revoke once their namespace is unsealed
 AREA_NAMESPACES: Final = "namespaces"
-AREA_BUSY: Final = "busy-namespaces"
-AREA_UNSEALED: Final = "unsealed-namespaces"
+AREA_BUSY: Final = "busy-namespaces"  # those with background work
+AREA_UNSEALED: Final = "unsealed-namespaces"  # for each, the fingerprint of its newest key
 AREA_EVENTS: Final = "events"
 OFFSETS: Final = "clock-offsets"
 
 _BUCKETINGS: Final = {AREA_TOKENS: BUCKETED_NAME, AREA_LEASES: BUCKETED_LEASE}
+"""In these areas, records that are created together get neighbouring storage keys (`token_buckets.py`)."""
 SEALABLE_AREAS: Final = frozenset({AREA_HELD, AREA_IDENTITY, AREA_LEASES, AREA_POLICIES, AREA_TOKENS})
+"""The areas that a namespace with a seal also encrypts with its own key (`namespace_view.py`)."""
 NAMESPACE_AREAS: Final = SEALABLE_AREAS | {AREA_DISABLED_MOUNTS, AREA_PENDING_DELETIONS, AREA_MOUNTS, AREA_OVERDUE}
 """The areas of every namespace. The last four do not need its key, so that a sealed namespace can be deleted."""
 
@@ -87,7 +89,7 @@ class StateView(Times):
     Args:
         transaction: the request's; reading or writing.
         barrier: encrypts and decrypts.
-        now_ns, ahead_ns: the request's times.
+        now_ns, ahead_ns: the cluster's time of the request, and how far that is ahead of the wall clock (`Times`).
         random: returns this many random bytes.
         limits: system-wide lifetimes.
         engines, methods: this node's secrets engines and auth methods.
@@ -151,8 +153,10 @@ class StateView(Times):
         if not changes:
             return self.ahead_ns
         newest_since_ns, newest_ahead_ns = changes[-1]
+        # The record may lack the latest change, because release 0.4.0 recorded none. The present value then applies from the
+        # newest recorded change on.
         if time_ns >= newest_since_ns and abs(self.ahead_ns - newest_ahead_ns) >= STEP_NS_MIN:
-            return self.ahead_ns  # Release 0.4.0 recorded no changes.
+            return self.ahead_ns
         for since_ns, ahead_ns in reversed(changes):
             if since_ns <= time_ns:
                 return ahead_ns
@@ -177,7 +181,8 @@ class StateView(Times):
 
     async def load_engines(self, mounts: Iterable[Mount]) -> None:
         """Import the engines of some mounts in a thread, one after the other."""
-        for mount in {(each.is_auth, each.engine_key): each for each in mounts}.values():
+        one_per_engine = {(each.is_auth, each.engine_key): each for each in mounts}
+        for mount in one_per_engine.values():
             await self.engines_of(mount).load(mount.engine_key)
 
     def area(self, name: str) -> Records:
@@ -238,6 +243,8 @@ class StateView(Times):
         """Return the records of a namespace; if it is sealed, reading or writing a value raises `Sealed`."""
         if not namespace.id:
             return self.root
+        # `seal_ids` has the namespaces with a seal among its ancestors and itself. All of them must be unsealed in the state,
+        # and this node must hold their keys. The keys of the last one encrypt the records.
         keys = None
         for seal_id in namespace.seal_ids:
             keys = keys_for(self.namespace_keys.get(seal_id, b""), self.root.area(AREA_UNSEALED).recall(seal_id, bytes))
@@ -264,7 +271,11 @@ class StateView(Times):
 
 
 class NamespaceView(StateView):
-    """The records of a namespace below the root; `key` is None if it has no seal, or is sealed."""
+    """The records of a namespace below the root.
+
+    Args:
+        key: all keys of the nearest seal, concatenated; None if there is no seal, or the namespace is sealed.
+    """
 
     __slots__ = ("_key", "_root")
 

@@ -1,4 +1,8 @@
-"""The operations of the aws engine."""
+"""The aws engine: its declarations, the routes that issue credentials, and the hooks for leases and scheduled tasks.
+
+The base classes have the routes of the configuration and the roles. `users.py` creates IAM users, and `sessions.py` the
+temporary credentials of STS. `Engine` in `sdk/engine/base.py` explains each class attribute.
+"""
 
 from typing import Final, override
 
@@ -45,18 +49,21 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
     importer = "conclave.engines.aws.importing:AwsImporter"
     calls_outside = True
     libraries = ("conclave.sdk.connectors.http_pool", "botocore.auth", "botocore.credentials", "encodings.utf_8_sig")
+    # A restore would set these keys back to those of the snapshot. `sdk/engine/restores.py` says how it keeps the live ones.
     compared = (
-        ROOT_KEY.compared(Config, lambda it: (it.iam_endpoint, it.sts_endpoint, *it.sts_fallback_endpoints)),
+        ROOT_KEY.compared(Config, endpoints=lambda it: (it.iam_endpoint, it.sts_endpoint, *it.sts_fallback_endpoints)),
         Compared(
-            Loss.STATIC_CREDENTIALS,
-            "static-role/",
-            static_roles.StaticRole,
-            lambda role: [role.key],
-            lambda name, _: f"static-roles/{name}",
+            loss=Loss.STATIC_CREDENTIALS,
+            path="static-role/",
+            record_type=static_roles.StaticRole,
+            values=lambda role: [role.key],
+            name=lambda name, _: f"static-roles/{name}",
             rotated=Rotated(
-                lambda _, role: [] if role.is_deleting else [role.user_id],  # The mount sends this key nowhere.
-                taking("key", "previous_id", "due_ns", "rotated_ns"),
-                lambda _, role: [role.attempt_path],
+                # The mount sends this key nowhere, so the user counts without an address.
+                logins=lambda _, role: [] if role.is_deleting else [role.user_id],
+                merge=taking("key", "previous_id", "due_ns", "rotated_ns"),
+                tasks=lambda _, role: [role.attempt_path],
+                # An imported or older record has no `rotated_ns`, so the time is derived from the next rotation.
                 rotated_ns=lambda role: role.rotated_ns or role.due_ns - role.rotation_period * NANOSECONDS,
             ),
         ),
@@ -92,7 +99,7 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
     @override
     async def run_task(self, ctx: MountContext, task: str) -> None:
         """Rotate a key that is due, or clean up after an interrupted change. A task is named like its record."""
-        if task.startswith(users.CLAIMS):
+        if task.startswith(users.CLAIMS):  # A claim is the record that reserves a user's name for a lease.
             await users.clean_up(ctx, task)
         elif task == ROOT_KEY.schedule_task:
             await ROOT_KEY.run_schedule(ctx)
@@ -111,4 +118,6 @@ async def _issue(ctx: MountContext, name: str, body: Issue, *, is_sts: bool) -> 
     ctx.note_use(REPORTED_ROLES, name)
     kind = credential_type(role, is_sts=is_sts)
     warn_of_unused(ctx, body, kind)
-    return await (users.issue(ctx, name, role) if kind == IAM_USER else issue_session(ctx, name, role, kind, body))
+    if kind == IAM_USER:
+        return await users.issue(ctx, name, role)
+    return await issue_session(ctx, name, role, kind, body)

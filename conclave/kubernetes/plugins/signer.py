@@ -1,4 +1,7 @@
-"""The external signer of service account tokens. The engine `kubernetes-signer` has the keys, and decides what is signed.
+"""The external signer of service account tokens: a gRPC service that kube-apiserver calls instead of holding a private key.
+
+It passes each request for a signature to Conclave, where the engine `kubernetes-signer` has the keys, and decides what is
+signed. `public_keys.py` keeps a copy of the public keys.
 
 Source: KEP-740, and `k8s.io/externaljwt/apis/v1/api.proto`. Kubernetes 1.32 and 1.33 call the same service `v1alpha1`.
 """
@@ -17,6 +20,7 @@ from conclave.kubernetes.plugins.vault import Vault
 
 SERVICES: Final = ("v1.ExternalJWTSigner", "v1alpha1.ExternalJWTSigner")
 
+# The messages of the protocol. Each field has its number and its type.
 Empty: Final = message("Empty")
 SignRequest: Final = message("SignJWTRequest", claims=(1, str))
 SignResponse: Final = message("SignJWTResponse", header=(1, str), signature=(2, str))
@@ -46,7 +50,7 @@ def _plugin(config: Config, vault: Vault, metrics: Metrics) -> Plugin:
         Method("FetchKeys", Empty, signer.fetch_keys),
         Method("Metadata", Empty, signer.metadata),
     ]
-    return Plugin(config.signer.socket, SERVICES, methods, [keys], keys.problem, keys.close)
+    return Plugin(config.signer.socket, SERVICES, methods, workers=[keys], problem=keys.problem, close=keys.close)
 
 
 class _Signer:
@@ -56,8 +60,12 @@ class _Signer:
         self._keys = keys
 
     def sign(self, request: Any, deadline: float) -> Any:
-        """Return a signature whose key the next `fetch_keys` has. The API server issues the token without checking it."""
-        for _ in range(2):  # an emergency rotation may remove the key between the signature and the refresh
+        """Return a signature, but only once `fetch_keys` would return its public key.
+
+        The API server issues the token without checking the signature, so it would not notice an unknown key.
+        """
+        # An emergency rotation may remove the key between the signature and the refresh by `ensure`. So try a second time.
+        for _ in range(2):
             signed = self._vault.call("PUT", self._path, {"claims": request.claims}, deadline=deadline)
             header = signed.get("header")
             signature = signed.get("signature")

@@ -1,4 +1,8 @@
-"""How the method reaches AWS: `config/client`, the rotation of its key, and the roles in other accounts."""
+"""How the aws auth method reaches AWS: `config/client`, the rotation of its key, and the roles in other accounts.
+
+The method sends each client's signed request to STS, and uses its own access key, the *root key*, for look-ups in IAM.
+`RootKey` in `providers/aws/root_key.py` rotates that key, so each change of the configuration goes through `ROOT_KEY`.
+"""
 
 import re
 from typing import Annotated, Final
@@ -35,7 +39,7 @@ CLIENT: Final = "config/client"
 ACCOUNTS: Final = "config/sts"
 ALLOWED_HEADERS_MAX: Final = 64
 WEB_IDENTITY_FIELDS: Final[dict[str, object]] = {"identity_token_audience": "", "identity_token_ttl": 0, "role_arn": ""}
-"""Those of Vault Enterprise's workload identity federation, with their empty values."""
+"""The fields of Vault Enterprise's workload identity federation, with their empty values. A write accepts no other values."""
 FIXED_STS: Final = "use_sts_region_from_client has no effect while sts_endpoint is set: all logins go to that address"
 _ACCOUNT_ID: Final = re.compile(r"[0-9]{12}")
 type _Text = Annotated[str, Meta(max_length=2048)]
@@ -56,13 +60,14 @@ class Config(Struct, frozen=True, array_like=True):
     allowed_sts_header_values: list[str] = []
     max_retries: int = -1
     disable_automated_rotation: bool = False
-    has_header_list: bool = False  # As in Vault, only a list that was never set is shown as null.
+    # Whether `allowed_sts_header_values` was ever written. As in Vault, only a list that was never set is shown as null.
+    has_header_list: bool = False
 
     def __repr__(self) -> str:
         return f"Config({self.access_key!r})"
 
     def for_logins(self) -> Config:
-        """Return it without the key, whose rotation must not fail a login."""
+        """Return the configuration without the access key, so that a rotation of the key cannot make a login fail."""
         return structs.replace(self, access_key="", secret_key="")
 
     def connection(self, ctx: Context, region: str = "") -> AwsSettings:
@@ -155,10 +160,10 @@ def _store_key(step: MountContext, key: Key) -> None:
 
 
 ROOT_KEY: Final = RootKey(
-    lambda ctx: stored_config(ctx.storage).connection(ctx),
-    lambda ctx: stored_config(ctx.storage).secret_key,
-    _store_key,
-    "config/client",
+    load=lambda ctx: stored_config(ctx.storage).connection(ctx),
+    secret=lambda ctx: stored_config(ctx.storage).secret_key,
+    store=_store_key,
+    path="config/client",
 )
 
 
@@ -175,11 +180,12 @@ class SettingsOperations(Engine):
             if getattr(body, name):
                 raise InvalidRequest(f"{name} is not supported: use access_key, or give the nodes an AWS role")
         before = stored_config(ctx.storage)
-        if body.access_key == "" and body.secret_key is None:
+        if body.access_key == "" and body.secret_key is None:  # Removing the access key removes its secret, too.
             body = structs.replace(body, secret_key="")
         config = checked_config(ctx, overwritten(before, body))
         if body.allowed_sts_header_values is not None:
             config = structs.replace(config, has_header_list=True)
+        # An access key without its secret is only a warning, unless this write would drop a stored secret.
         check_key_pair(ctx, config.connection(ctx), is_strict=bool(before.secret_key))
         if config.use_sts_region_from_client and config.sts_endpoint:
             ctx.advise(FIXED_STS)
@@ -187,7 +193,7 @@ class SettingsOperations(Engine):
             ctx.advise("'endpoint' has no effect: it is the address of EC2, and Conclave has no auth type ec2")
         ctx.storage.put(CLIENT, config)
         ROOT_KEY.save(ctx, body, is_disabled=config.disable_automated_rotation)
-        health_of(ctx, self.type).forget("sts", "iam")
+        health_of(ctx, self.type).forget("sts", "iam")  # Their failures were those of the former settings.
         return Response()
 
     @operation(CLIENT, read=True)
@@ -222,7 +228,10 @@ class SettingsOperations(Engine):
 
     async def run_task(self, ctx: MountContext, task: str) -> None:
         """Rotate the key when it is due, or finish an interrupted rotation."""
-        await (ROOT_KEY.run_schedule(ctx) if task == ROOT_KEY.schedule_task else ROOT_KEY.resume(ctx))
+        if task == ROOT_KEY.schedule_task:
+            await ROOT_KEY.run_schedule(ctx)
+        else:
+            await ROOT_KEY.resume(ctx)
 
     @operation("config/sts/{account_id}", update=WriteAccountRole)
     def write_account(self, ctx: Context, account_id: str, body: WriteAccountRole) -> Response:

@@ -1,6 +1,9 @@
 """Groups of Entra ID from Microsoft Graph, for the provider `azure`.
 
-The token of a user in more than 200 groups has none of them, but an address. That is called with the user's access token.
+If a user is in more than 200 groups, the token lists none of them. It has an address of Graph instead, which this module
+calls with the user's access token:
+
+    {"_claim_names": {"groups": "src1"}, "_claim_sources": {"src1": {"endpoint": "https://…/getMemberObjects"}}}
 
 Source: OpenID Connect Core 1.0, section 5.6.2 (distributed claims); Microsoft Graph, "getMemberObjects".
 """
@@ -22,8 +25,9 @@ _SUCCESSORS: Final = {
     "https://graph.windows.net/": f"https://{GRAPH_HOST}/v1.0/",
     "https://graph.microsoftazure.us/": "https://graph.microsoft.us/v1.0/",
 }
-"""Tokens still name the retired Azure AD Graph."""
+"""Tokens still name the retired Azure AD Graph. This has the address of Microsoft Graph that replaces each."""
 _BEARER: Final = re.compile(r"[!-~]+")
+"""An access token that a header can carry: printable ASCII without spaces."""
 
 
 class _Memberships(Struct):

@@ -1,5 +1,8 @@
 """The calls to Okta: its Authentication API, and the groups of a user.
 
+A login at Okta is a *transaction*. `authenticate` begins it, and each response has its next state, which may demand a second
+*factor*: a one-time code, or a *push* that the user confirms in an app.
+
 A password or a code is sent again only after a 429, because Okta counts each attempt towards its lockout. Links in
 responses are not followed.
 
@@ -26,6 +29,8 @@ PAUSE_SECONDS_MAX: Final = 60.0
 """The window of Okta's rate limits."""
 _NO_RESPONSE: Final = "Okta gave no valid response; the server's log has the reason"
 _INVALID_TOKEN: Final = "E0000011"  # noqa: S105  (an error code)
+_REJECTED_STATUSES: Final = frozenset({400, 401, 403})
+"""The statuses with which Okta rejects a password or a second factor."""
 
 _Id = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9_-]{1,255}\Z")]
 """Ids become parts of paths."""
@@ -59,7 +64,8 @@ class _User(Struct):
 
 class _Parts(Struct):
     user: _User | None = None
-    factors: list[Factor] | Factor = []  # Okta's reference has the factor of a push here; its clients read `factor`.
+    # Okta's reference has the single factor of a push in `factors`, but Okta's own clients read `factor`. Both are accepted.
+    factors: list[Factor] | Factor = []
     factor: Factor | None = None
 
 
@@ -137,7 +143,7 @@ class OktaApi:
             reply = await self._call("POST", "/authn", body, is_idempotent=False)
             if reply.status == 401 and reply.read(_Error).error_code == _INVALID_TOKEN:
                 raise Unavailable("Okta rejects the api_token")
-            if reply.status not in {400, 401, 403}:
+            if reply.status not in _REJECTED_STATUSES:
                 return _successful(reply, "a login").read(Transaction)
         raise InvalidCredentials(FAILED)
 
@@ -151,7 +157,7 @@ class OktaApi:
         with self._watching():
             path = f"/authn/factors/{factor.id}/verify"
             reply = await self._call("POST", path, body, self._origin, is_idempotent=not code)
-            if reply.status not in {400, 401, 403}:
+            if reply.status not in _REJECTED_STATUSES:
                 return _successful(reply, "a second factor").read(Transaction)
         raise InvalidRequest(f"{FAILED}: {'the one-time code' if code else 'the push'} is not valid, or has expired")
 
@@ -176,7 +182,7 @@ class OktaApi:
 
     @contextmanager
     def _watching(self) -> Iterator[None]:
-        """Log the reason of a failure, and hide it from clients, which have no token."""
+        """Log the reason of a failure, and hide it from the client, which is not authenticated yet."""
         try:
             with self._health.watching(self.PROVIDER):
                 yield
@@ -211,6 +217,7 @@ def _successful(reply: Reply, what: str) -> Reply:
 
 
 def _pause(reply: Reply) -> float:
+    """Return the seconds that Okta asks to wait before the next call."""
     retry_seconds = retry_after(reply)
     reset_seconds = reset_after(reply, "x-rate-limit-reset") if is_throttled(reply) else 0.0
     return max(retry_seconds, reset_seconds)

@@ -24,7 +24,10 @@ from conclave.sdk.errors import Unavailable
 
 ATTEMPTS_MAX: Final = 4
 UNTIL_DEADLINE: Final = 40
-"""As `attempts_max`, for conflicts and for changes that a provider has not propagated yet. They last four minutes."""
+"""An `attempts_max` for conflicts, and for changes that a provider has not propagated yet.
+
+So many attempts take about four minutes, unless the request's deadline ends them earlier.
+"""
 FIRST_PAUSE_SECONDS: Final = 0.2
 PAUSE_SECONDS_MAX: Final = 8.0
 _TRANSIENT: Final = frozenset({429, 500, 502, 503, 504})
@@ -87,14 +90,21 @@ async def with_retries(
         try:
             reply = await call()
         except NotSent as error:
-            if backoff.failures:  # An earlier call may have had an effect.
+            # `NotSent` promises that nothing has happened, but an earlier call may have had an effect.
+            if backoff.failures:
                 raise Unavailable(*error.messages) from None
             raise
         except ConnectionLost:
-            if not (is_idempotent and await backoff.pause()):
+            if not is_idempotent:
+                raise
+            may_repeat = await backoff.pause()
+            if not may_repeat:
                 raise
         else:
-            if not (when(reply) and await backoff.pause(pause(reply))):
+            if not when(reply):
+                return reply
+            may_repeat = await backoff.pause(seconds_min=pause(reply))
+            if not may_repeat:
                 return reply
 
 
@@ -105,7 +115,11 @@ async def with_default_retries(
     throttled: Callable[[Reply], bool] = is_throttled,
     transient: Callable[[Reply], bool] = is_transient,
 ) -> Reply:
-    """Repeat a call of a mount without `max_retries`: while it is throttled, and a few times more if it is idempotent."""
+    """Repeat a call for a mount that has no setting `max_retries`.
+
+    A throttled call is repeated with `UNTIL_DEADLINE`. After other temporary failures, only an idempotent call is repeated,
+    with `ATTEMPTS_MAX`.
+    """
 
     async def call_while_throttled() -> Reply:
         return await with_retries(call, when=throttled, attempts_max=UNTIL_DEADLINE)

@@ -1,4 +1,8 @@
-"""The `token_…` fields of a stored role or user, with the older fields that each auth method stores beside them."""
+"""Reads the settings for tokens from a role or user that is imported from Vault or OpenBao.
+
+Such a record has the `token_…` fields, such as `token_max_ttl`. Many auth methods also store an *older* field with the same
+meaning, such as `max_ttl`, each under a name of its own.
+"""
 
 from typing import Any, Final
 
@@ -10,6 +14,7 @@ from conclave.sdk.engine import TokenParameters
 from conclave.sdk.importing.record import Record
 
 _TOKEN_TYPES: Final = ("default", "service", "batch", "default-service", "default-batch")
+"""A stored `token_type` is a position in this list."""
 _GETTERS: Final = {
     "policies": Record.texts,
     "bound_cidrs": Record.texts,
@@ -18,7 +23,7 @@ _GETTERS: Final = {
     "max_ttl": Record.seconds,
     "period": Record.seconds,
 }
-"""The fields that have an older name, by that name."""
+"""For each field that has an older name: that name, and the method that reads its value."""
 
 
 def token_parameters(record: Record, **older: str) -> TokenParameters:
@@ -47,12 +52,13 @@ def token_parameters(record: Record, **older: str) -> TokenParameters:
         token_strictly_bind_ip=record.flag("token_strictly_bind_ip"),
         alias_metadata=record.text_map("alias_metadata"),
     )
-    # Lifetimes are not compared: the source accepts a `ttl` above `max_ttl`, and each login limits it.
+    # The lifetimes bypass the checks of `merged`: the source accepts a `ttl` above `max_ttl`, and each login limits it.
     return structs.replace(
         token_fields.merged(TokenParameters(type=token_type(record)), fields),
         ttl_seconds=values["ttl"] or 0,
         max_ttl_seconds=values["max_ttl"] or 0,
         period_seconds=values["period"] or 0,
+        # A read shows these fields under their older names, too. `token_fields` has no older name for `token_num_uses`.
         older_names=sorted(older_values.keys() - {"num_uses"}),
     )
 

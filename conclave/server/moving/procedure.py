@@ -1,8 +1,10 @@
-"""The steps of a migration.
+"""The steps of `operator migrate`, which copies the state of a stopped cluster to an empty storage.
 
     check the destination ▸ read the source ▸ stage its records ▸ check the source again ▸ swap
 
-The destination gets the whole state or none. No record is decrypted, and at most a few chunks are in memory.
+`destination.write` founds a new cluster. It *stages* the records beside that cluster's empty state, and one last entry, the
+*swap*, makes them live. So the destination gets the whole state or none. The second check makes sure that the source is still
+stopped. No record is decrypted, and at most a few chunks are in memory.
 """
 
 import asyncio
@@ -67,16 +69,18 @@ async def _run(config: MigrationConfig, in_flight_max: int, show: ShowProgress) 
         count = opened.reader.count
         log.info("copying the records", extra={"records": count})
         node_id = await destination.write(config, _records(opened, show), opened.reader.applied.time_ns, in_flight_max)
-    return Migrated(count, "" if config.storage_destination.data_directory is None else node_id)
+    is_external = config.storage_destination.data_directory is None
+    return Migrated(records=count, node_id="" if is_external else node_id)
 
 
 async def _records(opened: source.Source, show: ShowProgress) -> AsyncIterator[Pairs]:
-    """Yield the source's records, with the checks of a snapshot's order and count."""
+    """Yield the source's records. They pass through a snapshot's stream, so that `advance` checks their order and count."""
     chunks = Stream(opened.reader, os.urandom(SNAPSHOT_ID_BYTES)).chunks()
     progress = Progress()
     with failing_as(source.BLOCK):
+        # A cancellation must wait for the thread, which still reads the source.
         while chunk := await to_the_end(asyncio.to_thread(next, chunks, None)):
             progress, pairs = advance(progress, chunk)
             show(WRITING, progress.position.count, opened.reader.count)
             yield pairs
-        await opened.require_stopped()
+        await opened.require_stopped()  # the second check; the swap waits for the end of this generator

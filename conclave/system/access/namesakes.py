@@ -1,4 +1,11 @@
-"""Other logins and entities that may be the same person. A similar name is no proof, so they are named, never blocked."""
+"""Finds a person's *namesakes*: other logins and entities with a similar name, which may be the same person.
+
+An operator who revokes the access of "userpass/kate" should learn that "ldap/kate" still works. But a similar name is no
+proof, so a namesake is only named in the response, never blocked.
+
+`people.py` defines person, login and spelling. A `Reader` returns only the records that the client may see, and collects
+*notes* for the response (`reader.py`).
+"""
 
 from collections.abc import AsyncIterator
 
@@ -14,11 +21,17 @@ class Namesake(Struct, frozen=True):
 
     reader: Reader  # of its namespace
     person: Person
-    role: str  # the login of an AppRole, if both are its entities: each role id has its own
+    # Each role id of an AppRole has its own entity. If both people belong to one AppRole, this is its spelling; else empty.
+    role: str
 
 
 async def note_namesakes(reader: Reader, person: Person, command: str, state: str) -> list[Login]:
-    """Name each enabled namesake, with its state ("is not blocked") and a command. Return the logins of all."""
+    """Add a note about each enabled namesake. Return the logins of all namesakes, also of disabled ones.
+
+    Args:
+        command: what the note advises to run for the namesake, such as "access revoke".
+        state: what the note says about the namesake, such as "is not blocked".
+    """
     found: list[Login] = []
     async for other in namesakes(reader, person):
         entity = other.person.entity
@@ -44,27 +57,32 @@ async def note_namesakes(reader: Reader, person: Person, command: str, state: st
 async def namesakes(reader: Reader, person: Person) -> AsyncIterator[Namesake]:
     """Yield the others with a similar name, also disabled ones, and in the namespaces below. It reads all entities."""
     aliases = {(each.mount.accessor, each.alias_name) for each in person.logins if each.alias_name}
-    if not (aliases or person.entity):  # a role that many share
+    if not (aliases or person.entity):  # This is a role that many share, not one person.
         return
-    names, others = names_of(reader, person)
+    names, other_values = names_of(reader, person)
     async for there in reader.downwards():
         async for other in everybody(there):
             if _is_same(person, aliases, other):
                 continue
-            their_names, their_others = names_of(there, other)
-            is_similar = names & (their_names | their_others) or others & their_names
+            their_names, their_other_values = names_of(there, other)
+            # A match must be a name on at least one side. Two other values of metadata may just be the same team.
+            is_similar = names & (their_names | their_other_values) or other_values & their_names
             if is_similar:
                 role = _shared_role(person, other) if there is reader else ""
                 yield Namesake(there, other, role)
 
 
 def _is_same(person: Person, aliases: set[tuple[str, str]], other: Person) -> bool:
-    """Tell whether two share an entity or a usable login. `aliases` has the mount accessor and name of the first one's."""
+    """Tell whether two share an entity or a usable login.
+
+    `aliases` has the mount accessor and the alias name of each login of `person`.
+    """
     usable = ((each.mount.accessor, each.alias_name) for each in other.logins if each.is_usable)
     shares_login = not aliases.isdisjoint(usable)
     return shares_login or not person.entity_ids.isdisjoint(other.entity_ids)
 
 
 def _shared_role(person: Person, other: Person) -> str:
+    """Return the spelling of an AppRole that is a login of both; empty if there is none."""
     roles = {each.spelling for each in person.logins if each.mount.type == "approle"}
     return min(roles.intersection(each.spelling for each in other.logins), default="")

@@ -1,7 +1,8 @@
-"""The subscribers of one node, and the tasks that serve them. Without subscribers, nothing runs.
+"""The subscribers of one node's events, and the tasks that serve them. Without subscribers, nothing runs.
 
 The event log consists of *rows*, each with the events of one log entry. A stored event starts with its *topic*, a hash of its
-namespace, directory and type (`storage/state/event_rows.py`).
+namespace, directory and type (`storage/state/event_rows.py`). A *cursor* is the position of an event in that log. The cluster
+*records* events only while some node asks for that (`core/node/event_demand.py`).
 
 * *Live* subscribers share one reader, which new rows wake. It decodes each event once, and finds its subscribers by an
   index. It remembers the topics that the index has nobody for; their events are not decoded, and rarely wake it.
@@ -20,7 +21,8 @@ A subscriber can be in several of the hub's sets at once; one that is not in `_b
     _stale     a record of its access changes, or that expires      its access has been checked again
     _beating   the tick of its heartbeat has come                   the live reader has sent the heartbeat
 
-Both readers work in short steps. Before each event, they check each subscriber whose records have changed (`access.py`).
+Both readers are generators, in which each `yield` ends a short *step*; `_run` lets other work run between steps. Before each
+event, they authorize each subscriber again whose token, policies or other records have changed (`access.py`).
 """
 
 import asyncio
@@ -65,6 +67,7 @@ PIECE_EVENTS: Final = 128
 """Events that are read at once for subscribers that are behind."""
 STEPS_AT_ONCE: Final = 128
 SECONDS_AT_ONCE: Final = 0.002
+"""A reader lets other work run after `STEPS_AT_ONCE` steps, or after this time."""
 PAUSE_SECONDS_MAX: Final = 0.05
 """After a piece, the second reader pauses as long as it has worked, but at most this long."""
 
@@ -76,6 +79,7 @@ _REASONS: Final = {
     Sealed: "unavailable",
     Unavailable: "unavailable",
 }
+"""The label in the metric of ended streams, by the kind of error."""
 _BEFORE_ALL: Final = Cursor(0, 0)
 
 
@@ -92,14 +96,14 @@ class Hub(Owner):
         self._is_wanted: Cache[bytes, bool] = Cache()  # by topic, until the index changes
         self._dependents: Dependents[Subscriber] = Dependents(node.store.overlay, self._records_changed)
         self._stale: set[Subscriber] = set()  # their access must be checked again
-        self._next_expiry_ns = NEVER_NS
+        self._next_expiry_ns = NEVER_NS  # when the first subscriber's access expires
         self._behind: set[Subscriber] = set()
         self._hungry: dict[Subscriber, None] = {}  # those that are behind and have room, the longest waiting first
         self._beating: set[Subscriber] = set()  # their heartbeat is due
         self._tick = 0
 
         self._kept_view: StateView | None = None
-        self._source = ""
+        self._source = ""  # names this cluster in each event
         self._position = _BEFORE_ALL  # of the last event that the live reader has begun to deliver
         self._unread: deque[bytes] = deque()  # keys of rows
         self._newest_ns = 0  # the time of the last row
@@ -200,7 +204,7 @@ class Hub(Owner):
         node.subscribe(scope, Event.STATE_REPLACED, self._state_replaced)
         node.subscribe(scope, Event.ROLE_CHANGED, self._role_changed)
         node.subscribe(scope, Event.STATE_FAILED, lambda: self._end(self._subscribers, Unavailable(CORRUPT)))
-        for work in (self._follow, self._catch_up, self._watch, self._keep_time):
+        for work in (self._follow, self._catch_up, self._keep_current, self._schedule_heartbeats):
             scope.spawn(self._guarded(work))
 
     def _stopped(self) -> None:
@@ -226,6 +230,7 @@ class Hub(Owner):
         self._unread = deque()
 
     def _row_changed(self, _index: int, key: bytes) -> None:
+        """Queue a new row for the live reader. The state calls this for each row that is written or deleted."""
         time_ns = time_of(key)
         if time_ns < self._newest_ns:  # An old row was trimmed from the log.
             return
@@ -235,6 +240,7 @@ class Hub(Owner):
             self._has_work.set()
             return
         self._newest_ns = time_ns
+        # An unknown topic counts as wanted, until an event with it has been decoded.
         can_pass_unread = self._is_idle(time_ns) and not self._is_wanted.get(topic_of(key), True)
         if can_pass_unread:  # Nobody wants this row, so the position passes it without waking the reader.
             self._position = Cursor(time_ns, count_of(key))
@@ -263,7 +269,8 @@ class Hub(Owner):
         self._has_lost_track = True
         self._has_work.set()
 
-    async def _watch(self) -> None:
+    async def _keep_current(self) -> None:
+        """Keep the recording on, and confirm that this node has a majority. Without one, the read barrier raises."""
         node = self._node
         while True:
             if self._event_demand.is_due():
@@ -272,7 +279,7 @@ class Hub(Owner):
             if not node.replica.has_read_lease():
                 await node.replica.read_barrier()
 
-    async def _keep_time(self) -> None:
+    async def _schedule_heartbeats(self) -> None:
         while True:
             await asyncio.sleep(TICK_SECONDS)
             self._tick = (self._tick + 1) % HEARTBEAT_SECONDS
@@ -303,9 +310,10 @@ class Hub(Owner):
         view = self._view()
         time_ns = time_of(key)
         events = EventLog(view).row(key)
-        if not events and view.transaction.get(key) is None:
+        if not events and view.transaction.get(key) is None:  # The row is gone.
             self._has_lost_track = True
         for place, stored in enumerate(events, 1):
+            # Checking a stale subscriber changes the index, so `_is_wanted` may be outdated while there is one.
             if self._stale or self._is_wanted.get(stored[:TOPIC_BYTES], True):
                 cursor = self._position = Cursor(time_ns, place)
                 yield from self._deliver(view, cursor, stored, lambda subscriber: subscriber not in self._behind)
@@ -335,7 +343,11 @@ class Hub(Owner):
     # -- the reader for those that are behind --
 
     async def _catch_up(self) -> None:
-        """Serve the oldest cursor and the longest wait in turns: the first merges subscribers, the second starves nobody."""
+        """Serve the hungry subscribers, one piece of the log at a time.
+
+        Every other piece starts at the oldest cursor, so that slow subscribers reach the others and then share their pieces.
+        The pieces in between start at the subscriber that has waited longest, so that none starves.
+        """
         takes_oldest = False
         while True:
             while not self._hungry:
@@ -348,6 +360,7 @@ class Hub(Owner):
             await asyncio.sleep(min(perf_counter() - began, PAUSE_SECONDS_MAX))
 
     def _piece_steps(self, start: Cursor) -> Iterator[None]:
+        """Deliver the piece after `start` to all hungry subscribers whose cursors lie within it."""
         try:
             events = self._events_after(start, PIECE_EVENTS)
         except Gone as error:
@@ -360,7 +373,7 @@ class Hub(Owner):
         served = {each for each in self._hungry if start <= each.cursor <= end}
         for cursor, stored in events:
             yield from self._deliver(view, cursor, stored, served.__contains__)
-        for subscriber in served & self._behind:
+        for subscriber in served & self._behind:  # Some may have left between the steps.
             subscriber.cursor = end
             self._hungry.pop(subscriber, None)
             if end >= self._position and not self._has_lost_track:
@@ -379,6 +392,7 @@ class Hub(Owner):
     def _deliver(
         self, root: StateView, cursor: Cursor, stored: bytes, is_served: Callable[[Subscriber], bool]
     ) -> Iterator[None]:
+        """Queue one event for the subscribers that want it. `is_served` selects those of the calling reader."""
         yield from self._check_access()
         notice = self._notice(root, cursor, stored, is_served)
         if notice is not None:

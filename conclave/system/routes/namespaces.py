@@ -1,5 +1,8 @@
 """sys/namespaces: create, list, change, lock and delete the namespaces below that of the request.
 
+A *lock* makes a namespace and those below it reject requests, until it is unlocked. A *seal* gives a namespace its own key,
+with its own key shares (`system/keys/routes/namespace_seals.py`).
+
 Source: OpenBao's API page "sys/namespaces"; messages and JSON recorded from a real server.
 """
 
@@ -118,10 +121,11 @@ class NamespaceOperations:
         seal, key, shares = new_seal(body.seal, ctx.random, ctx.view.barrier.keyring.active)
 
         def create(step: RequestContext, shown: list[str]) -> Response:
+            # With PGP keys, this is a later step, so another request may have created the namespace meanwhile.
             if child_named(step, path) is not None:
                 raise InvalidRequest(SEAL_AT_CREATION)
             created = namespace_lifecycle.create(step.view, path.strip("/"), metadata, seal, key)
-            step.keep_response_out_of_log()
+            step.keep_response_out_of_log()  # It has the key shares.
             return Response(created.describe() | {"key_shares": shown, "key_threshold": seal.threshold})
 
         async def create_with_pgp(keys: list[str]) -> Step:
@@ -151,7 +155,7 @@ class NamespaceOperations:
         if namespace is None:
             return Response(warnings=[ABSENT])
         view = ctx.view.within(namespace)
-        if view.is_sealed and not namespace.is_abandoned:
+        if view.is_sealed and not namespace.is_abandoned:  # An abandoned one is being deleted without its key.
             raise Sealed(NAMESPACE_SEALED)
         if not namespace.is_deleting:
             if view.namespaces.has_children(namespace):
@@ -188,7 +192,8 @@ class NamespaceLockOperations:
             raise InvalidRequest(f'namespace "{namespace.path}" is not locked')
         if key and not hmac.compare_digest(lock_of(key), namespace.lock):
             raise InvalidRequest("incorrect unlock key")
-        # Otherwise, the administrators of a namespace could lift a lock that is meant for them.
+        # Without the key, the token must come from above. Otherwise, the administrators of a namespace could lift a lock that
+        # is meant for them. A token works only in its namespace and below, so one of another namespace is from above.
         is_above = ctx.token_record is not None and ctx.token_record.namespace_id != namespace.id
         if not key and not (is_above and has_sudo(ctx)):
             raise InvalidRequest("unlock_key is required, except for a token with sudo from a namespace above")
@@ -203,7 +208,7 @@ async def _listed(ctx: RequestContext, page: Page) -> Response:
         found[f"{child.name}/"] = child.describe()
         if len(found) == page.limit:
             break
-    return list_details(found, Page())
+    return list_details(found, Page())  # The loop has already selected the page.
 
 
 async def _scanned(ctx: RequestContext, page: Page) -> Response:
@@ -248,6 +253,7 @@ def _with_metadata(ctx: RequestContext, namespace: Namespace, metadata: dict[str
 
 
 def _lockable(ctx: RequestContext, path: str) -> Namespace:
+    """Return the namespace to lock or unlock: the one at `path` below the request's, or else the request's own."""
     namespace, unknown = ctx.view.namespaces.descend(ctx.view.namespace, path.strip("/") + "/")
     if unknown.strip("/") or namespace.is_deleting:
         raise InvalidRequest(ABSENT)

@@ -1,6 +1,9 @@
-"""Functions with regular expressions. The engine is RE2: it has Go's syntax, and a search takes linear time.
+"""Template functions with regular expressions. The engine is RE2: it has Go's syntax, and a search takes linear time.
 
 Python's engine takes the patterns that RE2 rejects, such as look-around, because release 0.1.1 documents them.
+
+`OWN` has the functions of consul-template, and `SPRIG` those of the library Sprig. `spend` and `reserve` end a rendering
+that takes too many steps, or builds too large a value.
 """
 
 import re
@@ -19,12 +22,14 @@ _CLASSES: Final = {
     "digit": "0-9", "graph": "!-~", "lower": "a-z", "print": " -~", "punct": r"!-/:-@\[-`{-~", "space": r"\s",
     "upper": "A-Z", "word": r"\w", "xdigit": "0-9A-Fa-f",
 }  # fmt: skip
+"""POSIX's classes, such as `[:alpha:]`, which Python's engine lacks."""
 _PATTERN_PART: Final = re.compile(r"\\.|\[\^?\]?(?:\[:\w+:\]|\\.|[^\]\\])*\]|\$|\(\?<(?=\w)")
 """Matches an escape, a whole class in brackets, a `$`, or the `(?<` of a named group.
 
 `_backtracking` rewrites some of these. The others are matched only to be skipped: the `$` in `\\$` or `[$]` is no anchor.
 """
 _REFERENCE: Final = re.compile(r"\$(?:\$|\{(\w+)\}|(\w+))", re.ASCII)
+"""Matches `$$`, `${name}` or `$name` in a replacement. The name can be the number of a group."""
 _NOT_UNICODE: Final = re.compile("[\ud800-\udfff]")
 
 
@@ -44,19 +49,24 @@ def _compiled(pattern: str) -> Any:
 
 def _backtracking(pattern: str) -> re.Pattern[str]:
     """Compile with Python's engine, but with Go's classes, names of groups, and end of the text."""
-    spellings = {r"\z": r"\Z", "$": "$" if re.search(r"\(\?[is]*m", pattern) else r"\Z", "(?<": "(?P<"}
+    # Without the flag `m`, Go's `$` matches only at the very end. Python's would also match before a final line break.
+    is_multiline = re.search(r"\(\?[is]*m", pattern) is not None
+    spellings = {r"\z": r"\Z", "$": "$" if is_multiline else r"\Z", "(?<": "(?P<"}
     pattern = _PATTERN_PART.sub(lambda part: spellings.get(part[0], part[0]), pattern)
     return re.compile(re.sub(r"\[:(\w+):\]", lambda name: _CLASSES.get(name[1], name[0]), pattern), re.ASCII)
 
 
 def _matches(pattern: str, text: str) -> Iterator[Any]:
-    """Yield the matches. Go skips an empty one directly after another, and reads a byte outside UTF-8 as U+FFFD."""
-    end = -1
+    """Yield the matches. Go skips an empty one directly after another, and reads a byte outside UTF-8 as U+FFFD.
+
+    A match's own text may thus differ from `text`, so callers use only its positions.
+    """
+    previous_end = -1
     for found in _compiled(pattern).finditer(_NOT_UNICODE.sub("\ufffd", text)):
         spend(1)
-        if found.end() != end:
+        if found.end() != previous_end:
             yield found
-        end = found.end()
+        previous_end = found.end()
 
 
 def _substituted(pattern: str, text: str, replacement: Callable[[Any], str]) -> str:
@@ -99,7 +109,9 @@ def _replace_literal(pattern: str, text: str, replacement: str) -> str:
 
 
 def _find_all(pattern: str, text: str, count: int) -> list[str]:
-    return [text[slice(*found.span())] for found in islice(_matches(pattern, text), None if count < 0 else count)]
+    """Return at most `count` matching texts; all if it is negative."""
+    limit = None if count < 0 else count
+    return [text[found.start() : found.end()] for found in islice(_matches(pattern, text), limit)]
 
 
 def _split(pattern: str, text: str, count: int) -> list[str]:

@@ -39,8 +39,8 @@ _STD_INPUT_HANDLE: Final = -10
 _STD_OUTPUT_HANDLE: Final = -11
 _CREATE_SUSPENDED: Final = 0x4
 _KILL_ON_JOB_CLOSE: Final = 0x2000
-_ACCOUNTING: Final = 1
-_EXTENDED_LIMITS: Final = 9
+_ACCOUNTING: Final = 1  # JobObjectBasicAccountingInformation
+_EXTENDED_LIMITS: Final = 9  # JobObjectExtendedLimitInformation
 _KERNEL: Final = ctypes.WinDLL("kernel32")
 _KERNEL.CreateJobObjectW.restype = _KERNEL.GetStdHandle.restype = HANDLE
 
@@ -50,8 +50,10 @@ def become(command: Sequence[str], environment: Mapping[bytes, bytes]) -> None:
 
 
 def exit_code(code: int) -> int:
-    """Return it as a signed number, without which Python cannot exit with a code such as 0xC000013A."""
-    return ctypes.c_int32(code).value if code >= 0 else 128 - code
+    """Return the code as a signed number, without which Python cannot exit with a code such as 0xC000013A."""
+    if code < 0:  # the negative number of a signal, as on Unix
+        return 128 - code
+    return ctypes.c_int32(code).value
 
 
 class Program:
@@ -59,7 +61,7 @@ class Program:
 
     def __init__(self, command: Sequence[str], environment: Mapping[bytes, bytes], outputs: Mapping[int, int]) -> None:
         consoles = [HANDLE(_KERNEL.GetStdHandle(number)) for number in (_STD_INPUT_HANDLE, _STD_OUTPUT_HANDLE)]
-        self._modes: list[tuple[HANDLE, DWORD]] = []
+        self._modes: list[tuple[HANDLE, DWORD]] = []  # for `stop` to restore
         for console in consoles:
             mode = DWORD()
             if _KERNEL.GetConsoleMode(console, ctypes.byref(mode)):
@@ -78,7 +80,7 @@ class Program:
     def poll(self) -> int | None:
         """Return the exit code. Processes that the program has left behind keep running."""
         if (code := self._process.poll()) is not None:
-            self._limit(0)
+            self._limit(0)  # Otherwise they would be killed when this process exits, which closes the job.
         return code
 
     def forward(self, number: int, *, is_repeated: bool) -> None:
@@ -98,7 +100,8 @@ class Program:
 
     def _limit(self, flags: int) -> None:
         """Set the job's limit flags; 0 clears them. An array of DWORDs stands for the C struct."""
-        limits = (DWORD * (36 if sys.maxsize > 1 << 32 else 28))()  # JOBOBJECT_EXTENDED_LIMIT_INFORMATION
+        is_64_bit = sys.maxsize > 1 << 32
+        limits = (DWORD * (36 if is_64_bit else 28))()  # JOBOBJECT_EXTENDED_LIMIT_INFORMATION
         limits[4] = flags  # LimitFlags
         _KERNEL.SetInformationJobObject(self._job, _EXTENDED_LIMITS, limits, ctypes.sizeof(limits))
 
@@ -110,8 +113,12 @@ class Program:
 
 def start_editor(line: str, file: Path, environment: Mapping[str, str]) -> subprocess.Popen[bytes]:
     """Start an editor. Quotes group the words of its line, and a backslash is part of a path."""
-    words = [single or word.replace('"', "") for single, word in re.findall(r"""'([^']+)'|((?:"[^"]*"|\S)+)""", line)]
-    return _started([*([line] if _found(line, environment) else words), str(file)], environment)
+    if _found(line, environment):  # The whole line names a program, perhaps with spaces in its path.
+        words = [line]
+    else:
+        matches = re.findall(r"""'([^']+)'|((?:"[^"]*"|\S)+)""", line)
+        words = [in_single_quotes or other.replace('"', "") for in_single_quotes, other in matches]
+    return _started([*words, str(file)], environment)
 
 
 def shell_line(words: Sequence[str]) -> str:
@@ -133,13 +140,16 @@ def _command_line(command: Sequence[str], environment: Mapping[str, str]) -> str
     if not file.lower().endswith((".cmd", ".bat")):
         return subprocess.list2cmdline([file, *command[1:]])
     arguments = " ".join(command[1:]).upper()
-    # `call` expands a line again, and could run a secret's value as a command.
+    # cmd.exe runs a batch file. If that file passes its arguments to `call`, they are expanded again, despite `_batch_word`.
+    # An argument with %NAME% could then run a secret's value as a command.
     for name in map(str.upper, environment):
         if f"%{name}%" in arguments or f"%{name}:" in arguments:
             raise OSError(
                 errno.EINVAL, f"a batch file may expand %{name}% in an argument; if you mean that, use cmd /c"
             )
     shell = Path(os.environ.get("SYSTEMROOT", r"C:\Windows"), "System32", "cmd.exe")
+    # /d skips AutoRun commands, /e:on enables the extensions that `_batch_word` needs, and /v:off leaves !NAME! as it is.
+    # With /s, cmd.exe removes only the outer quotes of the line after /c.
     return f'"{shell}" /d /e:on /v:off /s /c "{" ".join(map(_batch_word, [file, *command[1:]]))}"'
 
 
@@ -166,7 +176,8 @@ def _batch_word(word: str) -> str:
         return word
     # Backslashes before a quote or at the end are doubled, so that they do not escape a quote.
     quoted = re.sub(r'(\\+)(?="|$)', r"\1\1", word).replace('"', '""')
-    return '"' + quoted.replace("%", "%%cd:~,%") + '"'  # An empty part of %cd% keeps "%" from starting a name.
+    # "%cd:~,%" is an empty substring of the variable cd. After each "%", it keeps that sign from starting a variable's name.
+    return '"' + quoted.replace("%", "%%cd:~,%") + '"'
 
 
 def open_channel(target: int) -> tuple[int, int]:

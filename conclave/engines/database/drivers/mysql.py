@@ -1,7 +1,10 @@
 """MySQL and MariaDB, by the driver aiomysql.
 
-* Statements about accounts take effect at once there, without a transaction. If one of several fails, the lease that was
-  begun before them has the account deleted.
+An *account* there is a name with a host pattern, such as `'app'@'%'`, so one name can have several accounts. The *engine's
+account* is the one with which this driver logs in. `Plugin` in `sdk/databases` documents the methods and the errors.
+
+* Statements about accounts take effect at once there, without a transaction. If one of several fails, the account may
+  remain. Its lease was stored before the statements ran, and the rollback of that lease deletes it.
 * Revocation needs only the right `CREATE USER`. If it fails, the account loses its rights and is locked.
 * The password is sent only after the server has offered the requested TLS.
 
@@ -47,12 +50,15 @@ NO_TLS: Final = "TLS requested but server does not support TLS"
 _CAN_TLS: Final = 0x800
 """CLIENT_SSL among the capabilities of a handshake."""
 _DENIED: Final = frozenset({1045, 1698})
+"""The server's codes for a denied login, as with a wrong password."""
 _AFTER_PASSWORD: Final = frozenset({1044, 1049, 1203, 1226})
 """Codes that follow a correct password: of a forbidden or missing database, and of an account's limits."""
 _BROKEN: Final = frozenset({1053, 1927, 2006, 2013, 2055})
+"""Codes of a connection that was lost or killed, or whose server is shutting down."""
 _NOT_READY: Final = _BROKEN | {1040, 1203, 1226}
-"""Also the codes of too many connections."""
+"""Codes after which a login is repeated: those of `_BROKEN`, and those of too many connections."""
 _MAY_SET_PASSWORD: Final = re.compile(r"\b(?:identified|password|call|execute)\b", re.IGNORECASE)
+"""Finds the words of a statement that may set a password, by itself or through a procedure or a prepared statement."""
 _CHANGED_HOST: Final = re.compile(
     r"""
     [\w}'"`] @                          # the end of the account's name
@@ -65,7 +71,10 @@ _CHANGED_HOST: Final = re.compile(
 _ACCOUNTS: Final = (
     "SELECT CONVERT(Host, CHAR), User <> '' AND ssl_type = '' FROM mysql.user WHERE User IN ('{{name}}', '')"
 )
-"""The accounts that a login may reach, and whether each has that name and requires only a password."""
+"""Lists the accounts that a login with a name may reach, which include the anonymous ones.
+
+A row has the host, and whether the account is *plain*: it has that name, and requires only a password.
+"""
 # The server's codes for a failed statement about an account, for a right that was never granted, and for a missing account.
 _CANNOT_USER: Final = 1396
 _NO_GRANT: Final = frozenset({"1141", "1147", "1403"})
@@ -99,17 +108,21 @@ class MySql(Plugin):
         self._settings = settings
         self._address = address_of(settings)
         self._secrets = [self._address.password, *settings.passwords]
-        self._password = ""
+        self._password = ""  # the one of `settings.passwords` that the server has last accepted
         self._context: ssl.SSLContext | None = None
-        self._pool: Pool[Any] = Pool(self._connect, _close, limits(settings.details), _is_lost, _ping)
+        self._pool: Pool[Any] = Pool(self._connect, _close, limits(settings.details), is_lost=_is_lost, ping=_ping)
 
     async def _connect(self, *, needs_session: bool = True) -> Any:
-        """Log in. Without `needs_session`, return None after an error that follows a correct password."""
+        """Log in with the first password that the server accepts, and return the connection.
+
+        Without `needs_session`, only the password matters. An error that follows a correct one then returns None.
+        """
         pymysql = driver("pymysql", "mysql")
         if self._address.tls is not None and self._context is None:
             self._context = await asyncio.to_thread(tls_context, self._address.tls)
         failure: Exception | None = None
-        for password in dict.fromkeys((self._password or self._settings.passwords[0], *self._settings.passwords)):
+        likeliest = self._password or self._settings.passwords[0]
+        for password in dict.fromkeys((likeliest, *self._settings.passwords)):
             try:
                 async with asyncio.timeout(self._address.connect_seconds):
                     opened = await self._log_in(password)
@@ -119,7 +132,7 @@ class MySql(Plugin):
                 if code in _AFTER_PASSWORD and not needs_session:
                     self._password = password
                     return None
-                if code not in _DENIED:
+                if code not in _DENIED:  # Another password would not help.
                     break
             else:
                 self._password = password
@@ -182,6 +195,7 @@ class MySql(Plugin):
         if not self._settings.is_static:
             async with self._pool.connection(is_fresh=True):
                 pass
+        # The account of a static role only has to prove its password, even if it may not use the database.
         elif opened := await self._connect(needs_session=False):
             await _close(opened)
         return self._password
@@ -288,6 +302,9 @@ class MySql(Plugin):
                     await self._try("DROP USER '{{name}}'@'{{host}}'", name, host)
         except Rejected as rejection:
             may_exist = await self._lock_out(name, hosts)
+            # Two rejections count as a success. One is that the account is gone; but its absence proves nothing if the
+            # statements delete rows of an application's table instead. The other is `_NO_GRANT`, which `_run` raises only
+            # after all statements have run, if none was rejected for another reason.
             is_gone = not may_exist and (rejection.code in _NO_ACCOUNT or is_about_accounts(expanded(statements)))
             if not is_gone and rejection.code not in _NO_GRANT:
                 raise
@@ -350,7 +367,11 @@ def _connection_class() -> Any:
     pymysql = driver("pymysql", "mysql")
 
     class Connection(aiomysql.Connection):  # type: ignore[name-defined, misc]  # the driver is imported late
-        """A connection that checks the server's handshake before it logs in; the driver would go on in clear text."""
+        """A connection that checks the server's handshake before it logs in; the driver would go on in clear text.
+
+        `_request_authentication` and `_process_auth` override private methods of aiomysql. A *plugin* is MySQL's term for
+        a method of authentication.
+        """
 
         def __init__(self, address: Address, **arguments: Any) -> None:
             super().__init__(**arguments)
@@ -360,9 +381,10 @@ def _connection_class() -> Any:
         async def open(self, *, is_strict: bool) -> None:
             """Log in, and set the session's variables; `is_strict`: whether an unknown one is an error."""
             await self._connect()
+            ignored_errors = () if is_strict else (pymysql.DatabaseError,)
             async with self.cursor() as cursor:
                 for name, value in self.address.variables.items():
-                    with contextlib.suppress(*() if is_strict else (pymysql.DatabaseError,)):
+                    with contextlib.suppress(*ignored_errors):
                         await cursor.execute(f"SET {name} = {value}")
                 await cursor.execute("SELECT @@sql_mode")
                 modes = str(await cursor.fetchone())
@@ -377,7 +399,7 @@ def _connection_class() -> Any:
                     raise NotAdmitted(NO_TLS)
                 self._ssl_context = None
                 self.client_flag &= ~_CAN_TLS
-            if self._server_auth_plugin == "mysql_clear_password":
+            if self._server_auth_plugin == "mysql_clear_password":  # Check this before the password is sent.
                 self._check_plugin(self._server_auth_plugin)
             await super()._request_authentication()
             self._check_plugin(self._auth_plugin_used)
@@ -430,6 +452,7 @@ def _login_error(code: object) -> type[Exception]:
 
 
 def _rejection(text: str, code: int, applied: Sequence[str]) -> Rejected:
+    """Return the error for a rejected statement; `applied` has the statements that ran before it."""
     if not applied and code == _CANNOT_USER and "CREATE USER" in text:
         return NameTaken(text, str(code))
     if any(map(_MAY_SET_PASSWORD.search, applied)):

@@ -1,4 +1,10 @@
-"""The errors and checks that the provider's endpoints share. Source: RFC 6749 (OAuth 2.0), RFC 6750 (bearer tokens)."""
+"""The errors and checks that the endpoints of Conclave's own OpenID Connect provider share.
+
+A *client* is an application that users sign in to. Its *assignments* name the entities and groups that may do so. A *scope*
+is a set of claims that it can request. `records.py` has these records.
+
+Source: RFC 6749 (OAuth 2.0), RFC 6750 (bearer tokens).
+"""
 
 from http import HTTPStatus
 from typing import Final
@@ -13,8 +19,10 @@ from conclave.engines.identity.records import identities
 from conclave.sdk import Context, Response
 
 CODE_TICKET: Final = "oidc-code"
+"""The kind of ticket (`core/login/tickets.py`) that keeps the `Grant` of an authorization code until the code is used."""
 INVALID_REQUEST: Final = "invalid_request"
 _CHALLENGES: Final = {"invalid_client": "Basic", "invalid_token": 'Bearer error="invalid_token"'}
+"""The error codes of a failed authentication, each with its header `WWW-Authenticate`."""
 
 
 class OAuthError(Exception):

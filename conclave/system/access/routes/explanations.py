@@ -2,6 +2,10 @@
 
 `system/access/policies/explain.py` has the reasoning; this module finds the policies of a token, a person, or a list of
 names.
+
+A *person* is a user or an application with its logins and its entity (`people.py`). A `Reader` returns only the records that
+the caller may see, and notes what it has left out (`reader.py`). A *template* is a path in a policy with a placeholder,
+such as the entity's name. `owner` is the namespace that the explained policies belong to.
 """
 
 from collections.abc import AsyncIterator, Callable
@@ -103,12 +107,16 @@ class ExplainOperations:
 
 
 class _Question(Struct, frozen=True):
+    """One call of the route. `request` is the request that it asks about, as policies see it."""
+
     ctx: RequestContext
     body: Explain
     request: Resolved
 
     def query(self, inputs: AclInputs, owner: Namespace) -> Query:
-        filled = dict(zip((path for each in inputs.policies for path in each.templates), inputs.filled, strict=True))
+        """Return the input of `explain` for these policies."""
+        templates = (path for each in inputs.policies for path in each.templates)
+        filled = dict(zip(templates, inputs.filled, strict=True))
         there = context_in(self.ctx, self.ctx.view.root.within(owner))
         return query_for(there, self.request, inputs.policies, filled.get, self.body.parameters)
 
@@ -117,6 +125,7 @@ class _Question(Struct, frozen=True):
         return self.respond(query, owner, found, incomplete=skipped)
 
     def explain(self, query: Query) -> tuple[Explanation, list[str]]:
+        """Return the explanation, and the response's `incomplete`: remarks on templates that could not be checked."""
         found = explain(query)
         # A list of policies has no client whose values could fill the templates.
         skipped = skipped_templates(query, found) if _names_policies(self.body) else []
@@ -125,6 +134,7 @@ class _Question(Struct, frozen=True):
         return found, skipped
 
     def respond(self, query: Query, owner: Namespace, found: Explanation, **more: object) -> Response:
+        """Return the response, and add its warnings to the context. `more` overrides fields of the response."""
         names = [policy.name for policy in query.policies]
         unknown = sorted({name.lower() for name in self.body.policies or ()}.difference(names))
         mistakes = []
@@ -151,6 +161,7 @@ class _Question(Struct, frozen=True):
                 "operation": query.operation.value,
                 "outranked_rules": msgspec.to_builtins(found.outranked),
                 "path": self.request.path,
+                # A grant (`core/grants/`) is loaded as a policy, but is not listed as one.
                 "policies": [each.name for each in query.policies if not each.grant],
                 "policy_namespace": owner.path,
                 "reason": reason,
@@ -235,7 +246,7 @@ async def _clients_of(reader: Reader, person: Person) -> AsyncIterator[_Client]:
             yield _Client(login.spelling, partial(acl_inputs_of, view, login_policies, entity_id, holding))
         else:
             yield _Client(login.spelling, partial(_at_first_login, holder))
-    if not seen:
+    if not seen:  # There is no usable login, so explain the policies of the entity alone.
         yield _Client("", partial(acl_inputs_of, view, (), entity_id))
     if ids := person.entity_ids:
         async for token in reader.tokens():
@@ -247,6 +258,7 @@ async def _clients_of(reader: Reader, person: Person) -> AsyncIterator[_Client]:
 
 
 def _at_first_login(holder: Holder) -> AclInputs:
+    """Return the policies of a login that has no entity yet, with the templates filled as its first use would fill them."""
     policies = acl_inputs_of(holder.reader.view, tuple(holder.policies)).policies
     templates = (path for each in policies for path in each.templates)
     return AclInputs(policies, fill_all(templates, holder.template_values()))
@@ -271,6 +283,7 @@ def _acl_inputs(ctx: RequestContext, body: Explain, document: Policy) -> tuple[A
 
 
 def _with_document(acl_inputs: AclInputs, parsed: Policy) -> AclInputs:
+    """Add an unsaved policy. No client gives values for its templates, so None leaves each of them out."""
     filled = (*acl_inputs.filled, *(None for _ in parsed.templates))
     return AclInputs((*acl_inputs.policies, parsed), filled)
 

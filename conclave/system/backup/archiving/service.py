@@ -1,4 +1,12 @@
-"""The archives of one node, for the routes and the server. The other modules are imported only once an archive exists."""
+"""The archives of one node, for the routes and the server. The other modules are imported only once an archive exists.
+
+An *archive* is a continuous backup of the log, in a bucket or a directory. This module watches the settings in the state, and
+creates the `Archiver`, which does the work.
+
+An archive also shows whether this cluster is still the newest one (`core/standing.py`). It may have a *claim*, by which a
+promoted cluster has taken it over. Or it may have *lost writes*, which this cluster lacks because it has started from old
+disks. The cluster is then *stopped*, until an operator decides about those writes.
+"""
 
 import asyncio
 import contextlib
@@ -55,7 +63,11 @@ class Archives:
         self._snapshots = snapshots
 
     def follow_settings(self, scope: Scope) -> None:
-        """Follow one state. This begins before the log is replayed, because a later leader needs the buffered entries."""
+        """React to each change of the settings, until `scope` ends with the node's present state.
+
+        This begins before the log is replayed, because the archiver buffers the applied entries, and this node needs them if
+        it becomes the leader.
+        """
         overlay = self._vault.store.overlay
 
         def on_change(_: object, key: bytes) -> None:
@@ -73,6 +85,7 @@ class Archives:
 
     def write(self, scope: Scope) -> None:
         """Run a writer for each archive, on the active node."""
+        # `_follow` reads the node's level. So it starts the writers now, and stops them when the level ends.
         scope.defer(self._follow)
         self._follow()
 
@@ -89,11 +102,12 @@ class Archives:
             self.archiver.follow(has_archives=has_archives)
 
     async def check_for_claim(self) -> None:
-        """See `Services.check_for_claim`."""
+        """Return when a primary has found no claim of another cluster, or has proposed its demotion."""
         if self.archiver is None:
             return
         self.archiver.look_again()
-        while True:  # The demoter can be replaced during the wait.
+        # The demoter is the task that looks for a claim (`demotion.py`). It can be replaced during the wait.
+        while True:
             demoter = self.archiver.demoter
             if demoter is None or demoter.has_looked.is_set():
                 return
@@ -120,15 +134,19 @@ class Archives:
             raise InvalidRequest(str(error)) from error
 
     async def require_lasting_rights(self, ctx: RequestContext, name: str) -> None:
-        """Reject a request that would end a stop, unless the writes that only this archive has would permit it, too."""
+        """Reject a request that would let a stopped cluster continue, unless it is still permitted after the lost writes.
+
+        The request was authorized on the old state, but the lost writes in the archive `name` may have revoked its token
+        (`lost_rights.py`). A DR operation token needs no such check.
+        """
         vault = self._vault
         writer = self.archiver.writers.get(name) if self.archiver else None
         if writer is None or writer.lack is None or ctx.token_record is OPERATION_TOKEN:
             return
-        lack = writer.lack
+        lack = writer.lack  # says where this archive has the lost writes
         loss_in_this_archive = structs.replace(vault.role_gate.loss, lacks={name: lack})
         if loss_in_this_archive.state is State.STOPPED:
-            if not vault.role_gate.loss.served_until_ns:
+            if not vault.role_gate.loss.served_until_ns:  # It is unknown when the cluster accepted its last write.
                 raise InvalidRequest(NEEDS_SHARES.format("the cluster has served on its old state"))
             try:
                 async with asyncio.timeout(CHECK_SECONDS_MAX):
@@ -138,7 +156,7 @@ class Archives:
 
     @contextlib.contextmanager
     def reading(self, name: str) -> Iterator[None]:
-        """Postpone the retention of an archive during a download."""
+        """Keep the retention from deleting old files of an archive during a download."""
         readers = self.archiver.readers if self.archiver else []
         readers.append(name)
         try:

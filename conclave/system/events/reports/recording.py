@@ -3,9 +3,9 @@
 A *note* says when a secret or role was last used, or created (`core/uses/notes.py`). A write for each read would be too
 expensive, so notes collect in memory. The *resolution* is the time after a recorded use in which further ones are ignored.
 
-At each interval, the node compares its notes with its own copy of the stored times, and sends the leader those that change
-one, in small batches. So a secret that is read all the time costs one write for each period of the resolution. Storing a note
-twice does no harm, so a batch is repeated until a leader confirms it.
+At each interval, the node compares its notes with its own copy of the stored times, and sends the leader the notes that would
+change a stored time, in small batches. So a secret that is read all the time costs one write for each period of the
+resolution. Storing a note twice does no harm, so a batch is repeated until a leader confirms it.
 """
 
 import asyncio
@@ -49,9 +49,10 @@ class Recorder:
         self._settings = settings
         self._wake = asyncio.Event()
         self._flushing = asyncio.Lock()
+        # A note moves from `notes` to `_taken` when a flush begins, and from there to `_batch` if it must be sent.
         self._taken: dict[Subject, int] = {}
-        self._batch: list[Note] = []
-        self.notes = Notes(self._wake.set, node.pipeline.metrics.dropped_reads.add)
+        self._batch: list[Note] = []  # kept until a leader confirms it
+        self.notes = Notes(on_filling=self._wake.set, on_dropped=node.pipeline.metrics.dropped_reads.add)
 
     def configure(self, settings: ReportSettings) -> None:
         """Adopt new settings, and start a new interval."""
@@ -73,11 +74,13 @@ class Recorder:
     async def flush(self) -> None:
         """Store all notes. If no leader takes them, the rest stays for the next call."""
         async with self._flushing:
-            if await self._send_taken():
+            has_sent_rest = await self._send_taken()  # of an earlier flush
+            if has_sent_rest:
                 self._taken = self.notes.take()
                 await self._send_taken()
 
     async def _send_taken(self) -> bool:
+        """Send the taken notes, until they are gone or the node is sealed. Return False if no leader confirms a batch."""
         while (self._taken or self._batch) and not self._node.is_sealed:
             await self._node.slices.run(self._fill_batch())
             if self._batch and not await self._send_batch():
@@ -86,6 +89,7 @@ class Recorder:
         return True
 
     def _fill_batch(self) -> Iterator[None]:
+        """Move notes to the batch, and drop those that change nothing. At each `yield`, `slices` may let requests run."""
         view = self._node.reading()
         resolution_ns = self._settings.resolution_seconds * NANOSECONDS
         while self._taken and len(self._batch) < BATCH_NOTES_MAX:
@@ -99,7 +103,8 @@ class Recorder:
         encoded = msgspec.msgpack.encode(self._batch)
         for _ in range(ATTEMPTS_MAX):
             with contextlib.suppress(ClusterError):
-                if await (store(node, encoded) if node.leads else self._forwarder.submit(RpcKind.USES, encoded)):
+                sending = store(node, encoded) if node.leads else self._forwarder.submit(RpcKind.USES, encoded)
+                if await sending:
                     return True
             await asyncio.sleep(RETRY_SECONDS)
         return False
@@ -110,7 +115,9 @@ async def store(node: LocalNode, encoded: bytes) -> bool:
 
     def step(view: StateView) -> None:
         settings = read_settings(view)
-        for note in _decode(encoded) if settings.recording_since_ns else ():
+        if not settings.recording_since_ns:  # The recording is switched off.
+            return
+        for note in _decode(encoded):
             store_note(view, note, settings.resolution_seconds * NANOSECONDS)
 
     try:

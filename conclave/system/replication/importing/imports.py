@@ -1,4 +1,8 @@
-"""One import on the leader, all or nothing.
+"""One import of Vault's or OpenBao's data on the leader, all or nothing.
+
+`conclave operator import` sends the source's records as a stream. The leader *translates* them into Conclave's records, in a
+temporary copy of its state (`Scratch`). That copy then replaces the state; `system/backup/staging.py` explains *freeze*,
+*stage* and *swap*.
 
     receive ▸ freeze ▸ copy the state ▸ translate into the copy ▸ stage the copy through the log ▸ swap
 
@@ -110,13 +114,16 @@ class ImportJob:
         """
         try:
             async with self._interruption, contextlib.AsyncExitStack() as cleanup:
-                cleanup.callback(self._vault.scope(Level.ACTIVE).defer(self._interrupt))
+                # `_interrupt` is called when this node stops being active, or at once if it is not active.
+                withdraw_interrupt = self._vault.scope(Level.ACTIVE).defer(self._interrupt)
+                cleanup.callback(withdraw_interrupt)
                 self._require_active()
                 spool = await self._in_thread(partial(self._open, Spool))
                 header = await self._receive(upload, spool)
                 self.progress = lambda: Progress("translating", spool.read_count, spool.record_count)
                 if is_dry:
-                    return (await self._translate(header, spool))[1]
+                    _, report = await self._translate(header, spool)
+                    return report
                 return await self._import(header, spool)
         except (TimeoutError, ClusterError) as error:
             raise Unavailable(BROKEN_OFF) from error
@@ -128,11 +135,12 @@ class ImportJob:
             self._thread.shutdown(wait=False)
 
     def _interrupt(self) -> None:
-        """End the import at once. After the swap is proposed, only the log knows the outcome, so it has to wait for that."""
+        """End the import at once, unless the swap is proposed. Then `run` must wait for the outcome from the log."""
         if not self._is_swapping and not self._interruption.expired():
             self._interruption.reschedule(0)
 
     def _require_active(self) -> None:
+        # A deadline means that `_interrupt` was called. Its cancellation may not have reached `run` yet.
         if self._interruption.when() is not None:
             raise NotLeader("this node is not active")
 
@@ -158,6 +166,7 @@ class ImportJob:
         return header
 
     def _accept(self, frame: bytes, spool: Spool) -> import_stream.Header:
+        """Check the stream's first frame, and that this cluster can take an import."""
         if import_stream.version_of(frame) != import_stream.VERSION:
             raise InvalidRequest(OTHER_VERSION)
         header = import_stream.decode_header(frame)
@@ -165,7 +174,7 @@ class ImportJob:
             raise InvalidRequest(MALFORMED)
         view = self._vault.reading()
         require_first_import(view)
-        if abs(shift_ns(view)) > SLEWED_NS_MAX:
+        if abs(shift_ns(view)) > SLEWED_NS_MAX:  # The cluster's time and the wall clock are too far apart.
             raise InvalidRequest(SHIFTED)
         self.progress = lambda: Progress("receiving", spool.record_count, max(spool.record_count, header.record_count))
         return header
@@ -207,7 +216,8 @@ class ImportJob:
             log.error("an importer failed", extra={"error": type(error).__name__, "place": place})  # noqa: TRY400  (see above)
             raise InternalError(FAILED) from None
         finally:
-            run.must_stop.set()
+            run.must_stop.set()  # After a cancellation, the thread would otherwise go on translating.
+            # Both barriers encrypt with the same key, whose number of uses is limited.
             barrier.encryption_count += view.barrier.encryption_count
 
     async def _copy_state(self, received_bytes: int) -> Scratch:
@@ -248,7 +258,7 @@ class ImportJob:
         self._require_space(2 * size_bytes)  # in the log, and beside the live state
         self.progress = lambda: Progress("committing", self._staged_count, count)
         staging.before_swap = self._begin_swap
-        await staging.run(portions_of(self._chunks_of(scratch), {}))
+        await staging.run(portions_of(self._chunks_of(scratch), own={}))
 
     async def _chunks_of(self, scratch: Scratch) -> AsyncIterator[Pairs]:
         records = await self._in_thread(scratch.pairs)

@@ -1,5 +1,8 @@
 """The entities behind users and AppRoles, which say whether these are disabled.
 
+A user or an AppRole has no such flag itself. Its *owner* has: the entity with an alias for it at its mount. `PEOPLE` is the
+API path that lists entities.
+
 Only calls that the token is known to allow are made. A login whose entity the token cannot find counts as having none.
 """
 
@@ -24,6 +27,7 @@ async def of_users(ctx: PageContext, users: Iterable[User]) -> dict[str, Details
         return {}
 
     async def owner_of(path: str) -> Details:
+        """Return a user's entity by a call that the token may make; empty if none is found."""
         name = by_path[path].name
         accessor = by_path[path].mount.accessor
         if permissions.allows(PEOPLE, "list"):
@@ -39,9 +43,9 @@ async def of_users(ctx: PageContext, users: Iterable[User]) -> dict[str, Details
 
 async def disabled_users(ctx: PageContext, users: Iterable[User]) -> set[str]:
     """Return the names of those users whose entities are disabled."""
-    names = {user.path: user for user in users}
-    entities = await of_users(ctx, names.values())
-    return {names[path].name for path, entity in entities.items() if entity["disabled"]}
+    by_path = {user.path: user for user in users}
+    entities = await of_users(ctx, by_path.values())
+    return {by_path[path].name for path, entity in entities.items() if entity["disabled"]}
 
 
 async def is_role_disabled(ctx: PageContext, name: str) -> bool:
@@ -64,6 +68,7 @@ async def is_role_disabled(ctx: PageContext, name: str) -> bool:
 
 
 async def _search(ctx: PageContext, **query: str) -> list[Details]:
+    """List the entities that match a query. `display_names` makes the response include the field `disabled`."""
     try:
         data = (await ctx.api.call("LIST", PEOPLE, query={"display_names": "true", **query})).data
     except NotFound:

@@ -20,7 +20,8 @@ from conclave.ui.routing import action
 
 @action(CLUSTER_PATH, "step-down")
 async def step_down(ctx: PageContext) -> Response:
-    leader = ctx.form.get("node", "")  # if another node leads by now, that one stays
+    # The form names the leader that the page has shown. If another node leads by now, that node does not step down.
+    leader = ctx.form.get("node", "")
     await ctx.api.using(namespace="").write("sys/step-down", {"leader": leader})
     return ctx.redirect(
         ctx.url(CLUSTER_PATH), f"Node {leader} has stepped down." if leader else "The leader has stepped down."
@@ -31,8 +32,10 @@ async def step_down(ctx: PageContext) -> Response:
 async def seal(ctx: PageContext) -> Response:
     api = ctx.api.using(namespace="")
     shown = ctx.form.get("node", "")
-    if shown and (reached := (await api.read(MEMBERS_PATH))["node_id"]) != shown:  # behind a load balancer
-        raise InvalidRequest(f"this request has reached node {reached}; to seal node {shown}, open its own address")
+    if shown:  # Behind a load balancer, this request may reach another node than the one that the page has shown.
+        reached = (await api.read(MEMBERS_PATH))["node_id"]
+        if reached != shown:
+            raise InvalidRequest(f"this request has reached node {reached}; to seal node {shown}, open its own address")
     await api.write("sys/seal")
     return ctx.redirect(ctx.url(UNSEAL_PATH, next=ctx.url(CLUSTER_PATH)))
 
@@ -48,10 +51,10 @@ async def remove_member(ctx: PageContext) -> Response:
 async def download_snapshot(ctx: PageContext) -> Response:
     api = ctx.api.using(namespace="")
     cluster_name = (await api.read("sys/seal-status")).get("cluster_name", "")
-    start = re.sub(r"[^A-Za-z0-9]+", "-", cluster_name)[:64].strip("-") or "conclave"
+    name_prefix = re.sub(r"[^A-Za-z0-9]+", "-", cluster_name)[:64].strip("-") or "conclave"
     download = (await api.call("GET", "sys/storage/raft/snapshot")).download
     assert download is not None, "this path responds with a file"
-    return SnapshotResponse(download, f"{start}-{dt.datetime.now(dt.UTC):%Y%m%dT%H%M%SZ}.snap")
+    return SnapshotResponse(download, f"{name_prefix}-{dt.datetime.now(dt.UTC):%Y%m%dT%H%M%SZ}.snap")
 
 
 class SnapshotResponse(Response):
@@ -61,7 +64,7 @@ class SnapshotResponse(Response):
         disposition = f'attachment; filename="{file_name}"'
         # Browsers may change the file name to suit a more specific type.
         super().__init__(media_type="application/octet-stream", headers={"content-disposition": disposition})
-        del self.headers["content-length"]
+        del self.headers["content-length"]  # Starlette has set it to 0, because this response has no `content`.
         self._download = download
 
     @override

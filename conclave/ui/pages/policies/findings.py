@@ -14,6 +14,7 @@ _ADVICE: Final = {
     "literal not terminated": "a closing quotation mark is missing",
     "object expected closing RBRACE": "a closing brace is missing",
 }
+"""What to add to an error, by the start of the parser's message."""
 
 
 class Finding(NamedTuple):
@@ -28,7 +29,7 @@ def lines_of(text: str) -> list[str]:
 
 
 async def findings_of(api: ApiClient, text: str) -> list[Finding] | None:
-    """Return the first error, or else the warnings; None if a rule denies the check, or the node is too old for it."""
+    """Return the first error, or else the warnings; None if the token may not check, or the node is too old."""
     if not text.strip():
         return [Finding("error", 0, "the policy is empty; write at least a rule or a comment")]
     try:
@@ -42,7 +43,8 @@ async def findings_of(api: ApiClient, text: str) -> list[Finding] | None:
 
 
 def _error(lines: list[str], line: int, message: str) -> Finding:
-    line = min(line, len(lines))  # the end of the text is behind its last line break
+    # An error at the end of the text has the number of the line after the last line break, which `lines` does not include.
+    line = min(line, len(lines))
     if message == "literal not terminated" and _CURVED_QUOTE.search(lines[line - 1]):
         return Finding("error", line, f"{message}: quotes must be straight ones")
     advice = [text for start, text in _ADVICE.items() if message.startswith(start)]

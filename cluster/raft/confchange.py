@@ -3,6 +3,16 @@
 A *simple* change alters at most one voter, so any majority before it overlaps any majority after it. All other changes go
 through a *joint* configuration, which needs both majorities. A member that stays keeps its progress, whatever its role.
 
+A joint configuration has two *halves*: `outgoing` has the voters before the change, and `incoming` those after it. Outside a
+joint configuration, `incoming` has all voters. A *learner* gets the log, but does not vote. A member's *progress* is what the
+leader knows of that member's log.
+
+For example, the voters are {1, 2, 3}, and one change adds the voter 4 and makes 3 a learner:
+
+                        incoming     outgoing     learners    learners_next
+    `enter_joint`       {1, 2, 4}    {1, 2, 3}    {}          {3}
+    `leave_joint`       {1, 2, 4}    {}           {3}         {}
+
 Source: Ongaro's dissertation, chapter 4. The details (idempotent changes, demotion through `learners_next`) follow etcd's
 `confchange` package; its test data is used here.
 """
@@ -36,7 +46,7 @@ def leaves_joint(change: ConfChangeV2) -> bool:
 
 
 class Changer:
-    """Computes the result of changes to one configuration.
+    """Computes the result of one change to a configuration. It alters its own copy, so each change needs a new `Changer`.
 
     Args:
         progress: of each of its members.
@@ -183,11 +193,12 @@ def restore(conf_state: ConfState, new_progress: Callable[[], Progress]) -> Memb
     def added(node: int) -> ConfChange:
         return ConfChange(ConfChangeKind.ADD_VOTER, node)
 
+    # These changes lead from the outgoing voters, or from no members if there are none, to the stored configuration.
     incoming = [ConfChange(ConfChangeKind.REMOVE, node) for node in conf_state.voters_outgoing]
     incoming += [added(node) for node in conf_state.voters]
     incoming += [ConfChange(ConfChangeKind.ADD_LEARNER, node) for node in conf_state.learners]
     incoming += [ConfChange(ConfChangeKind.ADD_LEARNER, node) for node in conf_state.learners_next]
-    if conf_state.voters_outgoing:
+    if conf_state.voters_outgoing:  # It is joint: first build the configuration from before the change, voter by voter.
         for node in conf_state.voters_outgoing:
             members = Changer(*members, new_progress).simple([added(node)])
         members = Changer(*members, new_progress).enter_joint(incoming, auto_leave=conf_state.auto_leave)

@@ -1,4 +1,8 @@
-"""The core's append jobs: written in order, with their responses released once they are durable.
+"""Writes the append jobs of the Raft core in order, and releases their responses once they are durable.
+
+The *core* is the pure `Raft` object, which cannot use the disk. It hands out an `AppendJob` instead: entries, a vote or a
+snapshot to store, with the *responses*, the messages that must wait until that is durable. If the installation of a snapshot
+is abandoned, the driver (`driver.py`) replaces the core by a new one, while writes of the old core may still be running.
 
 Rules enforced here:
 
@@ -29,7 +33,7 @@ class AppendJobs:
         durable: called with the responses of a job once it and all earlier jobs are durable.
 
     Attributes:
-        retained: the start of the newest entries, which are kept for peers that were away briefly.
+        retained: tells from which index on the log is kept for peers that were away briefly. It gets each entry's size.
     """
 
     def __init__(
@@ -45,9 +49,9 @@ class AppendJobs:
         self._snapshot_offered = snapshot_offered
         self._change_received = change_received
         self._durable = durable
-        self._generation = 0
+        self._generation = 0  # rises with each new core
         self._installing: AppendJob | None = None
-        self._held: list[AppendJob] = []
+        self._held: list[AppendJob] = []  # the jobs that wait for the snapshot of `_installing`
 
     @property
     def is_installing(self) -> bool:
@@ -81,7 +85,8 @@ class AppendJobs:
 
     def call_after_writes(self, step: Done) -> None:
         """Call `step` when all current writes are durable, unless the core has been replaced by then."""
-        self._writer.submit(Append(None, []), self._of_this_core(step))
+        # An empty write only takes its place in the writer's order.
+        self._writer.submit(Append(hard_state=None, entries=[]), self._of_this_core(step))
 
     def _write(self, job: AppendJob) -> None:
         for entry in job.entries:

@@ -4,7 +4,7 @@ After a heartbeat, a node helps no other node to be elected for a time L (leader
 So when a quorum has acknowledged heartbeat n, no other node can win until L has passed since n was *sent*, however late
 the responses arrive. The read lease is shorter than L, because the clocks of two machines may run at different rates.
 
-The driver decides whether the read lease may be used: a transfer or unapplied entries forbid it.
+The driver (`driver.py`) decides whether the read lease may be used: a transfer of leadership or unapplied entries forbid it.
 Source: Ongaro's dissertation, section 6.4.1, with L instead of the election timeout.
 """
 
@@ -27,8 +27,9 @@ class ReadLease:
     def __init__(self, duration_seconds: float) -> None:
         self.until = 0.0
         self._duration_seconds = duration_seconds
+        # Raft numbers its heartbeats. This has the number and the time of each unacknowledged one, the oldest first.
         self._sent: deque[tuple[int, float]] = deque(maxlen=SENT_MAX)
-        self._sequence = 0
+        self._sequence = 0  # the highest number that was recorded or voided
 
     def reset(self) -> None:
         """Forget everything: this node no longer leads, or leads a new term."""
@@ -52,4 +53,5 @@ class ReadLease:
         """Record that a quorum has acknowledged heartbeat `sequence`."""
         sent = self._sent
         while sent and sent[0][0] <= sequence:
-            self.until = sent.popleft()[1] + self._duration_seconds
+            _, sent_seconds = sent.popleft()
+            self.until = sent_seconds + self._duration_seconds

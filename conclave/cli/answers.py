@@ -21,13 +21,13 @@ from conclave.formats.spreadsheet import csv_lines
 from conclave.formats.text import printable
 
 LIST_FORMAT: Final = FORMAT._replace(help="table, json, yaml or csv.")
-"""Its command also needs `own_formats=("csv",)`."""
+"""The flag -format with CSV. A command that declares this flag also needs `own_formats=("csv",)`."""
 
 Rows = Sequence[Mapping[str, Any]]
 
 
 def ask(call: Call, method: str, path: str, fields: dict[str, Any]) -> dict[str, Any]:
-    """Return the data of an answer, and print the server's warnings."""
+    """Return the data of an answer. Print the server's warnings, except those that `incomplete` repeats."""
     params = fields if method == "GET" else None
     body = None if method == "GET" else fields
     try:
@@ -44,10 +44,15 @@ def ask(call: Call, method: str, path: str, fields: dict[str, Any]) -> dict[str,
 
 
 def show_answer(call: Call, answer: Mapping[str, Any], columns: Sequence[str] = (), rows: Rows = ()) -> bool:
-    """Print an answer as JSON or YAML, or its rows as CSV. For a table, print only what it lacks, and return False."""
+    """Print an answer as JSON or YAML, or its rows as CSV, and return True.
+
+    If the format is a table, print only the answer's `remarks`, and return False: the caller must then print the table.
+    """
     is_csv = call.flags.text("format").lower() == "csv"
-    if not is_csv and show_document(call, record(**{"incomplete": answer.get("incomplete") or [], **answer})):
-        return True
+    if not is_csv:
+        incomplete_first = record(**{"incomplete": answer.get("incomplete") or [], **answer})
+        if show_document(call, incomplete_first):
+            return True
     lines = "".join(f"{each}\n" for each in remarks(answer))
     if is_csv:
         if lines:
@@ -60,7 +65,7 @@ def show_answer(call: Call, answer: Mapping[str, Any], columns: Sequence[str] = 
 
 
 def show_table(call: Call, answer: Mapping[str, Any], text: str, nothing: str) -> None:
-    """Print a table, or the sentence for an empty one, with what was checked. Beside a table, that goes to stderr."""
+    """Print the table `text`, and `checked` to stderr. If `text` is empty, print `nothing` and `checked` to stdout."""
     checked = printable(" ".join(answer["checked"]))
     call.out(text or f"{nothing} {checked}".rstrip())
     if text and checked:
@@ -68,7 +73,7 @@ def show_table(call: Call, answer: Mapping[str, Any], text: str, nothing: str) -
 
 
 def remarks(answer: Mapping[str, Any]) -> list[str]:
-    """Return a line for each gap of an answer, and one line for all its caveats."""
+    """Return a line for each sentence of `incomplete` that is no caveat, and one line for all caveats."""
     caveats = answer.get("caveats") or []
     lines = [f"Incomplete: {each}" for each in answer.get("incomplete") or () if each not in caveats]
     if caveats:

@@ -2,7 +2,7 @@
 
 A command is a function with the decorator `command`. The declaration has its usage line, flags and number of arguments; the
 docstring is its help. The function gets a `Call` and returns the exit code, or raises an error of `conclave.client.errors`.
-Optional parts are imported late: the client comes with its first use.
+The API client is imported and created at the first use of `Call.client`. `parse_call` makes a `Call` from a command line.
 """
 
 import os
@@ -28,6 +28,7 @@ _DECISIVE: Final = frozenset(
 )
 """The flags that choose where a command acts, or that guard it. See `_check_overlooked`."""
 _CONTROL: Final = r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]|\r(?!\n)"
+"""Control characters other than tabs and line ends, and the characters that change the direction of text."""
 
 HTTP_FLAGS: Final = (
     Flag("address", "Address of the server; https://127.0.0.1:8200 if not set.", variable="ADDR"),
@@ -72,7 +73,7 @@ class Command(NamedTuple):
         help: a summary in the first line; then details, with examples.
         flags: its own; `is_http` adds those of the client.
         arguments: minimum and maximum of their number.
-        passes_arguments: whether they are for another program, so that none of them is read as a flag.
+        passes_arguments: whether the arguments are for another program, so that none of them is read as a flag.
         usage_exit_code: the exit code for wrong usage and local errors.
         own_formats: the values of -format that only this command has.
         has_trailing_flags: whether all flags may also follow the arguments. Vault's commands take them as arguments.
@@ -114,16 +115,16 @@ def command(
     def declare(function: Callable[[Call], int]) -> Command:
         text = (function.__doc__ or "").strip()
         return Command(
-            usage,
-            text,
-            flags,
-            arguments,
-            is_http,
-            function,
-            passes_arguments,
-            usage_exit_code,
-            own_formats,
-            has_trailing_flags,
+            usage=usage,
+            help=text,
+            flags=flags,
+            arguments=arguments,
+            is_http=is_http,
+            run=function,
+            passes_arguments=passes_arguments,
+            usage_exit_code=usage_exit_code,
+            own_formats=own_formats,
+            has_trailing_flags=has_trailing_flags,
         )
 
     return declare
@@ -165,13 +166,16 @@ class Call:
             self._client = Client(settings, wait=wait)
             field = self.flags.text("field")
             wants_field_of_result = bool(field) and not field.startswith("wrapping_")
-            if wants_field_of_result and not settings.show:
-                self._client = self._client.needing_results()  # The output would lose the token of a held request.
+            sends_requests = not settings.show  # False with -output-curl-string or -output-policy
+            if wants_field_of_result and sends_requests:
+                # A request that needs an approval returns a wrapping token instead of its result, and -field would not
+                # print that token. So such a request is denied instead, unless the client waits for the approval.
+                self._client = self._client.needing_results()
         return self._client
 
     @property
     def format(self) -> str:
-        """The chosen format: table, json, yaml or raw.
+        """The chosen format: table, json, yaml, raw or pretty.
 
         Raises:
             UsageError: the format is unknown.
@@ -201,7 +205,7 @@ class Call:
 
     @property
     def wants_advice(self) -> bool:
-        """Whether to add advice to Vault's messages. Scripts compare these, so they must ask for it."""
+        """Whether to add advice to Vault's messages. Scripts compare the messages, so they must set CONCLAVE_ADVICE."""
         return self.stderr.isatty() or os.environ.get("CONCLAVE_ADVICE", "").lower() in ("1", "true")
 
     @property
@@ -220,7 +224,8 @@ class Call:
     def confirm_at_terminal(self, effect: str) -> None:
         """Let a person confirm a loss, in a command that Vault runs without a question. Scripts go on.
 
-        A script that is started at a terminal and hides its errors would wait for an answer that nobody sees.
+        The question goes to stderr, so stderr must be a terminal, too. Otherwise, a script that is started at a terminal
+        and hides its errors would wait at a question that nobody sees.
         """
         is_only_shown = self.flags.boolean("output-curl-string") or self.flags.boolean("output-policy")
         if self.flags.boolean(YES.name) or is_only_shown:
@@ -235,7 +240,7 @@ class Call:
         if not self.can_prompt:
             return False
         print(question, "[Y/n] " if by_default else "[y/N] ", end="", file=self.stderr, flush=True)
-        answer = (self.stdin.readline() or "no").strip().lower()
+        answer = (self.stdin.readline() or "no").strip().lower()  # The end of the input means no, whatever the default.
         return answer in ("y", "yes") if answer else by_default
 
     def prompt_hidden(self, prompt: str) -> str:
@@ -259,7 +264,14 @@ class Call:
 
 def for_terminal(text: str, *, is_json: bool = False) -> str:
     """Escape the characters with which a stored text could control a terminal or reorder a line. Lines and tabs stay."""
-    return re.sub(_CONTROL, lambda found: f"\\u{ord(found[0]):04x}" if is_json else ascii(found[0])[1:-1], text)
+
+    def escape(found: re.Match[str]) -> str:
+        character = found[0]
+        if is_json:
+            return f"\\u{ord(character):04x}"
+        return ascii(character)[1:-1]  # without the quotes
+
+    return re.sub(_CONTROL, escape, text)
 
 
 def format_named(name: str) -> str:
@@ -303,7 +315,7 @@ def parse_call(declared: Command, words: Sequence[str], environment: Mapping[str
     )
     has_format = any(flag.name == "format" for flag in declared.flags)
     if has_format and call.flags.text("format").lower() not in declared.own_formats:
-        _ = call.format
+        _ = call.format  # It raises for an unknown format, before the command has changed anything.
     if parsed.overlooked:
         _check_overlooked(call, declared, parsed.overlooked)
     try:
@@ -316,7 +328,11 @@ def parse_call(declared: Command, words: Sequence[str], environment: Mapping[str
 
 
 def _check_overlooked(call: Call, declared: Command, words: Sequence[str]) -> None:
-    """Vault takes a flag after the arguments as data. Stop if the command would then act elsewhere, or without its guard."""
+    """Warn of `words`, the arguments that look like flags, or reject them if one is in `_DECISIVE`.
+
+    As in Vault, a flag after the first argument is taken as an argument. For example, `write secret/a b=c -namespace=dev`
+    would write in another namespace than the user has meant. If the flag has that value anyway, a warning is enough.
+    """
     decisive = {
         name: flag for flag in declared.all_flags if flag.name in _DECISIVE for name in (flag.name, *flag.aliases)
     }

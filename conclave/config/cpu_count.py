@@ -1,7 +1,10 @@
 """The number of workers of a configuration, and the memory of their caches.
 
-The default and "auto" count the cores that this process may use, within the CPU limit of its container or service. The
-default also respects its memory. Source: the kernel's documentation of control groups, versions 1 and 2.
+The key `workers` is a number, "auto", or not set, which is the default. The default and "auto" count the cores that this
+process may use, within the CPU limit of its container or service. The default also respects the limit of memory.
+
+Linux sets these limits on *control groups* (cgroups), which form a tree of directories. The limits of a group's ancestors
+apply, too. Source: the kernel's documentation of control groups, versions 1 and 2.
 """
 
 import contextlib
@@ -20,12 +23,13 @@ one process may have little room left."""
 UNLIMITED_WORKERS_MAX: Final = 8
 """The default without a CPU limit. Such a node often shares a large machine, and each idle worker takes memory."""
 PREPARING_CORES_MIN: Final = 3
-"""A write that a worker prepares relieves the main process, but takes about a third more processor time in all."""
+"""With fewer cores, workers relay writes instead of preparing them. A prepared write relieves the main process, but takes
+about a third more processor time in all."""
 CACHE_SHARE: Final = 8
 """By default, the caches of a node get its memory divided by this number. The state needs room in the page cache."""
 DEFAULT_CACHE_BYTES_MIN: Final = 16 << 20
 DEFAULT_CACHE_BYTES_MAX: Final = 128 << 20
-"""Of one process. Pauses for resizing a cache or collecting garbage grow with it."""
+"""The largest default budget of one process. Pauses for resizing a cache or collecting garbage grow with the budget."""
 
 
 def worker_count(config: ServerConfig) -> int:
@@ -38,7 +42,8 @@ def worker_count(config: ServerConfig) -> int:
         return 1
     if config.workers == "auto":
         return min(WORKERS_MAX, usable_cores())
-    count_max = WORKERS_MAX if any(cpu_limits(Path("/"))) else UNLIMITED_WORKERS_MAX
+    has_cpu_limit = any(cpu_limits(Path("/")))
+    count_max = WORKERS_MAX if has_cpu_limit else UNLIMITED_WORKERS_MAX
     # Two processes need more processor time than one, so a fraction of a core is no reason for another.
     return max(1, min(count_max, usable_cores(math.floor), _memory_bytes() // PROCESS_BYTES))
 
@@ -56,7 +61,7 @@ def process_cache_bytes(config: ServerConfig, processes: int) -> int:
 
 
 def usable_cores(rounded: Callable[[float], int] = math.ceil) -> int:
-    """Return the number of cores that this process may use."""
+    """Return the number of cores that this process may use. `rounded` makes a whole number of a limit such as 1.5."""
     if sys.platform != "linux":
         return os.cpu_count() or 1
     return min([len(os.sched_getaffinity(0)), *cpu_limits(Path("/"), rounded)])
@@ -69,6 +74,8 @@ def _memory_bytes() -> int:
 def cpu_limits(root: Path, rounded: Callable[[float], int] = math.ceil) -> Iterator[int]:
     """Yield the limits of this process's control groups and their ancestors, in cores."""
     for directory in _groups(root):
+        # A group may run for `quota` microseconds in each `period`. Version 2 has both numbers in one file, as
+        # "150000 100000" for 1.5 cores. Version 1 has a file for each, and a quota of -1 if there is no limit.
         for files in (("cpu.max",), ("cpu.cfs_quota_us", "cpu.cfs_period_us")):
             with contextlib.suppress(OSError, ValueError):  # no such controller, or "max"
                 quota, period = (int(word) for file in files for word in (directory / file).read_text().split())
@@ -85,12 +92,13 @@ def memory_limits(root: Path) -> Iterator[int]:
 
 
 def _groups(root: Path) -> Iterator[Path]:
+    """Yield the directories of this process's control groups and their ancestors."""
     try:
         lines = (root / "proc/self/cgroup").read_text().splitlines()
     except OSError:
         return
     for line in lines:
-        _, controllers, name = line.split(":", 2)
+        _, controllers, name = line.split(":", 2)  # "4:memory:/docker/abc" in version 1, "0::/docker/abc" in version 2
         group = Path(name.lstrip("/"))
         for each in (group, *group.parents):
             yield root / "sys/fs/cgroup" / controllers / each

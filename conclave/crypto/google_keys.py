@@ -31,7 +31,7 @@ PROJECT_ID: Final = re.compile(r"(?:([a-z0-9][a-z0-9.-]{0,99}):)?([a-z][a-z0-9-]
 
 
 class NotAKey(ValueError):
-    """The file has credentials of another type."""
+    """The file has credentials of another type than `service_account`."""
 
 
 class Credentials(Struct, frozen=True, array_like=True):
@@ -54,13 +54,14 @@ class Credentials(Struct, frozen=True, array_like=True):
 
     def signed(self, claims: Mapping[str, Any]) -> str:
         """Return a token with these claims. It must not run on the event loop."""
+        # `read_key_file` validates a key when it is read.
         key: Any = load_pem_private_key(self.private_key.encode(), None, unsafe_skip_rsa_key_validation=True)
         headers = {"kid": self.private_key_id} if self.private_key_id else {}
         return jwt.encode(dict(claims), jwt.Key.load(key, "RS256"), headers=headers)
 
 
 class KeyMissing(ValueError):
-    """The file lacks a usable key. `rest` has its valid public values."""
+    """The file lacks a usable key. `rest` has its account and ids if those are valid, and is otherwise empty."""
 
     def __init__(self, message: str, rest: Credentials) -> None:
         super().__init__(message)
@@ -68,7 +69,10 @@ class KeyMissing(ValueError):
 
 
 def account_name(project: str, email_or_id: str) -> str:
-    """Return the resource name of a service account. Without the project, Google reports a missing one with 403."""
+    """Return the resource name of a service account.
+
+    Without a project, the name has Google's wildcard "-". Google then reports an account that does not exist with 403.
+    """
     return f"projects/{project or '-'}/serviceAccounts/{email_or_id}"
 
 
@@ -76,7 +80,7 @@ def read_key_file(text: str, *, needs_id: bool = True) -> Credentials:
     """Parse and check a key file. It must not run on the event loop.
 
     Args:
-        needs_id: False for a key that only requests access tokens.
+        needs_id: whether `private_key_id` is required; False for a key that only requests access tokens.
 
     Raises:
         ValueError: it is not the key of a service account.
@@ -93,7 +97,8 @@ def read_key_file(text: str, *, needs_id: bool = True) -> Credentials:
     required = ("client_email", "private_key_id") if needs_id else ("client_email",)
     for name, pattern in (("client_email", ACCOUNT_ID), ("private_key_id", KEY_ID), ("project_id", PROJECT_ID)):
         if (values[name] or name in required) and not pattern.fullmatch(str(values[name])):
-            raise KeyMissing(f"{name} is missing or malformed", Credentials("", "", ""))
+            empty = Credentials(client_email="", private_key="", private_key_id="")
+            raise KeyMissing(f"{name} is missing or malformed", rest=empty)
     if not all(isinstance(each, str) for each in values.values()):
         raise ValueError("its values must be strings")
     if not _can_sign(values["private_key"]):

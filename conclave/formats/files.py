@@ -1,4 +1,7 @@
-"""Replaces files atomically: a reader sees the old or the new content, also after a crash."""
+"""Replaces files atomically: a reader sees the old or the new content, also after a crash.
+
+It also syncs files, and has predicates like those of `Path` that do not take an error of the disk for a missing file.
+"""
 
 import errno
 import os
@@ -13,11 +16,11 @@ lazy import fcntl
 
 _F_FULLFSYNC: Final = 51
 READER_PAUSES_SECONDS: Final = (0.01, 0.05, 0.2, 0.5, 1.0) if sys.platform == "win32" else ()
-"""Windows cannot replace a file while another command or a virus scanner reads it."""
+"""The pauses between attempts to replace a file. Windows cannot do so while another command or a virus scanner reads it."""
 
 
 def exists(path: Path) -> bool:
-    """Tell whether a path exists. `Path.exists` also returns False after an error of the disk."""
+    """Tell whether a path exists. After an error of the disk, raise `OSError`, where `Path.exists` returns False."""
     try:
         path.stat()
     except FileNotFoundError, NotADirectoryError:
@@ -57,7 +60,7 @@ def replacing(path: Path, *, prefix: str = "") -> Iterator[IO[bytes]]:
             file.close()  # an open file cannot be executed
             _replace(fresh, path)
         finally:
-            with suppress(OSError):  # a full disk fails again
+            with suppress(OSError):  # Closing flushes the buffer, which fails again on a full disk.
                 file.close()  # Windows cannot remove an open file
             fresh.unlink(missing_ok=True)
     with suppress(OSError):  # not every directory can be opened or synced, and the file is replaced already

@@ -1,11 +1,12 @@
-"""The signals and standard streams of the server's process. Imports little, like `startup.py`.
+"""The signals and standard streams of the server's process.
 
 * SIGTERM, SIGINT  hand over leadership, finish pending requests, stop
 * SIGHUP           reload certificates, log level and audit devices, and reopen log files (`reloading.py`)
 * SIGUSR1          log every metric
 * SIGUSR2          log the activity of every thread and task (`telemetry/stack_dumps.py`)
 
-If one of the last three arrives before the server is ready, it takes effect afterwards.
+If one of the last three arrives before the server is ready, it takes effect afterwards. For that, `startup.py` uses this
+module before the rest of the server is imported, so this module must import little.
 """
 
 import contextlib
@@ -23,7 +24,7 @@ lazy import asyncio
 type Action = Callable[[], object]
 
 OPEN_FILES: Final = 10_240 if sys.platform == "darwin" else 65_536
-"""macOS may reject more than its OPEN_MAX, and the limit would then stay at 256."""
+"""The wanted limit of open files. macOS may reject more than its OPEN_MAX, and the limit would then stay at 256."""
 
 
 class Signals:
@@ -66,13 +67,20 @@ def show(text: str) -> None:
 def open_files_limit() -> int:
     """Return the limit of open files after `raise_open_files_limit`; below 0 if there is none."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return soft if soft < 0 else max(soft, OPEN_FILES if hard < 0 else min(hard, OPEN_FILES))
+    if soft < 0:
+        return soft
+    allowed = OPEN_FILES if hard < 0 else min(hard, OPEN_FILES)
+    return max(soft, allowed)
 
 
 def raise_open_files_limit() -> None:
-    """Raise the soft limit as far as the hard one allows. It is often 1,024, and each subscriber keeps a connection."""
+    """Raise the soft limit as far as the hard one allows.
+
+    It is raised to at most `OPEN_FILES`. The soft limit is often 1,024, and each subscriber to events keeps a connection.
+    """
     with contextlib.suppress(OSError, ValueError):  # some systems have a lower maximum than they report
-        resource.setrlimit(resource.RLIMIT_NOFILE, (open_files_limit(), resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
+        _soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (open_files_limit(), hard))
 
 
 def open_streams() -> None:

@@ -1,4 +1,4 @@
-"""The tabs of a mount. Their pages come from several areas, and share one header. Pure."""
+"""The tabs of a mount. Their pages come from several packages of `ui/pages/`, and share one header. Pure."""
 
 from typing import Final, NamedTuple
 
@@ -8,7 +8,13 @@ from conclave.ui.navigation import POLICIES
 
 
 class Tab(NamedTuple):
-    """A link, shown if the token has all the capabilities in `needs` at its path, or else at `needs_at`."""
+    """A link in the header of a mount's pages.
+
+    Attributes:
+        needs: the capabilities that the token must have for the link to be shown.
+        view: the query parameter `view`, which selects one of several pages at the same path.
+        needs_at: the path at which the token needs those capabilities; empty for `path`.
+    """
 
     label: str
     path: str = ""
@@ -46,7 +52,7 @@ _TABS: Final = {
     "totp": (Tab("Keys"), _ALL),
     "transit": (Tab("Keys"), _ALL),
 }
-"""By kind, with paths below the mount."""
+"""By `Mount.kind`, with paths below the mount. Any other kind has only the overview."""
 
 
 def tabs_of(mount: Mount) -> list[Tab]:

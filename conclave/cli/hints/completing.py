@@ -28,9 +28,9 @@ def completions(words: Sequence[str], typed: str, environment: Mapping[str, str]
         words = words[1:]
     name, rest = find(words)
     found: Iterable[str] | None
-    if name not in REGISTRY:
+    if name not in REGISTRY:  # It is a group of commands, such as "kv", or "" for the top level.
         found = [] if rest else _subcommands(name)
-    elif members(name) and not rest and not typed.startswith("-"):  # The command is also a group.
+    elif members(name) and not rest and not typed.startswith("-"):  # The command also has subcommands.
         found = _subcommands(name)
     else:
         found = _of_command(name, load(name), rest, typed, environment)
@@ -85,7 +85,7 @@ def _source_of_argument(command_name: str, position: int) -> _Source | None:
 
 
 class _Line:
-    """The sources of names, for the server that a line's flags choose."""
+    """The sources of names, for the server that a line's flags choose. They ask it through a `Probe` (`probes.py`)."""
 
     def __init__(self, flags: Values, environment: Mapping[str, str], typed: str) -> None:
         self._flags = flags
@@ -112,7 +112,10 @@ class _Line:
         return self.readable(_KV_TYPES)
 
     def readable(self, types: Sequence[str] = ()) -> Iterable[str]:
-        """Paths as `run` takes them: those of kv engines have no `data/`."""
+        """Paths as `run` takes them: those of kv engines have no `data/`.
+
+        Until a whole mount is typed, the candidates are the mounts of these `types`; all mounts if `types` is empty.
+        """
         probe = self._probe()
         folder = self._folder()
         path = f"{self._flags.text('mount').strip('/')}/{folder}".lstrip("/")
@@ -130,11 +133,13 @@ class _Line:
             return probe.mounts
         if not _is_versioned(probe, mount):
             return [folder + each for each in _listed(probe, folder)]
-        family, _, below = folder.removeprefix(mount).partition("/")
-        names = _listed(probe, f"{mount}metadata/{below}") if family else ["config", "data/", "metadata/"]
+        # In kv version 2, a route such as `data/` follows the mount. The names below each route are listed at `metadata/`.
+        route, _, below = folder.removeprefix(mount).partition("/")
+        names = _listed(probe, f"{mount}metadata/{below}") if route else ["config", "data/", "metadata/"]
         return [folder + each for each in names]
 
     def _folder(self) -> str:
+        """Return the typed word up to its last slash: "secret/" for "secret/sh"."""
         return self._typed[: self._typed.rfind("/") + 1]
 
     def _probe(self) -> Probe:
@@ -147,7 +152,7 @@ def _is_versioned(probe: Probe, mount: str) -> bool:
 
 def _listed(probe: Probe, path: str) -> list[str]:
     """Return the names at a path."""
-    if probe.has_unlimited_uses is False:  # A key press must not use up a token.
+    if probe.has_unlimited_uses is False:  # A key press must not use up a token. None means that it is unknown.
         return []
     # Engines list the names for `creds/` at `roles/`.
     mount = probe.mount_of(path)
@@ -166,6 +171,7 @@ _FLAGS: Final[dict[str, _Source]] = {
     "kv find -path": _Line.secrets,
     "run -path": _Line.readable,
 }
+"""The source of each flag's value. A key with a command's name applies to that command only, and has precedence."""
 _ARGUMENTS: Final[dict[str, tuple[_Source, ...]]] = {
     **dict.fromkeys(("read", "write", "patch", "delete", "list", "scan"), (_Line.paths,)),
     **dict.fromkeys(("path-help", "recover", "token capabilities"), (_Line.paths,)),

@@ -36,6 +36,7 @@ _FIELDS: Final = {
     "region": "region",
     "role": "role",
 }
+"""The keys of `conclave login`, each with its field of `AwsLogin`."""
 _LOG_LEVELS: Final = ("trace", "debug", "info", "warn", "error", "off")
 
 
@@ -43,6 +44,7 @@ class AwsLogin(CloudLogin, frozen=True):
     """The settings of a login with the type iam.
 
     Attributes:
+        header_value: of the signed header X-Vault-AWS-IAM-Server-ID; empty for no such header.
         region: of the STS that the server calls; "auto" for the one of the environment or the profile.
     """
 
@@ -90,7 +92,8 @@ class AwsLogin(CloudLogin, frozen=True):
 
     @override
     def credential_id(self, environment: Mapping[str, str]) -> str:
-        return str(self._identity(environment)[0].access_key)
+        credentials, _region = self._identity(environment)
+        return str(credentials.access_key)
 
     @override
     def body(self, environment: Mapping[str, str]) -> dict[str, Any]:
@@ -110,7 +113,10 @@ class AwsLogin(CloudLogin, frozen=True):
 
     def _identity(self, environment: Mapping[str, str]) -> tuple[Any, str]:
         """Return botocore's credentials, and the region."""
-        keys = (self.access_key, self.secret_key, self.session_token) if self.access_key else _keys_of(environment)
+        if self.access_key:
+            access_key, secret_key, session_token = self.access_key, self.secret_key, self.session_token
+        else:
+            access_key, secret_key, session_token = _keys_of(environment)
         region = _variable(environment, "AWS_REGION", "AWS_DEFAULT_REGION") if self.region == "auto" else self.region
         adapt_urllib3()
         session = Session()
@@ -119,8 +125,8 @@ class AwsLogin(CloudLogin, frozen=True):
         )
         try:
             region = region or session.get_config_variable("region") or GLOBAL_REGION
-            if keys[0] and keys[1]:
-                return ReadOnlyCredentials(*keys), region
+            if access_key and secret_key:
+                return ReadOnlyCredentials(access_key, secret_key, session_token), region
             found = session.get_credentials()
             credentials = found and found.get_frozen_credentials()
         except Exception as error:  # The providers also raise the errors of their files, programs and JSON.
@@ -134,6 +140,7 @@ def sts_host(region: str) -> str:
     """Return the host for which a request is signed."""
     if region == GLOBAL_REGION:
         return "sts.amazonaws.com"
+    # AWS's *partitions* are groups of regions, such as those in China. Each has a domain, and botocore has their table.
     partitions = Loader().load_data("partitions")["partitions"]
     domains = (each["outputs"]["dnsSuffix"] for each in partitions if re.match(each["regionRegex"], region))
     return f"sts.{region}.{next(domains, 'amazonaws.com')}"
@@ -149,6 +156,7 @@ def _keys_of(environment: Mapping[str, str]) -> tuple[str, str, str]:
 
 
 def _variable(environment: Mapping[str, str], *names: str) -> str:
+    """Return the value of the first of these variables that is not empty; "" if all are."""
     return next(filter(None, (clean_value(environment.get(name, "")) for name in names)), "")
 
 

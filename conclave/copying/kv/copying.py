@@ -19,7 +19,9 @@ The way of one secret:
 
 Each of these writes its result or its failure into the secret's `Outcome`.
 
-`secret` is the source's secret, and `found` is the target's. `comparison.py` explains the *mark* of an unfinished copy.
+`secret` is the source's secret, and `found` is the target's. A *history* is a secret with all its versions and its metadata.
+While several versions are being written, the target has a *mark* in its custom metadata, so that a later run can tell an
+unfinished copy from a different secret (`comparison.py`). A *conflict* is a different secret on the target.
 """
 
 import time
@@ -49,8 +51,10 @@ from conclave.copying.outcome import Outcome
 from conclave.copying.remote import Refused, Remote, concurrently
 
 ATTEMPTS_MAX: Final = 5
-"""A rotation encrypts the source and the target again: once each, or twice in a namespace with its own seal."""
+"""How often a move is tried if only revisions change. A key rotation encrypts the source and the target again: once each, or
+twice in a namespace with its own seal. So it can make four attempts fail."""
 
+# Each pair is the reason and the remedy for an `Outcome`.
 _CHANGED: Final = ("It or its target has changed meanwhile, so the source is kept.", "Check both, and try again.")
 _MISSING: Final = ("There is no such secret, or it is deleted.", TRY_AGAIN)
 _NO_DATA: Final = ("Its current version is deleted, destroyed or missing.", "Undelete it, or choose another target.")
@@ -108,7 +112,8 @@ class Transfer:
         self._is_dry_run = is_dry_run
         self._is_current_only = is_current_only
         self._has_history = source.is_versioned and target.is_versioned and not is_current_only
-        self._writer = Writer(remote, target, "", Existing.OVERWRITE, is_dry_run)
+        # The writer never rejects a conflict itself: `_record_conflict` decides before each write.
+        self._writer = Writer(remote, target, conflict_remedy="", existing=Existing.OVERWRITE, is_dry_run=is_dry_run)
         self._writer.read_config()
         self._is_on_server = is_move and self._has_history and self._writer.is_conclave and moving.has_route(remote)
 
@@ -117,7 +122,7 @@ class Transfer:
         return concurrently(self._transfer, paths, self._remote)
 
     def conflicts(self, paths: Iterable[str]) -> Iterator[Outcome | None]:
-        """Yield for each path the outcome if it overwrites a different secret, with fewer requests than `run`."""
+        """Yield for each path its outcome if it has a conflict, and otherwise None. It needs fewer requests than `run`."""
         assert self._is_dry_run, "this must not write"
 
         def conflict(path: str) -> Outcome | None:
@@ -131,7 +136,8 @@ class Transfer:
     def _transfer(self, path: str) -> Outcome:
         outcome = Outcome(self._source.shown(path))
         try:
-            if not (path or self._target.key):
+            is_target_a_mount = not (path or self._target.key)
+            if is_target_a_mount:
                 outcome.fail("A secret cannot have the path of a mount.", "Give it a name there.")
             elif path and self._source.contains(self._target.shown(path)):
                 outcome.fail("Its target is inside the source.", "Take it to a path outside of the source first.")
@@ -181,12 +187,13 @@ class Transfer:
 
     def _copy_history(self, secret: Secret, outcome: Outcome) -> None:
         found = self._read_target(secret.path)
-        if found.metadata is None:
+        if found.metadata is None:  # The target has no secret.
             self._create(secret, outcome)
             return
         relation = comparison.relation(secret, found, time.time(), self._writer.is_same)
         is_alike = self._writer.is_same(secret.current_data, found.current_data)
         if relation is Relation.BEGINNING:
+            # The target has the source's first versions. Only an interrupted copy is continued without a conflict.
             is_conflict = not _is_unfinished(secret, found)
         else:
             is_conflict = not (is_alike and comparison.has_same_metadata(secret, found))
@@ -199,15 +206,19 @@ class Transfer:
 
     def _create(self, secret: Secret, outcome: Outcome) -> None:
         """Write a new secret. Several versions get the mark, which tells an interrupted copy from an outdated one."""
-        start = histories.marked(Secret(secret.path), 1) if secret.current_version > 1 else None
+        # The writer stores the mark if it continues from an empty secret that has one.
+        start = histories.marked(Secret(secret.path), first=1) if secret.current_version > 1 else None
         try:
             self._writer.write_over(secret, start, outcome)
         except Refused as error:
-            if not (start and error.is_denied) or self._read_target(secret.path).metadata:
+            may_have_denied_mark = start is not None and error.is_denied
+            if not may_have_denied_mark or self._read_target(secret.path).metadata:
                 raise
-            outcome.notes.clear()  # The token may not write metadata, which a plain history does not need.
+            # Nothing was written. A token may lack the right to write metadata, and so the mark. A plain history does not
+            # need that right, so begin again without the mark.
+            outcome.notes.clear()
             self._writer.write_over(secret, None, outcome)
-        if outcome.result:
+        if outcome.result:  # It is empty after a failure. With `start`, the writer has reported "updated".
             outcome.result = "created"
 
     def _move_on_server(self, path: str, outcome: Outcome) -> None:
@@ -256,6 +267,7 @@ class Transfer:
             return None
         lost = losses(found, secret.current_data, secret.metadata, keeps_upkeep=False)
         is_alike = bool(secret.current_data) and comparison.is_same_data(secret.current_data, found.current_data)
+        # The target may be overwritten without a conflict if it loses nothing, and is an equal or an unfinished copy.
         is_harmless = not lost and (is_alike or bool(first_marked_version(found)))
         self._record_conflict(outcome, is_conflict=not is_harmless)
         if outcome.is_failure:
@@ -284,22 +296,22 @@ class Transfer:
         if copied is None:
             outcome.fail("The target does not return exactly the same, so the source is kept.", "Compare both.")
             return
-        self._remove_source(seen, copied, must_claim=outcome.result == "unchanged")
+        self._remove_source(seen, copied, must_touch_target=outcome.result == "unchanged")
         # Without revisions, a move in the opposite direction can have removed the target. Then the source is restored.
         if exists(self._remote, self._target, path) is False:
             writer = replace(self._writer, folder=self._source, existing=Existing.KEEP)
             writer.write_over(copied, read_secret(self._remote, self._source, path), outcome)
             raise Changed
 
-    def _remove_source(self, seen: moving.Seen, copied: Secret, *, must_claim: bool) -> None:
+    def _remove_source(self, seen: moving.Seen, copied: Secret, *, must_touch_target: bool) -> None:
         """Remove the source if it still has the content of `seen`. If only a revision has changed, it tries again.
 
-        `must_claim`: this move has not written the target, so `_claim_target` must do that before the removal.
+        `must_touch_target`: this move has not written the target. `_touch_target` explains why it must, before the removal.
         """
         for attempts_left in reversed(range(ATTEMPTS_MAX)):
             try:
-                if must_claim:
-                    self._claim_target(copied)
+                if must_touch_target:
+                    self._touch_target(copied)
                 moving.remove(self._remote, self._source, copied.path, seen)
             except (Changed, Refused) as error:
                 if not (attempts_left and seen.revision and _is_concurrent_change(error)):
@@ -307,13 +319,15 @@ class Transfer:
                 now = moving.look(self._remote, self._source, copied.path)
                 if now is None or now.content != seen.content:
                     raise
-                # Without versions, an opposite move's claim looks like a key rotation, so this move must claim, too.
                 seen = now
-                must_claim = must_claim or not self._source.is_versioned
+                # Only the revision has changed. Without versions, the cause may be the `_touch_target` of a move in the
+                # opposite direction, which looks like a key rotation. So this move must write its target again, too.
+                if not self._source.is_versioned:
+                    must_touch_target = True
             else:
                 return
 
-    def _claim_target(self, copied: Secret) -> None:
+    def _touch_target(self, copied: Secret) -> None:
         """Change the target's revision, and check that it still has the copy.
 
         Suppose that A and B are equal, and one client moves A to B while another moves B to A. Neither has anything to copy,
@@ -419,11 +433,15 @@ def _is_concurrent_change(error: Changed | Refused) -> bool:
 
 
 def _is_unfinished(secret: Secret, found: Secret) -> bool:
-    """Tell whether the beginning of a secret on the target is left from an interruption."""
+    """Tell whether a target with the beginning of a secret is left from an interruption.
+
+    Such a target has the mark, or else it has only the source's metadata, and no version yet.
+    """
     return bool(first_marked_version(found)) or (not found.versions and comparison.has_same_metadata(secret, found))
 
 
 def _has_more_than_data(secret: Secret) -> bool:
+    """Tell whether a secret has older versions or metadata, which a copy of its current data would leave out."""
     has_older = any(not each.destroyed for each in secret.versions[:-1])
     return has_older or not comparison.has_same_metadata(secret, Secret(secret.path))
 

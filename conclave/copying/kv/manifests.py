@@ -1,7 +1,9 @@
 """Reads the Secrets in Kubernetes manifests: YAML or JSON, several documents, and lists. Pure.
 
-Scalars keep their text, so `pin: 0123` stays "0123". Only what decides a Secret's name or values is an error, so a node
-carries its problem until it is used. Errors name the line, and never a value.
+Scalars keep their text, so `pin: 0123` stays "0123". Errors name the line, and never a value.
+
+A flaw such as a repeated key is an error only where it can change a Secret's name or values: in `data`, but not among the
+labels. So the parser only notes it as the `problem` of a node, and the error is raised when that node is used.
 
 PyYAML's parser yields events, from which `_node` builds a tree of `_Node`s. `_objects` finds the Kubernetes objects in it.
 The tree is read through `_field`, `_mapping` and `_text`, which raise the problem of a node.
@@ -24,7 +26,8 @@ from conclave.importing.report import Report
 
 DEPTH_MAX: Final = 100
 ALIASED_CHARACTERS_MAX: Final = 32 << 20
-"""What aliases may add to the text that is used."""
+"""How much longer than the file itself its names and values may be. A YAML alias (`*name`) repeats an earlier value, so a
+small file could otherwise yield a huge text."""
 CHECK_VALUE: Final = "Check that the application had this value."
 _LISTS: Final = ("List", "SecretList")
 _DATA_KEYS: Final = ("data", "stringData")
@@ -49,11 +52,17 @@ _RESPELLED: Final = re.compile(
 """Numbers, booleans and nulls of YAML 1.1 that a tool may spell differently, such as 0123 as 83."""
 _NULLS: Final = frozenset({"", "~", "null", "Null", "NULL"})
 _JSON_STRING: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"')
-_NOT_PLAIN: Final = re.compile(r"[^ -~]")
+_NOT_PRINTABLE_ASCII: Final = re.compile(r"[^ -~]")
 
 
 class _Node(NamedTuple):
-    """A value. `problem` makes it unusable; `is_ambiguous` if it or its key matches `_RESPELLED` without quotes."""
+    """A value of a document; None for a null.
+
+    Attributes:
+        problem: why it is unusable, as the rest of a sentence that starts with "line 7"; empty if it is usable.
+        is_ambiguous: whether other tools may read it or its key as something else than this text. That is so if it matches
+            `_RESPELLED` without quotes, or has a tag such as `!!int`.
+    """
 
     line: int
     value: str | list[_Node] | dict[str, _Node] | None
@@ -64,7 +73,7 @@ class _Node(NamedTuple):
 _ABSENT: Final = _Node(0, None)
 _MERGE: Final = "<<"
 _NOT_TEXT: Final = "\0"
-"""Stands for the keys that are not text."""
+"""The key under which a mapping keeps the problem of a key that is not text."""
 
 
 class Manifests:
@@ -78,7 +87,7 @@ class Manifests:
         self._source = source
         self._report = report
         self._by_namespace = by_namespace
-        # An alias yields its text at each use. So all uses may exceed the file's own length only by this limit.
+        # `read` adds the file's length, and each key or text that is used subtracts its own.
         self._characters_left = ALIASED_CHARACTERS_MAX
 
     def read(self, text: str) -> Iterator[tuple[int, str, dict[str, str]]]:
@@ -157,7 +166,8 @@ class Manifests:
             has_wrong_case = key.lower() in ("data", "stringdata") and key not in _DATA_KEYS
             if has_wrong_case:
                 raise self._error(field.line, f'has "{key}" instead of "data" or "stringData"')
-        encoded, plain = (self._mapping(fields.get(key, _ABSENT)) for key in _DATA_KEYS)
+        encoded = self._mapping(fields.get("data", _ABSENT))
+        plain = self._mapping(fields.get("stringData", _ABSENT))
         values = {}
         for key, each in (encoded | plain).items():
             self._characters_left -= len(key)
@@ -182,6 +192,7 @@ class Manifests:
             return text
 
     def _field(self, node: _Node, key: str) -> _Node:
+        # A merge key (<<) cannot override a key that is written out. So only a missing key needs the checks of `_mapping`.
         if isinstance(node.value, dict) and key in node.value and not node.problem:
             found: _Node = node.value[key]
             return found
@@ -212,7 +223,8 @@ class Manifests:
         stream = JsonStream(iter([without_last_commas(text)]), self._source)
         while stream.peek():
             line = stream.line
-            yield from self._documents(_JSON_STRING.sub(_yaml_string, stream.value()).replace("\t", " "), line)
+            as_yaml = _JSON_STRING.sub(_yaml_string, stream.value()).replace("\t", " ")
+            yield from self._documents(as_yaml, first_line=line)
 
     def _documents(self, text: str, first_line: int) -> Iterator[_Node]:
         events = yaml.parse(text, getattr(yaml, "CSafeLoader", yaml.SafeLoader))
@@ -243,7 +255,7 @@ class Manifests:
             while not isinstance(inner := next(events), yaml.CollectionEndEvent):
                 members.append(self._node(inner, events, anchors, first_line, depth + 1))
             node = _Node(line, members if isinstance(event, yaml.SequenceStartEvent) else _entries(members))
-        if event.tag and not event.tag.startswith("tag:yaml.org,2002:"):
+        if event.tag and not event.tag.startswith("tag:yaml.org,2002:"):  # the prefix of YAML's own tags, such as !!str
             node = node._replace(problem="has a tag; put a value that starts with ! in quotes")
         if event.anchor:
             anchors[event.anchor] = node
@@ -275,5 +287,6 @@ def _entries(members: list[_Node]) -> dict[str, _Node]:
 
 
 def _yaml_string(found: re.Match[str]) -> str:
+    """Rewrite a JSON string for YAML: each character beyond printable ASCII becomes one escape, even a surrogate pair."""
     text = json.dumps(json.loads(found[0]), ensure_ascii=False)
-    return _NOT_PLAIN.sub(lambda each: f"\\U{ord(each[0]):08x}", text)
+    return _NOT_PRINTABLE_ASCII.sub(lambda each: f"\\U{ord(each[0]):08x}", text)

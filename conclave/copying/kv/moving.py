@@ -1,4 +1,12 @@
-"""The requests that only a move has: the move on the server, and elsewhere the removal of an unchanged source."""
+"""The requests that a move of a kv secret needs beyond those of a copy. `copying.py` decides when to send them.
+
+Conclave moves a versioned secret itself, at `ROUTE`. In every other case, the client copies the secret, and then removes the
+source. That removal must not destroy what another client has written meanwhile. So the client first takes a `look` at the
+source, and `remove` deletes it only if it is still the same.
+
+A *revision* identifies the state of a secret's record, and changes with each write. Conclave returns it on request, and
+accepts it as the condition of a removal (`engines/kv/revisions.py`). Vault and OpenBao have no revisions.
+"""
 
 from contextlib import suppress
 from dataclasses import dataclass
@@ -21,7 +29,7 @@ class Changed(Exception):
 class Seen(NamedTuple):
     """A secret at one moment: its metadata, or its data if it has no versions.
 
-    Only Conclave tells a revision (`engines/kv/revisions.py`).
+    `revision` is empty unless the server is Conclave.
     """
 
     content: State | Raw
@@ -30,17 +38,20 @@ class Seen(NamedTuple):
 
 @dataclass
 class _Revised:
+    """Conclave's response to a read with `?revision=true`. `data` is for a secret without versions."""
+
     conclave_revision: str
     data: Raw = b""
 
 
 def look(remote: Remote, folder: Folder, path: str) -> Seen | None:
-    """Return the state of a secret; None if there is none. The parameter also keeps a proxy's cache from responding."""
+    """Return the state of a secret; None if there is none."""
+    # The query asks Conclave for the revision. It also keeps a proxy's cache from responding.
     content = remote.read(folder.api_path("metadata", path), Raw, {"revision": "true"})
     if content is None:
         return None
-    revised = _Revised("", content)
-    with suppress(typed_json.Mismatch):
+    revised = _Revised(conclave_revision="", data=content)
+    with suppress(typed_json.Mismatch):  # Other servers ignore the query, and return the plain content.
         revised = typed_json.decode(content, _Revised)
     return Seen(typed_json.decode(content, State) if folder.is_versioned else revised.data, revised.conclave_revision)
 
@@ -75,7 +86,7 @@ def has_arrived(remote: Remote, target: Folder, path: str, source: Seen) -> bool
 
 
 def touch(remote: Remote, folder: Folder, path: str) -> None:
-    """Give a secret a new revision, if it has one, by writing what it has with check-and-set.
+    """Give a secret a new revision, if it has one, by writing its custom metadata or data again with check-and-set.
 
     Raises:
         Changed, Refused: see their classes.
@@ -101,7 +112,7 @@ def remove(remote: Remote, folder: Folder, path: str, seen: Seen) -> None:
         Changed, Refused: see their classes.
     """
 
-    def is_needed() -> bool:
+    def is_needed() -> bool:  # `Remote.delete` asks this right before each attempt.
         now = look(remote, folder, path)
         if now is None:
             return False

@@ -1,18 +1,23 @@
 """Enforces the cluster's role in replication on one node.
 
+A *primary* cluster writes a continuous backup to a bucket, its *archive*, and a *secondary* cluster replays that archive.
+The problem is that a secondary may have been promoted while this primary was down or suspended. Both would then rotate the
+same passwords. A promoted cluster stores a *claim* in the archive, so a primary reads the archive before it acts.
+
     the cluster is              requests                   jobs    proposals
     a secondary                 `Works.ON_SECONDARY`       none    only local records, from the proposal of a demotion on
     a primary, newly active     writes wait                wait    only local records, until it has checked for a claim
 
-`core/standing.py` decides what else waits. This module gives it the events, and acts on its state.
-Jobs are all that the active node writes or sends by itself: the work of `Level.JOBS`.
+*Jobs* are all that the active node writes or sends by itself: the work of `Level.JOBS`. *Local* records describe one cluster,
+such as its seal, and are not replicated (`core/state/local_records.py`).
 
-The problem is that a secondary may have been promoted while this primary was down or suspended. Both would then rotate the
-same passwords. A promoted cluster stores a *claim* in the archive, so a primary reads the archive before it acts. The words:
+The state machine `Standing` decides what else waits; read `core/standing.py` first. This module gives it the events, and acts
+on its state. `system/backup/archiving/` reads the archive, and reports the results here. The words:
 
     check    a search of the archive for a claim, when a node becomes active and after each stall
     stall    a time in which the event loop stood still; a timer that ticks too late reveals it
     doubt    the state of a primary from a start or a long stall until it has read its archive
+    ordinary an election shortly after the cluster had a leader without doubt; it raises no doubt
     look     the first reading of the archives after a start, because the node's disk may be an old copy
     loss     the stored finding that this cluster lacks writes, or may lack them (`core/state/loss.py`)
 """
@@ -46,12 +51,13 @@ SLOW_CLAIM_SECONDS_MAX: Final = 60.0
 ELECTION_SECONDS_MAX: Final = 0.2
 """The wait after an ordinary election: enough for a nearby bucket, and less than clients notice."""
 TICK_SECONDS: Final = 0.25
+"""The period of the timer that reveals stalls."""
 STALL_SECONDS: Final = 1.0
 """A primary whose event loop has stood still for this long checks for a claim before it starts another write."""
 RESTARTS_MAX: Final = 3
 """How often short stalls restart a running check. An overload must not hold the writes for ever."""
 FAILED_READS_MAX: Final = 1
-"""After more, an archive that responds counts as unreadable instead of slow."""
+"""After more failed reads in one check, an archive that responds counts as unreadable instead of slow."""
 
 
 class RoleGate:
@@ -77,12 +83,13 @@ class RoleGate:
         self._check_for_claim = check_for_claim
         self._on_changed = on_changed
         self._steady_seconds = steady_seconds
-        self._active = self._checking = ENDED
+        self._active = ENDED  # the scope of `Level.ACTIVE`; it is open while this node is the active one
+        self._checking = ENDED  # the scope of the latest check, within `_active`
         self._restarts = 0  # of the running check
-        self._is_responding = False  # the archive, in the running check
+        self._is_responding = False  # whether the archive has responded in the running check
         self._failed_reads = 0  # in the running check
         self._ticker: asyncio.TimerHandle | None = None  # on a primary's nodes
-        self._awake_seconds = 0.0
+        self._awake_seconds = 0.0  # when the ticker was last set; a stall is measured from then
 
     # -- on an unsealed node --
 
@@ -93,7 +100,7 @@ class RoleGate:
 
     def forget_role(self) -> None:
         """Reset the role, at a seal."""
-        self._use(Role())
+        self._use_role(Role())
         self._use_loss(Loss())
 
     def _record_changed(self, _index: int, key: bytes) -> None:
@@ -104,17 +111,18 @@ class RoleGate:
         node = self._node
         try:
             view = node.reading_if_unsealed()
-            self._use(read_role(view) if view else Role())
+            self._use_role(read_role(view) if view else Role())
             self._use_loss(read_loss(view) if view else Loss())
-        except StorageError as error:  # called by the feed, which must not be blocked; a corrupt state is not served
+        except StorageError as error:
+            # This also runs while an entry is applied, which the error must not interrupt. A corrupt state is not served.
             node.failure(error)
 
-    def _use(self, role: Role) -> None:
+    def _use_role(self, role: Role) -> None:
         node = self._node
         if role != node.role:
             node.role = role
             node.pipeline.planner.is_secondary = role.is_secondary
-            node.store.has_role = role != Role()
+            node.store.has_role = role != Role()  # With a role, the store calls `check_write` before each proposal.
             self._schedule_tick()
             with self._event() as now:
                 self.standing.role_changed(now, is_primary=role.is_primary)
@@ -126,6 +134,7 @@ class RoleGate:
         node = self._node
         standing = self.standing
         before = self.standing.loss
+        # `Standing` also sets and clears `is_resumed` itself, so only a change of the stored value overrides it.
         if loss.is_resumed != self.loss.is_resumed:
             standing.is_resumed = loss.is_resumed
         self.loss = loss
@@ -138,20 +147,23 @@ class RoleGate:
             node.publish(Event.ROLE_CHANGED)
 
     def expect_look(self) -> None:
-        """See `Standing.started`; on a sealed node."""
+        """Let requests wait for the look. A node with archives calls this after its start, while it is still sealed."""
         self.standing.started()
         self._node.store.gate.restrict(is_looking=True, is_stopped=False)
 
     def note_look(self, look: Look) -> None:
+        """Note how far the look has come, and let the work go on that no longer has to wait."""
         before = self.standing.look
         self.standing.looked(asyncio.get_running_loop().time(), look)
         if self.standing.look is not before:
             self._enforce()
 
     def _enforce(self) -> None:
+        """Hold or reject requests, and allow or forbid jobs, as the standing now demands."""
         node = self._node
         holding = self.standing.holding
-        is_stopped = node.pipeline.planner.is_stopped = bool(holding(Waits.SERVICE))
+        is_stopped = bool(holding(Waits.SERVICE))
+        node.pipeline.planner.is_stopped = is_stopped
         node.store.gate.restrict(is_looking=bool(holding(Waits.REQUESTS)), is_stopped=is_stopped)
         self._consider_jobs()
 
@@ -160,7 +172,8 @@ class RoleGate:
     def watch_claims(self, scope: Scope) -> None:
         """Let jobs start; on a primary, only after a check for another cluster's claim, which each stall repeats."""
         self.notice_stall()
-        # The record of a recovery may only be proposed, and no job may run before it counts.
+        # After `raft recover`, the loss may be proposed, but not yet committed. No job may run before it takes effect, so it
+        # is read from the uncommitted state.
         if LOSS_KEY in self._node.store.overlay.proposed_keys(REPLICATION_DIRECTORY):
             self._use_loss(read_loss(self._node.reading(self._node.store.writing(may_share=True))))
         self._active = scope
@@ -170,6 +183,7 @@ class RoleGate:
         self._begin_check(holds_jobs=True)
 
     def _begin_check(self, *, holds_jobs: bool) -> None:
+        """Cancel a running check. On a primary, start a new one; new writes wait for it, and with `holds_jobs` jobs, too."""
         self._checking.end()
         if self._node.role.is_primary:
             is_ordinary = self.standing.check_began(self._steady_seconds(), holds_jobs=holds_jobs)
@@ -197,7 +211,8 @@ class RoleGate:
         If that was recent, this node's own election would be an ordinary one, which hardly waits for the check.
         """
         with self._event() as now:
-            for peer in () if self._active.is_open else self._node.membership.peers():
+            peers = () if self._active.is_open else self._node.membership.peers()
+            for peer in peers:
                 is_other_leader = peer.is_leader and peer.node_id != self._node.node_id
                 if is_other_leader and peer.snapshots.is_confirmed_primary and peer.last_contact_seconds is not None:
                     self.standing.leader_heard(now, peer.last_contact_seconds, is_cut_off=peer.snapshots.is_cut_off)
@@ -208,7 +223,7 @@ class RoleGate:
             self.standing.stepped_down()
 
     def confirm(self, check_count: int) -> None:
-        """See `Standing.archive_read`."""
+        """Note a read of the archive that found no claim. `check_count` is `Standing.check_count` at the read's start."""
         self.notice_stall()
         with self._event() as now:
             self.standing.archive_read(now, check_count)
@@ -224,7 +239,7 @@ class RoleGate:
             self._failed_reads = 0
 
     def resume(self, check_count: int) -> None:
-        """See `Standing.resumed`."""
+        """Note an operator's declaration that no secondary was promoted; `check_count` is as for `confirm`."""
         self.notice_stall()
         with self._event() as now:
             self.standing.resumed(now, check_count)
@@ -247,7 +262,7 @@ class RoleGate:
             self._restart_jobs()
 
     def _restart_jobs(self) -> None:
-        """End the running jobs, and make the waiting ones due."""
+        """End the running jobs, and make the waiting ones due: the node leaves `Level.JOBS`, and returns if it may."""
         if self.allows_jobs and self._active.is_open:
             self.allows_jobs = False
             self._on_changed()
@@ -277,7 +292,11 @@ class RoleGate:
         return state.message if state else ""
 
     def spared_until_ns(self) -> float:
-        """Return the time up to which issued leases may have renewals that this cluster lacks; 0 if none has."""
+        """Return a time such that leases issued until then may have renewals that this cluster lacks.
+
+        It is infinite if that holds for all leases, and 0 if for none. When such a lease expires, its secret in an external
+        system is *spared*: it is not revoked yet (`core/leases/spared.py`).
+        """
         standing = self.standing
         if standing.may_have_successor or standing.look or standing.loss is State.STOPPED:
             return math.inf
@@ -291,14 +310,20 @@ class RoleGate:
             is_long = self.standing.stalled(self._awake_seconds, seconds)
             if not is_long:  # Short stalls can keep the ticks from running.
                 self._note_confirmation()
-            # A running check may have read the archive before the stall, or have used up its time in it.
-            if self._node.store.gate.holds_writes:
+            # A running check must begin again: it may have read the archive before the stall, or used up its time in it.
+            is_check_running = self._node.store.gate.holds_writes
+            if is_check_running:
                 self._restarts += 1
             if self._active.is_open and (is_long or self._restarts <= RESTARTS_MAX):
                 self._begin_check(holds_jobs=is_long or self.standing.holds_jobs)
 
     async def _check(self, *, is_ordinary: bool) -> None:
+        """Wait until the search for a claim ends, fails or takes too long; then let writes and jobs go on.
+
+        A failure leaves a doubt in place, so calls to external systems still wait.
+        """
         self._is_responding = False
+        # After an ordinary election, the limit is fixed. Otherwise, `_expire` decides when the time is up.
         limit = asyncio.timeout(ELECTION_SECONDS_MAX if is_ordinary else None)
         timer = None if is_ordinary else self._checking.spawn(self._expire(limit))
         try:
@@ -350,17 +375,23 @@ class RoleGate:
         return read_role(node.reading(node.store.writing(may_share=True))).is_secondary
 
     def check_write(self, transaction: Transaction, write_set: WriteSet) -> None:
-        """Reject a change of replicated records, unless it is part of a promotion."""
-        self.notice_stall(LONG_STALL_SECONDS)  # for work that had begun before it
+        """Reject a change of replicated records on a secondary, or during a check that holds jobs. A promotion may pass.
+
+        Raises:
+            Unavailable: the write is empty, or changes a record that is not local.
+        """
+        # A new write has called `notice_stall` at its start. This call is for work that had begun before a long stall.
+        self.notice_stall(LONG_STALL_SECONDS)
         node = self._node
         is_demoted = self._is_demoted()
         if not (is_demoted or self.standing.holds_jobs):
             return
         view = node.reading(transaction)
-        if is_demoted and not read_role(view).is_secondary:
+        is_promotion = is_demoted and not read_role(view).is_secondary  # `view` includes this write.
+        if is_promotion:
             return
         local = LocalKeys(view.barrier)
         changed = [*write_set.deletes, *(key for key, _ in write_set.puts)]
         if not (changed and all(key in local for key in changed)):
             raise Unavailable(DEMOTED if is_demoted else LOOKING_FOR_CLAIM)
-        transaction.events.clear()  # The event log is replicated.
+        transaction.events.clear()  # The event log is replicated, so this write must not add to it.

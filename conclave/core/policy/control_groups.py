@@ -9,6 +9,10 @@
         }
     }
 
+A *factor* is one demand: here, two members of the group "leads" must approve. A factor *guards* the operations in its
+`controlled_capabilities`, or all if it names none. A guarded request is stored, and runs once all its factors are satisfied.
+That is its *release* (`core/request/approvals/`).
+
 The parser accepts all that Vault's accepts: keys in any case, unknown keys, and repeated ones. Where such a text has several
 readings, the strictest applies, and the writer gets a warning.
 
@@ -30,7 +34,7 @@ from conclave.sdk.engine import Operation
 TTL_SECONDS_DEFAULT: Final = 24 * 3600
 """As in Vault. OpenBao has no default, and drops the request."""
 APPROVALS_MAX: Final = 100
-"""Of one request, because each is checked again at the release."""
+"""The most approvals of one request. There is a limit because each approval is checked again at the release."""
 NO_SELF_APPROVAL: Final = "self_auth_allowed has no effect: nobody can approve their own request"
 SUBSCRIBE: Final = "subscribe"
 _SUDO: Final = "sudo"
@@ -126,7 +130,11 @@ def parse_control_group(items: Sequence[hcl.Item]) -> ControlGroup:
 
 
 class _Block:
-    """The content of some blocks, by keys in lower case; a remark names each other key, and each repeated one."""
+    """The items of some blocks, by their keys in lower case.
+
+    `keys` are the known ones. The constructor appends a warning to `remarks` for each unknown key, and for each repeated one
+    other than `factor` and `identity`.
+    """
 
     def __init__(self, blocks: Sequence[hcl.Item], remarks: list[str], *keys: str) -> None:
         self._items: dict[str, list[hcl.Item]] = {key: [] for key in keys}
@@ -146,14 +154,18 @@ class _Block:
 
 
 def _content(block: hcl.Item) -> list[hcl.Item]:
-    """Return the items of a block without labels. As in JSON, a label is a key within the block."""
+    """Return the items in a block. As in JSON, a label counts as a key: `factor "leads" {…}` has the one item `leads {…}`."""
     if block.labels:
         return [hcl.Item(block.labels[0], block.labels[1:], block.value, block.line)]
     return [item for each in hcl.Object((block,), block.line).blocks(block.key, labels=0) for item in each.value.items]
 
 
 def _factors(blocks: Sequence[hcl.Item], remarks: list[str]) -> list[Factor]:
-    """Return a factor for each block of one name; a single one if the blocks are only valid together."""
+    """Return the factors of the blocks that share one name.
+
+    If each block is valid alone, each becomes a factor. Otherwise they are merged into one, as when one block has the
+    capabilities and another has the identity.
+    """
     try:
         return [_factor([each], remarks) for each in blocks]
     except hcl.HclError:
@@ -164,6 +176,8 @@ def _factor(blocks: Sequence[hcl.Item], remarks: list[str]) -> Factor:
     block = _Block(blocks, remarks, "controlled_capabilities", "identity")
     identity = _Block(block.all("identity"), remarks, "group_names", "group_ids", "approvals")
     controlled = [_strings(each) for each in block.all("controlled_capabilities")]
+    # Of repeated keys, the capabilities add up, unless one list is empty and so guards all operations. The highest number of
+    # approvals applies, and the last list of groups that is not empty.
     factor = Factor(
         blocks[0].key,
         tuple(name for names in controlled for name in names) if all(controlled) else (),
@@ -183,6 +197,7 @@ def _factor(blocks: Sequence[hcl.Item], remarks: list[str]) -> Factor:
 
 
 def _ttl_seconds(block: _Block, remarks: list[str]) -> int:
+    """Return the shortest positive `ttl` of a block, or else the default."""
     found = []
     for item in block.all("ttl"):
         if not isinstance(item.value, str | int | float) or isinstance(item.value, bool):
@@ -212,6 +227,7 @@ def _whole_number(item: hcl.Item) -> int:
     """Read a number, or a text with one in Go's syntax."""
     try:
         if isinstance(item.value, str) and _GO_INTEGER.fullmatch(item.value):
+            # Digits alone are decimal, even after a leading zero. Base 0 accepts the prefixes 0x, 0o and 0b.
             number = int(item.value, 10 if item.value.lstrip("+").replace("_", "").isdecimal() else 0)
         else:
             number = msgspec.convert(item.value, int, strict=False)

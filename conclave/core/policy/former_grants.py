@@ -1,12 +1,16 @@
 """Reads the grants that release 0.6.0 stored as policies. Pure. `core/grants/former.py` finds their holders.
 
-Such a policy has a name of the form `GRANT_POLICY`, and a comment that says what it grants:
+A *grant* gives somebody, its *holder*, a *level* of access such as "read" to one *object*: a secret, a folder, a role or a
+key. Its rules only add capabilities, whereas a *written* rule, an ordinary one, also hides wider rules (`grants.py`). So
+`with_grant` moves a grant's rules from `Policy.rules` to `Policy.grant`.
+
+A grant's policy has a name of the form `GRANT_POLICY`, and a comment that says what it grants:
 
     # Written by `conclave access grant`, which leaves this policy alone once you edit it.
     # {"level":"read","path":"secret/shop/"}
 
-That release also copied a grant's rules to narrower paths, each after a comment. These copies are left out. A rule that
-somebody has added by hand, or has edited into a restriction, stays a written rule.
+That release also copied a grant's rules to narrower paths, each after the comment `COPY_MARK`. These copies are left
+out. A rule that somebody has added by hand, or has edited into a restriction, stays a written rule.
 """
 
 import re
@@ -27,7 +31,8 @@ _HEADER: Final = re.compile(r'^[ \t]*# (\{"level":.*\})[ \t\r]*$', re.MULTILINE)
 _KV_AREAS: Final = ("metadata", "detailed-metadata", "subkeys", "delete", "undelete", "rotate", "destroy")
 """The routes that the levels of kv version 2 had beside `data`."""
 _OWN_RULES_MAX: Final = 256
-"""Each level has fewer rules. Each is compared with all others."""
+"""A policy with more rules is no grant: every level has fewer. The limit bounds the work of `_fits_grant`, which compares
+each rule with all others."""
 
 
 class Header(Struct, frozen=True):
@@ -60,6 +65,7 @@ def with_grant(policy: Policy, text: str) -> Policy:
         return policy
     named = [each for each in policy.rules if _names_object(each, header)]
     own = tuple(each for each in named if _fits_grant(each, named))
+    # The level "use" is for a role or a key, which has no data of secrets.
     data_rule = _data_rule(header, own) if own and header.level != "use" else ""
     grant = Granted(policy.name, f"{header.level} {header.path}", own, data_rule)
     return structs.replace(policy, rules=tuple(each for each in policy.rules if each not in own), grant=grant)
@@ -68,6 +74,7 @@ def with_grant(policy: Policy, text: str) -> Policy:
 def without_copies(text: str, rules: Sequence[Rule]) -> tuple[Rule, ...]:
     """Return a document's rules without the copies. One that somebody has edited into a restriction is no copy."""
     lines = text.removeprefix("\ufeff").split("\n")
+    # A copy is the first rule after a line with the mark. `rules` are in the order of their lines.
     comments = (number for number, line in enumerate(lines, 1) if line.lstrip().startswith(COPY_MARK))
     following = (bisect(rules, number, key=lambda rule: rule.line) for number in comments)
     marked = {rules[at].line for at in following if at < len(rules)}
@@ -75,6 +82,7 @@ def without_copies(text: str, rules: Sequence[Rule]) -> tuple[Rule, ...]:
 
 
 def _is_right_to_approve(policy: Policy) -> bool:
+    """Tell whether this is the unedited policy that the approvers of a grant got."""
     if not (policy.name.endswith(APPROVERS) and GRANT_POLICY.fullmatch(policy.name)):
         return False
     return without_lines(policy.rules) == APPROVING
@@ -83,7 +91,8 @@ def _is_right_to_approve(policy: Policy) -> bool:
 def _data_rule(header: Header, rules: Sequence[Rule]) -> str:
     """Return the path of the rule for the data of secrets.
 
-    It came first, but may be missing: a grant with an approval left out what its subject could already do.
+    That rule was the policy's first, but may be missing: a grant with an approval left out what its holder could already do.
+    So for kv version 2, the path is computed.
 
     The comment has the path without the route, and does not say where the mount ends. So the mount is taken to be the
     segments that this path shares with all rules. For "secret/shop/" with the rules `secret/metadata/shop/*` and
@@ -115,5 +124,6 @@ def _fits_grant(rule: Rule, rules: Sequence[Rule]) -> bool:
         return False
     if not structs.replace(rule, control_group=None).is_plain or not (rule.capabilities or rule.control_group):
         return False
+    # A rule within the folder of another of these rules is not the grant's own.
     folders = (each.path[:-1] for each in rules if each.path.endswith("*") and each.path != rule.path)
     return not any(map(rule.path.startswith, folders))

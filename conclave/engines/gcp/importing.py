@@ -1,4 +1,11 @@
-"""The configuration, accounts, leases and unfinished removals of a gcp mount of Vault or OpenBao."""
+"""Imports the configuration, accounts, leases and unfinished removals of a gcp mount of Vault or OpenBao, the *source*.
+
+The mount creates a service account for each *roleset*, whereas a *static account* exists already. Either has *bindings*: the
+IAM roles of its service account, by resource. Below `wal/`, the source logs the service accounts, keys and bindings that it
+may have to remove at Google. Conclave takes these removals over.
+
+An error in a `with ctx.item(…)` block undoes only that block, and is reported; the import goes on.
+"""
 
 import base64
 import hashlib
@@ -18,6 +25,7 @@ from conclave.sdk import InvalidRequest
 from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
 
 _LEASE_FIELDS: Final = {ROLESET: "role_set", STATIC: "static_account"}
+"""The field of the source's lease that names its owner, by the owner's kind."""
 _NO_VERSION: Final = ""
 """Equals no `Account.version`, so a lease with it is never renewed."""
 
@@ -81,19 +89,30 @@ def _account(record: Record, kind: str) -> Account:
     generator = record.child("TokenGen")
     bindings = {name: sorted(roles or ()) for name, roles in (record.get("Bindings") or {}).items()}
     try:
-        by_resource(bindings)
+        by_resource(bindings)  # It raises if the name of a resource is invalid.
     except InvalidRequest as error:
         raise Unsupported(str(error), "delete it in the source, and write it again in Conclave") from None
-    token_key = None
+    token_key = None  # the key with which it issues access tokens
     if name := generator.text("KeyName"):
         token_key = TokenKey(_key(name), read_credentials(generator.data("B64KeyJSON").decode()))
     email = identity.text("EmailOrId")
     project = identity.text("Project")
-    return Account(record.text("SecretType"), project, email, "", bindings, generator.texts("Scopes"), token_key)
+    return Account(
+        secret_type=record.text("SecretType"),
+        project=project,
+        email=email,
+        unique_id="",
+        bindings=bindings,
+        scopes=generator.texts("Scopes"),
+        token_key=token_key,
+    )
 
 
 def _import_removal(ctx: ImportContext, kind: str, entry: Record) -> None:
-    """Continue a removal that the source has logged, unless its owner uses the object."""
+    """Continue a removal that the source has logged, unless a roleset or static account still uses the object.
+
+    `kind` is "account_key" for a key, and "account" for a service account. Any other entry is about roles on one resource.
+    """
     owners = _owners(ctx, entry)
     if kind == "account_key":
         name = entry.text("KeyName")
@@ -109,10 +128,10 @@ def _import_removal(ctx: ImportContext, kind: str, entry: Record) -> None:
     if any(owner.child("AccountId").text("EmailOrId") == email for owner in owners):
         return
     if kind == "account":
-        cleanup = cleanups.Cleanup(email, {}, identity.text("Project"))
+        cleanup = cleanups.Cleanup(email, bindings={}, project=identity.text("Project"))
     else:
         roles = entry.texts("Roles") + entry.texts("RolesAdded") + entry.texts("RolesRemoved")
-        cleanup = cleanups.Cleanup(email, {entry.text("Resource"): sorted(roles)})
+        cleanup = cleanups.Cleanup(email, bindings={entry.text("Resource"): sorted(roles)})
         by_resource(cleanup.bindings)  # It raises if the name of the resource is invalid.
     cleanups.plan(ctx, cleanups.new_task(ctx), cleanup)
 

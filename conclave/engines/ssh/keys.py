@@ -18,11 +18,14 @@ PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519Pri
 TEXT_CHARACTERS_MAX: Final = 16 << 10
 """The longest accepted key; a private key of RSA-8192 takes 6.5 KB."""
 RSA_SIGNED_BITS: Final = range(1024, 16385)
+"""The sizes of clients' public keys that get a certificate: all that OpenSSH accepts."""
 RSA_BITS_MIN: Final = 2048
+"""The least size of a generated key, and of the key of an *issuer*, which signs certificates."""
 RSA_GENERATED_BITS_MAX: Final = 4096
 RSA_IMPORTED_BITS_MAX: Final = 8192
 """Larger keys would take too long to generate, or to sign with."""
 _ED25519_START: Final = b"\0\0\0\x0bssh-ed25519\0\0\0\x20"
+"""An Ed25519 key's blob before its 32 bytes: the length of the name, the name, and the length of the key."""
 _CURVES: Final[dict[int, ec.EllipticCurve]] = {256: ec.SECP256R1(), 384: ec.SECP384R1(), 521: ec.SECP521R1()}
 
 
@@ -60,11 +63,13 @@ def parse_public(text: str) -> PublicKey:
         InvalidRequest: it is not a supported public key.
     """
     # A key starts with the length of its algorithm's name in four bytes. Three of them are zero, which is "AAAA" in Base64.
+    # The key is the line's second word, or its first if the algorithm's name is left out.
     words = [word for word in clean_value(text).split(maxsplit=2)[:2] if word.startswith("AAAA")]
     encoded = words[0] if words else ""
     try:
         blob = binascii.a2b_base64(encoded, strict_mode=True)
-        kind = KINDS[blob[4 : 4 + int.from_bytes(blob[:4])].decode()]
+        name_length = int.from_bytes(blob[:4])
+        kind = KINDS[blob[4 : 4 + name_length].decode()]
         if blob[:-32] == _ED25519_START:  # any 32 bytes may follow, so the library's parser would add only time
             return PublicKey(kind, blob)
         key = serialization.load_ssh_public_key(f"{kind.name} {encoded}".encode())
@@ -97,6 +102,7 @@ def parse_private(text: str) -> PrivateKey:
         data = pem.private_key(text.encode(), "private_key").encode()
         is_openssh = data.startswith(b"-----BEGIN OPENSSH")
         load = serialization.load_ssh_private_key if is_openssh else serialization.load_pem_private_key
+        # An RSA key is validated below, by `check_rsa`, once its size is known to be within the limit.
         key = load(data, None, unsafe_skip_rsa_key_validation=True)
         if not isinstance(key, PrivateKey):
             raise InvalidRequest("private_key must be an RSA, ECDSA or Ed25519 key")
@@ -134,7 +140,7 @@ def kind_to_generate(name: str, bits: int) -> KeyKind:
             raise InvalidRequest(f"unknown ECDSA key pair algorithm and bits: {name} / {bits}")
         return KINDS[f"ecdsa-sha2-nistp{bits or 256}"]
     kind = KINDS.get("ssh-ed25519" if name == "ed25519" else name)
-    if kind is None or name.startswith("sk-"):
+    if kind is None or name.startswith("sk-"):  # A security key is generated in its own device.
         raise InvalidRequest(f"unknown ssh key pair algorithm: {name}")
     return kind
 

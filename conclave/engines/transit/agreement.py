@@ -1,7 +1,7 @@
 """transit/derive-key: a symmetric key that two parties compute from their own private and the other's public key.
 
 It is HKDF-SHA256 (RFC 5869), without salt and info, of the ECDH secret (NIST SP 800-56A). The new key counts as imported and
-does not rotate, because the peer would not know the new version. Measured on a real server.
+does not rotate, because the peer would not know the new version. Source: the behaviour of a real server, as measured.
 """
 
 from typing import Annotated
@@ -42,8 +42,8 @@ class AgreementOperations(Engine):
             raise InvalidRequest(f"derived_key_type must be a symmetric cipher, not {kind.name}")
         if keyset.find(ctx, name) is not None:
             raise InvalidRequest(f"key {name!r} already exists")
-        material = primitives.derive(_shared_secret(ctx, body), b"", kind.key_bytes)
-        version = KeyVersion(ctx.now_ns, material, ctx.random(HMAC_KEY_BYTES))
+        material = primitives.derive(_shared_secret(ctx, body), context=b"", length=kind.key_bytes)
+        version = KeyVersion(created_ns=ctx.now_ns, key=material, hmac_key=ctx.random(HMAC_KEY_BYTES))
         keyset.save(ctx, Key(name, kind.name, {1: version}, is_imported=True, allows_rotation=False))
         return Response()
 
@@ -52,7 +52,8 @@ def _shared_secret(ctx: Context, body: DeriveKey) -> bytes:
     if not body.peer_public_key:
         raise InvalidRequest("peer public key not provided")
     is_name = body.base_key_name and "/" not in body.base_key_name
-    base = keyset.checked(keyset.find(ctx, body.base_key_name) if is_name else None, "specified base key not found")
+    found = keyset.find(ctx, body.base_key_name) if is_name else None
+    base = keyset.checked(found, "specified base key not found")
     if not base.type.startswith("ecdsa-"):
         raise InvalidRequest(f"base key type {base.type} does not support key agreement")
     private = base.private_key(base.version_for(body.base_key_version, "derivation"))

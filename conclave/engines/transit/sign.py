@@ -1,4 +1,15 @@
-"""transit/sign, verify, hmac, hash and random."""
+"""transit/sign, verify, hmac, hash and random.
+
+A request to sign, verify or compute an HMAC has one message, or a batch of `Item`s in `batch_input`. Its handler checks the
+options, builds a function for one item, and passes that function to one of three runners:
+
+    `batches.run_one`    for a single message
+    `batches.run`        for a batch; `on_error` has the additional fields in the result of an item that fails
+    `external.run`       for both, if the key is *external*: an HSM or another server has its private half
+
+The first two get an estimate of the time in microseconds, and move long work to a thread. A handler then returns a `Later`,
+which yields the response when it is awaited. `signatures.py` has the algorithms, and their options, the `SignatureRules`.
+"""
 
 import base64
 import hmac
@@ -39,6 +50,7 @@ _SALTS: Final = {"auto": SALT_AUTO, "0": SALT_AUTO, "hash": SALT_AS_HASH, "-1": 
 _BAD_INPUT: Final = "unable to decode input as base64: "
 _DEFAULT_HASH: Final = "sha2-256"
 _JWS_ALPHABET: Final = "-_"
+"""The characters that replace "+" and "/" in the base64 of a signature with `marshaling_algorithm=jws`."""
 _SOURCES: Final = ("platform", "seal", "all")
 
 
@@ -165,16 +177,15 @@ class SignOperations(Engine):
         if not key.kind.signs:
             raise InvalidRequest(f"key type {key.type} does not support signing")
         if key.kind is EXTERNAL:
-            prepare = partial(
-                _external_sign, ctx, key, body.key_version, cache(partial(_external_rules, ctx, body, algorithm))
-            )
+            rules_for = cache(partial(_external_rules, ctx, body, algorithm))
+            prepare = partial(_external_sign, ctx, key, body.key_version, rules_for)
             return external.run(ctx, items, Item(input=body.input), prepare, on_error={"key_version": 0})
         rules = _rules(ctx, body, algorithm, key.type)
         microseconds = key.kind.private_microseconds
         if items is not None:
             sign = partial(_sign_item, key, body.key_version, rules)
             return batches.run(ctx, items, sign, item_microseconds=microseconds, on_error={"key_version": 0})
-        try:
+        try:  # `_sign` checks the version, too. For a single message, the error has the form of Vault's list of errors.
             key.version_for(body.key_version, "signing")
         except InvalidRequest as error:
             raise InvalidRequest(f"1 error occurred:\n\t* {error.messages[0]}\n\n") from None
@@ -190,7 +201,7 @@ class SignOperations(Engine):
         if items is None and not body.signature and not body.hmac:
             raise InvalidRequest("neither a 'signature' nor an 'hmac' were given to verify")
         given = items or [Item(input=body.input, signature=body.signature, hmac=body.hmac, context=body.context)]
-        is_hmac = bool(given[0].hmac) and not given[0].signature
+        is_hmac = bool(given[0].hmac) and not given[0].signature  # The first item decides for the whole batch.
         if items is not None:
             _check_one_kind(given, is_hmac=is_hmac)
         key = keyset.usable(
@@ -201,7 +212,8 @@ class SignOperations(Engine):
             check: Callable[[Item], dict[str, Any]] = partial(_check_hmac, key, hash_name)
             microseconds = HMAC_MICROSECONDS
         elif key.kind is EXTERNAL:
-            prepare = partial(_external_check, ctx, key, cache(partial(_external_rules, ctx, body, algorithm)))
+            rules_for = cache(partial(_external_rules, ctx, body, algorithm))
+            prepare = partial(_external_check, ctx, key, rules_for)
             return external.run(ctx, items, given[0], prepare, on_error={"valid": False})
         else:
             if not key.kind.signs:
@@ -309,6 +321,7 @@ def _known_hash(name: str) -> str:
 
 
 def _rules(ctx: Context, body: Sign, algorithm: str, key_type: str) -> SignatureRules:
+    """Check a request's options against the type of its key, and return them. `algorithm` is the hash in the path."""
     hash_name = _named_hash(body, algorithm) or _DEFAULT_HASH
     if hash_name not in HASHES and hash_name not in (NO_HASH, MU):
         raise InvalidRequest(f'invalid hash algorithm "{hash_name}"')
@@ -321,13 +334,17 @@ def _rules(ctx: Context, body: Sign, algorithm: str, key_type: str) -> Signature
     if body.prehashed or hash_name in (NO_HASH, MU):
         _check_prehashing(ctx, key_type, hash_name, scheme, is_prehashed=body.prehashed)
     return SignatureRules(
-        hash_name, body.prehashed, body.marshaling_algorithm, scheme, _salt_bytes(body.salt_length.strip())
+        hash_name=hash_name,
+        is_prehashed=body.prehashed,
+        marshaling=body.marshaling_algorithm,
+        rsa_scheme=scheme,
+        salt_bytes=_salt_bytes(body.salt_length.strip()),
     )
 
 
 def _check_prehashing(ctx: Context, key_type: str, hash_name: str, scheme: str, *, is_prehashed: bool) -> None:
     """Check that the key fits a request that has hashed its input, or that names no ordinary hash."""
-    if hash_name == MU:
+    if hash_name == MU:  # The input is ML-DSA's "message representative", which the client has computed.
         if not (is_prehashed and key_type.startswith("mldsa-")):
             raise InvalidRequest(f"hash_algorithm={MU} requires prehashed=true and an ML-DSA key")
     elif key_type == "ed25519" and is_prehashed:
@@ -357,8 +374,10 @@ def _sign(key: Key, wanted: int, rules: SignatureRules, item: Item | Sign) -> di
     number = key.version_for(wanted, "signing")
     message = _message(item)
     private = key.private_key(number, batches.decoded(item.context))
-    is_plain = not key.is_derived and len(message) <= batches.AT_ONCE_BYTES_MAX
-    quick = key.versions[number].quick_signer if is_plain else None
+    # An Ed25519 version has a faster signer for short messages. It has the stored key, so it cannot sign for a *derived* key,
+    # which has another private key for each context.
+    may_be_quick = not key.is_derived and len(message) <= batches.AT_ONCE_BYTES_MAX
+    quick = key.versions[number].quick_signer if may_be_quick else None
     signature = quick(message) if quick else signatures.sign(private, message, rules)
     is_jws = rules.marshaling == "jws"
     data: dict[str, Any] = {
@@ -388,7 +407,7 @@ def _check_signature(key: Key, rules: SignatureRules, item: Item) -> dict[str, A
 
 def _signature(payload: str, rules: SignatureRules) -> bytes:
     try:
-        if rules.marshaling == "jws":
+        if rules.marshaling == "jws":  # Its base64 has no padding.
             return primitives.decode_base64(payload + "=" * (-len(payload) % 4), _JWS_ALPHABET)
         return primitives.decode_base64(payload)
     except ValueError:
@@ -396,7 +415,11 @@ def _signature(payload: str, rules: SignatureRules) -> bytes:
 
 
 def _external_rules(ctx: Context, body: Sign, algorithm: str, key_type: str) -> SignatureRules:
-    """As in OpenBao, a named hash also applies to Ed25519 and ML-DSA, whose internal keys ignore it."""
+    """Return the rules for an external key, whose `key_type` is only known once an item's call has its public key.
+
+    The handlers cache the result, so that a batch gets each warning once. As in OpenBao, a named hash also applies to Ed25519
+    and ML-DSA, whose internal keys ignore it.
+    """
     rules = _rules(ctx, body, algorithm, key_type)
     is_named = _named_hash(body, algorithm) in HASHES
     if not is_named or body.prehashed or not key_type.startswith(("ed25519", "mldsa-")):
@@ -411,13 +434,13 @@ def _external_sign(
     number = key.version_for(wanted, "signing")
     message = _message(item)
     version = key.versions[number]
-    held = ctx.external_key(version.external_ref)
+    external_key = ctx.external_key(version.external_ref)
     public_key = external.public_key_of(ctx, version)
 
     async def call() -> dict[str, Any]:
         public = await public_key()
         rules = rules_for(primitives.type_of(public))
-        signature = await external.sign(held, public, message, rules)
+        signature = await external.sign(external_key, public, message, rules)
         alphabet = _JWS_ALPHABET if rules.marshaling == "jws" else ""
         return {"key_version": number, "signature": keyset.join(number, signature, alphabet)}
 
@@ -434,9 +457,8 @@ def _external_check(
     async def call() -> dict[str, Any]:
         public = await public_key()
         rules = rules_for(primitives.type_of(public))
-        return {
-            "valid": await ctx.in_thread(partial(external.verifies, public, message, _signature(payload, rules), rules))
-        }
+        signature = _signature(payload, rules)
+        return {"valid": await ctx.in_thread(partial(external.verifies, public, message, signature, rules))}
 
     return call
 

@@ -1,4 +1,10 @@
-"""One run of the set-up. Credentials are only created for a directory, and are never part of the result."""
+"""One run of `conclave kubernetes setup`, which prepares a vault for the plugins of kube-apiserver.
+
+The *plugins* are the signer of service account tokens and the KMS plugin. A `Plan` has the operator's choices. The run
+creates what the plugins need on the server, renders their files, and lists the steps that are left to the operator.
+
+The plugins' credentials are created only if there is an output directory to save them in. They are never in the `Result`.
+"""
 
 from collections.abc import Mapping
 from functools import partial
@@ -32,7 +38,8 @@ def set_up(client: Client, plan: Plan, output: Path | None, environment: Mapping
     server = locate(client, plan, environment, report)
     directory = Directory(output, report, overwrites=plan.overwrites) if output else None
     vault = Vault(client, plan, report)
-    flags = manifests.api_server_flags(plan, vault.prepare())
+    issuer = vault.prepare()  # This creates what is missing on the server.
+    flags = manifests.api_server_flags(plan, issuer)
     result = Result(flags, manifests.files(plan, server), _next_steps(plan, output))
     if directory:
         _save(directory, vault, plan, result)
@@ -43,12 +50,14 @@ def _save(directory: Directory, vault: Vault, plan: Plan, result: Result) -> Non
     directory.save_flags(manifests.FLAGS_FILE, result.apiserver_flags)
     for name, text in result.files.items():
         directory.save(name, text)
-    for plugin in plan.plugins if plan.auth == "approle" else []:
+    if plan.auth != "approle":
+        return
+    for plugin in plan.plugins:
         role_file, secret_file = manifests.credential_files(plan, plugin)
         role_id = vault.role_id(plugin)
-        directory.save_credential(role_file, role_id.__eq__, partial(str, role_id))
+        directory.save_credential(role_file, is_valid=role_id.__eq__, create=partial(str, role_id))
         directory.save_credential(
-            secret_file, partial(vault.knows_secret_id, plugin), partial(vault.new_secret_id, plugin)
+            secret_file, is_valid=partial(vault.knows_secret_id, plugin), create=partial(vault.new_secret_id, plugin)
         )
 
 

@@ -1,4 +1,7 @@
-"""The configuration and roles of a kubernetes auth mount of Vault or OpenBao."""
+"""Imports the configuration and roles of a kubernetes auth mount of Vault or OpenBao.
+
+An error in a `with ctx.item(…)` block undoes only that block, and is reported; the import goes on.
+"""
 
 from typing import Final, override
 
@@ -9,6 +12,7 @@ from conclave.sdk.auth.named_roles import role_path
 from conclave.sdk.importing import ImportContext, ImportedLogin, Importer, Record, SourceLogin, token_parameters
 
 _OLDER_FIELDS: Final = {name: name for name in ("policies", "ttl", "max_ttl", "period", "num_uses")}
+"""The older names of the `token_*` fields, each with its name in the source's record, which is the same."""
 
 
 class KubernetesImporter(Importer):
@@ -25,9 +29,9 @@ class KubernetesImporter(Importer):
 
     @override
     def import_login(self, ctx: ImportContext, login: SourceLogin) -> ImportedLogin:
-        """Keep the pod's token for the reviews at renewals. Vault does not store it."""
+        """Keep the pod's token, which each renewal checks again. Vault does not store it, so it is empty for its logins."""
         del ctx
-        return ImportedLogin(login.metadata, login.internal_data.get("jwt") or "")
+        return ImportedLogin(login.metadata, evidence=login.internal_data.get("jwt") or "")
 
 
 def _import_config(ctx: ImportContext, record: Record) -> None:
@@ -42,6 +46,8 @@ def _import_config(ctx: ImportContext, record: Record) -> None:
         use_annotations_as_alias_metadata=record.flag("use_annotations_as_alias_metadata"),
     )
     ctx.storage.put("config", parsed_config(sent))
+    # A configuration may rely on the CA certificates and the token of the pod in which the server runs. If Conclave lacks
+    # those, the configuration is still imported, with a note.
     try:
         check_pod(sent)
     except InvalidRequest as error:

@@ -21,7 +21,8 @@ POLICIES_MAX: Final = 1000
 """Limit of policies per role or user, the same as for a token."""
 TOKEN_TYPES: Final = ("", "default", "service", "batch")
 _SHOWN_TYPES: Final = {"": "default", "default-service": "service", "default-batch": "batch"}
-"""The last two cannot be written, but data of earlier versions may contain them; the displayed types mean the same."""
+"""The stored types that a read shows under another name, which means the same. "default-service" and "default-batch" cannot
+be written, but data of earlier versions may contain them."""
 _OLDER_NAMES: Final = {
     "policies": "token_policies",
     "ttl": "token_ttl",
@@ -31,6 +32,7 @@ _OLDER_NAMES: Final = {
 }
 
 
+# In all these fields, None means that the request has left the field out. `null_means` gives the value of an explicit null.
 class TokenFields(Struct):
     token_policies: Annotated[
         list[str] | None, Meta(description="The policies of tokens from a login."), POLICY_NAMES, null_means([])
@@ -78,21 +80,21 @@ def merged(before: TokenParameters, sent: TokenFields) -> TokenParameters:
     Raises:
         InvalidRequest: a field is invalid, or contradicts another.
     """
-    policies = _first(sent.token_policies, sent.policies)
-    cidrs = _first(sent.token_bound_cidrs, sent.bound_cidrs)
+    policies = _by_either_name(sent.token_policies, sent.policies)
+    cidrs = _by_either_name(sent.token_bound_cidrs, sent.bound_cidrs)
     parameters = TokenParameters(
         policies=before.policies if policies is None else _clean_policies(policies),
-        ttl_seconds=_either(_first(sent.token_ttl, sent.ttl), before.ttl_seconds),
-        max_ttl_seconds=_either(_first(sent.token_max_ttl, sent.max_ttl), before.max_ttl_seconds),
-        explicit_max_ttl_seconds=_either(sent.token_explicit_max_ttl, before.explicit_max_ttl_seconds),
-        period_seconds=_either(_first(sent.token_period, sent.period), before.period_seconds),
-        num_uses=_either(sent.token_num_uses, before.num_uses),
+        ttl_seconds=_sent_or(_by_either_name(sent.token_ttl, sent.ttl), before.ttl_seconds),
+        max_ttl_seconds=_sent_or(_by_either_name(sent.token_max_ttl, sent.max_ttl), before.max_ttl_seconds),
+        explicit_max_ttl_seconds=_sent_or(sent.token_explicit_max_ttl, before.explicit_max_ttl_seconds),
+        period_seconds=_sent_or(_by_either_name(sent.token_period, sent.period), before.period_seconds),
+        num_uses=_sent_or(sent.token_num_uses, before.num_uses),
         bound_cidrs=before.bound_cidrs if cidrs is None else check_cidrs(cidrs),
-        no_default_policy=_either(sent.token_no_default_policy, before.no_default_policy),
-        type=_either(sent.token_type, before.type),
-        strictly_binds_ip=_either(sent.token_strictly_bind_ip, before.strictly_binds_ip),
+        no_default_policy=_sent_or(sent.token_no_default_policy, before.no_default_policy),
+        type=_sent_or(sent.token_type, before.type),
+        strictly_binds_ip=_sent_or(sent.token_strictly_bind_ip, before.strictly_binds_ip),
         older_names=_older_names(before, sent),
-        alias_metadata=_either(sent.alias_metadata, before.alias_metadata),
+        alias_metadata=_sent_or(sent.alias_metadata, before.alias_metadata),
     )
     check_metadata(sent.alias_metadata)
     if sent.token_type is not None and sent.token_type not in TOKEN_TYPES:
@@ -122,11 +124,11 @@ def describe(parameters: TokenParameters) -> dict[str, Any]:
     return shown
 
 
-def _first[T](one: T | None, other: T | None) -> T | None:
-    return other if one is None else one
+def _by_either_name[T](newer: T | None, older: T | None) -> T | None:
+    return older if newer is None else newer
 
 
-def _either[T](sent: T | None, before: T) -> T:
+def _sent_or[T](sent: T | None, before: T) -> T:
     return before if sent is None else sent
 
 

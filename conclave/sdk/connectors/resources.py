@@ -4,7 +4,11 @@ Resources (connection pools, HTTP clients) are identified by a mount and a name.
 closed when their settings change, when their mount is disabled, and when this node loses leadership. After a change of
 settings, the requests and jobs that use the old resource finish first.
 
-A blocking call has a thread of its own. Threads cannot be stopped: a hanging call keeps using its mount's quota.
+Workers and standbys have no resources, but a handler that they prepare may need data from one, such as the public keys of an
+identity provider. Such a resource is `Copyable`: the leader sends them a `Substitute` with that data, and its version
+(`core/prepared/runtime.py`).
+
+A blocking call has a thread of its own. Threads cannot be stopped: a hanging call still counts for its mount's `CALLS_MAX`.
 """
 
 import asyncio
@@ -25,7 +29,7 @@ from conclave.sdk.engine import Resource
 log = logging.getLogger(__name__)
 
 OPEN_MAX: Final = 1024
-"""Limit of open resources, without lasting ones; when it is exceeded, the least recently used one is closed."""
+"""Limit of open resources, without `Lasting` ones; when it is exceeded, the least recently used one is closed."""
 CALLS_MAX: Final = 16
 """Limit of simultaneous blocking calls per mount; further ones wait."""
 CLOSE_SECONDS_MAX: Final = 10.0
@@ -37,7 +41,7 @@ class Substitute(Struct, dict=True):
 
 
 class Copy(NamedTuple):
-    """One version of a resource's substitute."""
+    """One version of a resource's substitute, `thing`, with the settings from which the resource was made."""
 
     settings: Struct
     version: bytes
@@ -49,9 +53,9 @@ class Copyable(ABC):
 
     @abstractmethod
     def copy(self) -> tuple[bytes, object]:
-        """Return a version that changes with the data, and a `Substitute`. It is called for each write.
+        """Return a version that changes with the data, and a `Substitute`. It is called for each prepared write.
 
-        With any other object, the leader executes those handlers.
+        If the second value is not a `Substitute`, there is no copy, and the leader executes the handlers itself.
         """
 
 
@@ -62,7 +66,7 @@ class Lasting:
 class _Opened(NamedTuple):
     settings: Struct
     resource: Resource
-    users: set[asyncio.Task[Any]]
+    users: set[asyncio.Task[Any]]  # the running tasks that got it; `_close_when_unused` waits for them
 
 
 class ResourcePool:
@@ -74,6 +78,7 @@ class ResourcePool:
 
     def __init__(self, spawn: Callable[[Coroutine[Any, Any, None]], object]) -> None:
         self._spawn = spawn
+        # By the mount's id and the name; the least recently used one is first.
         self._opened: OrderedDict[tuple[str, str], _Opened] = OrderedDict()
         self._closing: set[asyncio.Task[None]] = set()
 
@@ -85,17 +90,18 @@ class ResourcePool:
             outdated = opened
             opened = self._opened[key] = _Opened(settings, make(settings), set())
             # Replacing a resource does not grow the pool, so only an additional one can evict another.
-            displaced = outdated or self._evicted()
+            displaced = outdated or self._evict_if_full()
             if displaced:
                 self._close_when_unused(displaced)
         self._opened.move_to_end(key)
+        # Closing waits for the end of each user. So only a task that must end by a deadline counts as one.
         task = asyncio.current_task() if has_deadline() else None
         if task is not None and task not in opened.users:
             opened.users.add(task)
             task.add_done_callback(opened.users.discard)
         return opened.resource  # type: ignore[return-value]  # `make` created it from the same settings
 
-    def _evicted(self) -> _Opened | None:
+    def _evict_if_full(self) -> _Opened | None:
         closable = [key for key, opened in self._opened.items() if not isinstance(opened.resource, Lasting)]
         return self._opened.pop(closable[0]) if len(closable) > OPEN_MAX else None
 
@@ -118,10 +124,11 @@ class ResourcePool:
 
     def close(self, mount_uuid: str = "") -> None:
         """Close the resources of a mount, or all of them."""
-        if self._closing and not mount_uuid:  # A node that stops has cancelled its earlier waits.
+        # A node that stops has cancelled the tasks that waited for earlier closings, so it needs a new one.
+        if self._closing and not mount_uuid:
             self._spawn(_wait_until_closed(set(self._closing)))
         for key in [key for key in self._opened if mount_uuid in ("", key[0])]:
-            self._close(self._opened.pop(key))
+            self._close_at_once(self._opened.pop(key))
 
     async def aclose(self) -> None:
         """Close all resources, and wait for that."""
@@ -137,13 +144,14 @@ class ResourcePool:
         """Close the resources of a mount, except lasting ones; each is opened again at its next use."""
         for key, opened in list(self._opened.items()):
             if key[0] == mount_uuid and not isinstance(opened.resource, Lasting):
-                self._close(self._opened.pop(key))
+                self._close_at_once(self._opened.pop(key))
 
-    def _close(self, opened: _Opened) -> None:
+    def _close_at_once(self, opened: _Opened) -> None:
         self._close_when_unused(opened._replace(users=set()))
 
     def _close_when_unused(self, opened: _Opened) -> None:
-        # The owner only waits, so it cannot cancel this task.
+        # A task from `spawn` is cancelled when its owner ends, which must not interrupt the closing. So the closing is a task
+        # without an owner, and the spawned task only waits for it.
         task = asyncio.create_task(_closed_when_unused(opened), name=type(opened.resource).__name__)
         self._closing.add(task)
         task.add_done_callback(self._closing.discard)
@@ -164,7 +172,10 @@ async def close_all(resources: Iterable[Resource]) -> None:
 
 
 async def _wait_until_closed(closing: set[asyncio.Task[None]]) -> None:
-    """Wait for tasks that are named after the types of their resources."""
+    """Wait for closing tasks, for at most `CLOSE_SECONDS_MAX`. A cancellation is raised only after that wait.
+
+    Each task is named after the type of its resource, for the log.
+    """
     clock = asyncio.get_running_loop().time
     deadline = clock() + CLOSE_SECONDS_MAX
     cancellation = None
@@ -210,7 +221,7 @@ class BlockingCalls:
 
         def settle(set_response: Callable[[], None]) -> None:
             places.release()
-            if not response.done():  # the caller no longer waits
+            if not response.done():  # It is cancelled if the caller no longer waits.
                 set_response()
 
         def run() -> None:
@@ -221,6 +232,7 @@ class BlockingCalls:
             else:
                 _tell(loop, settle, lambda: response.set_result(result))
 
+        # `testing/contract/server.py` finds these threads by their name.
         threading.Thread(target=copy_context().run, args=(run,), name="outside", daemon=True).start()
         return await response
 

@@ -1,4 +1,4 @@
-"""The decrypted records of a snapshot, by their paths in Vault's storage."""
+"""What an import reads: the decrypted records of a snapshot of Vault or OpenBao, by their paths in its storage."""
 
 from collections.abc import Iterator
 from typing import Final, Protocol
@@ -6,7 +6,7 @@ from typing import Final, Protocol
 from conclave.sdk.importing.record import Record
 
 LAST: Final = "\U0010ffff"
-"""Sorts after the characters of every path."""
+"""Sorts after the characters of every path. So a scan from `prefix + LAST` skips all paths with that prefix."""
 
 
 class SortedRecords(Protocol):
@@ -38,7 +38,10 @@ class Source:
         return None if value is None else Record(value)
 
     def items(self, prefix: str = "", *, start: str = "") -> Iterator[tuple[str, bytes]]:
-        """Yield the rest of the path and the value of each record below a prefix, at any depth, in order."""
+        """Yield the rest of the path and the value of each record below a prefix, at any depth, in order.
+
+        `start` is such a rest of a path. The records before it are skipped.
+        """
         whole = self._prefix + prefix
         for path, value in self._records.scan(whole + start):
             if not path.startswith(whole):
@@ -53,7 +56,8 @@ class Source:
         """Yield the names in a directory; sub-directories have a trailing slash."""
         start = ""
         while found := next(self.items(directory, start=start), None):
-            name, slash, _ = found[0].partition("/")
+            path, _value = found
+            name, slash, _ = path.partition("/")
             yield name + slash
             # Continue after the whole sub-directory, or at the first possible path after this record.
             start = name + (slash + LAST if slash else "\0")
@@ -62,8 +66,10 @@ class Source:
         """Yield the records whose paths start with none of the known prefixes. The known ones are not read."""
         records = self.items()
         while found := next(records, None):
-            if found[0].startswith(known):
-                records = self.items(start=next(each for each in known if found[0].startswith(each)) + LAST)
+            path, _value = found
+            if path.startswith(known):
+                prefix = next(each for each in known if path.startswith(each))
+                records = self.items(start=prefix + LAST)
             else:
                 yield found
 

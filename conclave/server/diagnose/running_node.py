@@ -1,4 +1,8 @@
-"""The conditions of the node that runs with this configuration, from `sys/health` at its own listeners."""
+"""A check of `conclave operator diagnose`: the conditions of the node that runs with this configuration.
+
+A *condition* is a fault or a warning that a node reports about itself in `sys/health`. The first of the node's own listeners
+that responds gives the result.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -33,7 +37,7 @@ class _Health(Struct):
 
 
 def conditions(config: ServerConfig, name: str) -> Iterator[Result]:
-    """Show each condition of the running node."""
+    """Yield a result for each condition of the running node, or one result if there are none. `name` is the check's."""
     reason = "there is no listener"
     for listener in listener_settings(config):
         try:

@@ -1,4 +1,11 @@
-"""One node's part in replication, for the routes. The follower is imported only on a secondary."""
+"""One node's part in replication for disaster recovery (DR), as the routes use it.
+
+A *primary* cluster writes its log to an *archive* in a bucket, in numbered *segments*. On a *secondary* cluster, the active
+node runs a `Follower`, which replays them. *Pairing* connects a secondary to its primary, and *promotion* makes it a primary
+itself. A secondary's *position* is the last segment that it has applied; the API has Vault's word "WAL" for a segment.
+
+The follower's module is imported only on a secondary.
+"""
 
 import asyncio
 import contextlib
@@ -41,7 +48,7 @@ class Replication:
         self._follower: Follower | None = None
         self._task: asyncio.Task[None] | None = None
         self._changing = asyncio.Lock()
-        self._scope = ENDED
+        self._scope = ENDED  # open while this node is the active one
         metrics = vault.pipeline.metrics
         metrics.replication_lag.follow(self._gauge(lambda status: status["lag_seconds"]))
         metrics.replication_failing.follow(self._gauge(lambda status: status["connection_state"] != "ready"))
@@ -64,6 +71,7 @@ class Replication:
         return self._changing.locked()
 
     def _adapt(self) -> None:
+        """Start or cancel the follower, so that it runs exactly while it should."""
         is_wanted = self._leads_secondary and not self.is_changing
         if is_wanted and self._task is None:
             self._follower = self._new_follower()
@@ -77,19 +85,22 @@ class Replication:
 
     @contextlib.asynccontextmanager
     async def paused(self) -> AsyncIterator[None]:
-        """Stop following for a change of the role or the primary, one at a time. The block must check the role itself."""
+        """Stop the follower during a block that changes the role or the primary. Only one such block runs at a time.
+
+        The role may change while this waits, so the block must check the role itself.
+        """
         try:
             async with self._changing:
                 if task := self._task:
-                    self._adapt()
+                    self._adapt()  # This cancels the task, because `is_changing` is now true.
                     await asyncio.wait([task])
-                await result_of(self.vault.store.settled)
+                await result_of(self.vault.store.settled)  # The follower's last proposals may still be in flight.
                 yield
         finally:
             self._adapt()
 
     async def promote(self, *, is_forced: bool, ignores_claim: bool) -> tuple[Progress, list[str]]:
-        """Promote this cluster; return its last position, and warnings, which can be empty."""
+        """Promote this cluster; return its last position, and warnings, of which some can be empty strings."""
         async with self.paused():
             if not self._scope.is_open:
                 raise self.vault.unavailable(NO_LEADER)
@@ -104,16 +115,16 @@ class Replication:
         """Describe the replication, on the active node. Clients without a token can read this."""
         archiver = self.archives.archiver
         role = self.vault.role
-        written = await archiver.status(role.archive) if archiver and role.is_primary else None
+        archive_status = await archiver.status(role.archive) if archiver and role.is_primary else None
         role = self.vault.role  # It may have changed meanwhile.
         if not (role.is_primary or role.is_secondary):
             return {"mode": role.mode.value}
         common = {"mode": role.mode.value, "cluster_id": role.cluster_id, "archive": role.archive}
-        return common | (self._primary_status(written) if role.is_primary else self._secondary_status())
+        return common | (self._primary_status(archive_status) if role.is_primary else self._secondary_status())
 
     def _primary_status(self, status: Status | None) -> dict[str, Any]:
         view = self.vault.reading()
-        head = status.head if status else None
+        head = status.head if status else None  # the last stored segment
         if head:
             generation = head.generation
         elif status:
@@ -171,7 +182,14 @@ class Replication:
         }
 
     def _gauge(self, read: Callable[[dict[str, Any]], float]) -> Callable[[], dict[str, float]]:
-        return lambda: {self.vault.role.archive: read(self._secondary_status())} if self._leads_secondary else {}
+        """Return the source of a metric: one value of a secondary's status, by its archive; nothing on other nodes."""
+
+        def values() -> dict[str, float]:
+            if not self._leads_secondary:
+                return {}
+            return {self.vault.role.archive: read(self._secondary_status())}
+
+        return values
 
 
 def position_of(progress: Progress) -> dict[str, Any]:

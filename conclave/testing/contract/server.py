@@ -1,4 +1,12 @@
-"""The server of a contract test: its requests can overlap, its time can jump during a call, and it can be killed."""
+"""The server of a contract test: its requests can overlap, its time can jump during a call, and it can be killed.
+
+A contract test checks that an engine leaves an external system in order, whatever goes wrong during a call to it. A *relay*
+is a local proxy between the server and that system, which can hold a call (`relay.py`). A *trial* is one run of an action
+with one fault at one call (`trials.py`).
+
+There are three clocks. The node's clock decides when leases and jobs are due. `_Clock` measures deadlines and the pauses
+between retries. The event loop's clock ends `asyncio`'s timeouts. A pause moves the first two, and `jump` moves all three.
+"""
 
 import asyncio
 import ssl
@@ -57,9 +65,17 @@ class ContractServer(Server):
         if not (parts.hostname and parts.port):
             raise ValueError("the address of a system needs a host and a port")
         respond = throttled if callable(throttled) else lambda _: throttled
-        route = Route(parts.hostname, parts.port, parts.scheme in {"http", "https"}, respond, ignores, system_tls)
+        route = Route(
+            host=parts.hostname,
+            port=parts.port,
+            is_http=parts.scheme in {"http", "https"},
+            throttled=respond,
+            ignores=ignores,
+            system_tls=system_tls,
+        )
         port = self.run(self._relays.listen(route, tls))
-        relayed = address.replace(parts.netloc.rpartition("@")[2], f"127.0.0.1:{port}", 1)
+        _user, _, host_and_port = parts.netloc.rpartition("@")
+        relayed = address.replace(host_and_port, f"127.0.0.1:{port}", 1)
         return relayed if tls else relayed.replace("https://", "http://", 1)
 
     def _advance_node(self, seconds: float) -> None:
@@ -85,7 +101,7 @@ class TrialServer(ContractServer):
         return await asyncio.shield(self._running.fake.start(self._new_request(method.encode(), path, query, body)))
 
     async def due_work(self, after_seconds: float = 0) -> None:
-        """Do what `advance` does."""
+        """Move the node's clock, and run the work that is then due, like `Server.advance` but within the event loop."""
         self._advance_node(after_seconds)
         await self._running.due_work()
 
@@ -100,13 +116,14 @@ class TrialServer(ContractServer):
         log = list(old.replica.log or ())
         await self._relays.go_down()
         await old.stop()
-        # The end of a thread sets no event of the loop.
+        # Wait for the old node's blocking calls, whose threads are named "outside" (`sdk/connectors/resources.py`). This
+        # polls, because the end of a thread sets no event of the loop.
         while any(each.name == "outside" for each in set(threading.enumerate()) - self._threads):  # noqa: ASYNC110
             await asyncio.sleep(POLL_SECONDS)
         await asyncio.sleep(POLL_SECONDS)  # The relays break the last connections.
         self._relays.is_down = False
         new = self._running.fake = await self._new_node(old.store.now_ns())
-        new.made = old.made
+        new.made = old.made  # the result of the initialisation, with the key shares for `unseal`
         new.replica.replay(log)
         new.replica.lead()
         await new.unseal()
@@ -115,7 +132,7 @@ class TrialServer(ContractServer):
     async def _new_node(self, now_ns: int) -> FakeVault:
         self._threads: set[threading.Thread] = set(threading.enumerate())  # These are not blocking calls of this node.
         node = await super()._new_node(now_ns)
-        node.replica.log = []
+        node.replica.log = []  # With a list, the replica records its entries, which `kill` replays.
         return node
 
 

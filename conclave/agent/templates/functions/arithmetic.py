@@ -37,6 +37,8 @@ def _remainder(first: Any, second: Any) -> Any:
 
 
 def _of_numbers(operation: Callable[[Any, Any], Any]) -> Function:
+    """Turn an operation into a function of consul-template."""
+
     def call(argument: Any, piped: Any) -> Any:
         for value in (argument, piped):
             if type(value) not in (int, float):
@@ -65,6 +67,8 @@ def _as_float(value: Any) -> float:
 
 
 def _of_integers(operation: Callable[[Any, Any], Any]) -> Function:
+    """Turn an operation into a function of Sprig on whole numbers."""
+
     def call(first: Any, *rest: Any) -> Any:
         return reduce(operation, map(_as_integer, (first, *rest)))
 
@@ -72,7 +76,7 @@ def _of_integers(operation: Callable[[Any, Any], Any]) -> Function:
 
 
 def _of_decimals(operation: Callable[[Any, Any], Any]) -> Function:
-    """Calculate in decimal, so that 0.1 + 0.2 is 0.3."""
+    """Turn an operation into a function of Sprig on floats. It calculates in decimal, so that 0.1 + 0.2 is 0.3."""
 
     def call(first: Any, *rest: Any) -> float:
         decimals = (Decimal(repr(_as_float(each))) for each in (first, *rest))
@@ -108,11 +112,12 @@ def _parse_bool(text: str) -> bool:
 
 def _steps(start: int, stop: int, step: int) -> list[int]:
     numbers = range(start, stop, step) if step else range(0)
-    bounded(len(numbers))
+    bounded(len(numbers))  # It raises if the list would be too long.
     return list(numbers)
 
 
 def _loop(first: Any, second: Any = None) -> list[int]:
+    """Count up to STOP, which is left out. The arguments are STOP or START STOP, as numbers or as text."""
     start, stop = (0, first) if second is None else (first, second)
     return _steps(_parse_integer(str(start)), _parse_integer(str(stop)), 1)
 

@@ -1,4 +1,7 @@
-"""The three steps of a guarded request on the leader.
+"""The three steps, on the leader, of a request that needs approvals.
+
+A policy can *guard* an operation with a control group, whose *factors* say who must approve
+(`core/policy/control_groups.py`). Until its release, the request is *held*; `records.py` describes how it is stored.
 
 1. `hold` stores it instead of running it, and returns a wrapping token.
 2. `release` is the unwrapping of that token. It changes nothing, but has the stored request executed like a new one: with
@@ -58,12 +61,15 @@ def hold(ctx: RequestContext, operation: Operation, group: ControlGroup) -> Resp
         raise TooLarge(f"a request that needs an approval has at most {BODY_BYTES_MAX} bytes")
     if token.num_uses == USES_SPENT:
         raise PermissionDenied(f"permission denied: {NEEDS_APPROVAL}, and its token has no use left for the release")
-    canonical_object(request.body)
+    canonical_object(request.body)  # It raises unless the body is empty or a JSON object.
+    # The request ends with its wrapping token, whose lifetime is the shortest of all limits. 0 means no `max_ttl_seconds`.
     ttl_seconds = min(group.ttl_seconds, view.limits.max_lease_ttl_seconds)
     ttl_seconds = min(
         ttl_seconds, Settings(view.root.area(AREA_SETTINGS)).control_groups.max_ttl_seconds or ttl_seconds
     )
-    if token.is_batch:  # It can be neither renewed nor a parent.
+    # The wrapping token is a child of the requester's token, and so ends with it. A batch token cannot be a parent, so its
+    # own parent stands in. It cannot be renewed either, so the request gets at most its remaining lifetime.
+    if token.is_batch:
         ttl_seconds = min(ttl_seconds, token.by_wall_clock(view).ttl_left_seconds(view.now_ns) or 1)
     info, record = wrapping.wrap_request(view, request, _HELD, ttl_seconds, token.name or token.parent)
     requester = Requester(
@@ -74,8 +80,9 @@ def hold(ctx: RequestContext, operation: Operation, group: ControlGroup) -> Resp
         request.query,
         requester,
         group.factors,
-        last_restore(view).time_ns,
+        last_restore(view).time_ns,  # A later restore ends the request.
         reason=request.approval_reason,
+        # The present state of the object. If it changes before the release, the request is rejected (`changes.py`).
         revision=preview.revision if (preview := preview_of(ctx)) else None,
     )
     held = HeldRequest(view, record, approval)
@@ -84,6 +91,7 @@ def hold(ctx: RequestContext, operation: Operation, group: ControlGroup) -> Resp
     history.add(held, counted_as)
     held.put("approval", approval)
     held.put("body", request.body)
+    # The rest of the request has the requester's token, so it is encrypted with a key that only the wrapping token yields.
     held.put("request", keyring.wrap(_key(info.token), _PURPOSE, msgpack.encode(structs.replace(request, body=b""))))
     held.emit("control-group/request")
     return Response(wrap_info=info, warnings=[_HELD])
@@ -95,7 +103,11 @@ def token_hash(request: Request) -> str:
 
 
 def _counted_as(view: StateView, token: TokenRecord) -> str:
-    """Return whose limit a request counts for. A new child token gets no new limit, unless a root token has created it."""
+    """Return the entity or token against whose limit of held requests a request counts; "" if the token has no name.
+
+    A client must not get a new limit by creating a child token. So a token without an entity counts as its oldest ancestor
+    below a root token, or as the first entity that has led to the creation of that ancestor.
+    """
     if token.entity_id:
         return token.entity_id
     while token.parent:
@@ -134,7 +146,8 @@ def _approved(view: StateView, accessor: str) -> HeldRequest:
 def release(ctx: RequestContext, held: HeldRequest, text: str) -> Response:
     """Have an approved request executed after this handler; its outcome replaces the returned response.
 
-    It has the id, the address and the time limit of the unwrapping request.
+    The released request has the id, the address and the time limit of the unwrapping request. `text` is the wrapping token;
+    empty if that is the client's own token.
     """
     assert ctx.attempt is not None, "unwrapping writes"
     opened = keyring.unwrap(_key(text or ctx.request.token), _PURPOSE, held.get("request"))

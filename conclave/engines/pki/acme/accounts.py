@@ -1,4 +1,12 @@
-"""Accounts: registration, contacts, deactivation and key changes (RFC 8555, section 7.3)."""
+"""ACME accounts: registration, contacts, deactivation and key changes (RFC 8555, section 7.3).
+
+A client signs each request with its account's key, and a handler gets the verified request as a `Call`. An account belongs to
+one *directory*, an ACME endpoint of the mount such as `roles/web/acme/`. A second record, at `key_path`, leads from the key
+to the account's id.
+
+A *binding* is a one-time key for a registration, which a client with a token has obtained (`bindings.py`). Anybody can
+register without one, unless the mount requires it, so `strangers.py` limits such accounts.
+"""
 
 import re
 from typing import Any, Final
@@ -47,7 +55,13 @@ def register(call: Call) -> Response:
     binding_id = bindings.verified_id(call, requested.external_account_binding)
     contact = _checked(requested.contact or [])
     account = Account(
-        new_uuid(ctx.random), call.directory.path, call.key, ctx.wall_ns, ctx.wall_ns, contact, binding_id
+        id=new_uuid(ctx.random),
+        directory=call.directory.path,
+        key=call.key,
+        created_ns=ctx.wall_ns,
+        since_ns=ctx.wall_ns,
+        contact=contact,
+        binding_id=binding_id,
     )
     strangers.admit_account(ctx, account)
     add(ctx.storage, account)
@@ -57,7 +71,7 @@ def register(call: Call) -> Response:
 
 
 def add(storage: Storage, account: Account) -> None:
-    """Store a new account that is counted."""
+    """Store a new account. The caller must already have counted it against the mount's limits (`limits.py`)."""
     account.save(storage)
     storage.put(key_path(account.directory, account.key), account.id.encode())
 
@@ -72,7 +86,7 @@ def update(call: Call, account_id: str) -> Response:
         account.contact = _checked(requested.contact)
     if requested.status == Status.DEACTIVATED:
         cleanup.close_account(call.ctx, account, Status.DEACTIVATED)
-    elif call.message.payload:
+    elif call.message.payload:  # A request without a payload only reads.
         account.save(call.ctx.storage)
     return _shown(call, account)
 

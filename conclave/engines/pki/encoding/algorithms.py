@@ -38,6 +38,7 @@ class KeyKind(NamedTuple):
     @property
     def is_quick(self) -> bool:
         """Whether generating such a key, or signing with it, costs less than handing the work to a thread."""
+        # That leaves Ed25519, P-224 and P-256.
         return self.bits <= 256 and self.type != "mldsa"
 
     def generate(self) -> PrivateKey:
@@ -46,9 +47,9 @@ class KeyKind(NamedTuple):
             return _ML_DSA[self.bits]()
         if self.type == "ec":
             return ec.generate_private_key(_CURVES[self.bits])
-        return (
-            rsa.generate_private_key(65537, self.bits) if self.type == "rsa" else ed25519.Ed25519PrivateKey.generate()
-        )
+        if self.type == "rsa":
+            return rsa.generate_private_key(public_exponent=65537, key_size=self.bits)
+        return ed25519.Ed25519PrivateKey.generate()
 
 
 class Scheme(NamedTuple):
@@ -57,7 +58,7 @@ class Scheme(NamedTuple):
     key_type: str
     hash_bits: int = 0  # 0 for ed25519 and mldsa
     is_pss: bool = False
-    parameter_set: int = 0  # of mldsa
+    parameter_set: int = 0  # of mldsa: 44, 65 or 87; 0 for all other types
 
     @property
     def hash(self) -> Hash | None:
@@ -66,7 +67,7 @@ class Scheme(NamedTuple):
 
     @property
     def pss(self) -> padding.PSS | None:
-        """Its padding, if that is not the default one."""
+        """Its PSS padding, with a salt as long as the hash; None if it is not RSA with PSS."""
         return padding.PSS(padding.MGF1(_HASHES[self.hash_bits]), self.hash_bits // 8) if self.is_pss else None
 
     def fits(self, kind: KeyKind) -> bool:
@@ -171,5 +172,7 @@ def scheme_for(kind: KeyKind, signature_bits: int = 0, use_pss: bool = False) ->
         return Scheme("rsa", signature_bits or 256, use_pss)
     if kind.type == "mldsa":
         return Scheme("mldsa", parameter_set=kind.bits)
-    # P-224 and P-256 use SHA-256, P-384 uses SHA-384, and P-521 uses SHA-512. Ed25519 has 0 bits, and so no hash.
-    return Scheme(kind.type, kind.bits and min(max(kind.bits, 256), 512))
+    if not kind.bits:  # Ed25519 has no hash to choose.
+        return Scheme(kind.type)
+    # P-224 and P-256 use SHA-256, P-384 uses SHA-384, and P-521 uses SHA-512.
+    return Scheme(kind.type, hash_bits=min(max(kind.bits, 256), 512))

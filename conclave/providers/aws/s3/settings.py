@@ -1,4 +1,4 @@
-"""The settings of a bucket, and the endpoint and key that follow from them. They override the environment."""
+"""The settings of a bucket, and the endpoint and key that follow from them. Settings override the environment."""
 
 import re
 from collections.abc import Mapping
@@ -13,7 +13,9 @@ from conclave.storage.errors import ObjectStoreError
 _ENDPOINT: Final = re.compile(
     r"(?:(https?)://)?([\w-]+(?:\.[\w-]+)*\.?|\[[0-9a-fA-F:]+\])(:\d{1,5})?((?:/[\w.~-]+)*)/?", re.ASCII
 )
+"""Its groups are the scheme, the host, the port with its colon, and the path. Only the host is required."""
 _WITHOUT_SUBDOMAINS: Final = re.compile(r"localhost|[\d.]+|\[.*")
+"""The hosts that cannot have a bucket's name in front: localhost, and IPv4 and IPv6 addresses."""
 _PATTERNS: Final = {
     "aws_s3_bucket": r"[A-Za-z0-9][\w.-]{0,254}",
     "aws_s3_region": r"[\w.-]*",
@@ -77,33 +79,39 @@ def validate(settings: S3Settings, prefix: str) -> None:
 
 
 def bucket_endpoint(settings: S3Settings, environment: Mapping[str, str]) -> BucketEndpoint:
-    """Return the endpoint, or raise `ObjectStoreError`."""
+    """Return the endpoint, or raise `ObjectStoreError`.
+
+    The bucket is named in the host, as in `backups.s3.eu-west-1.amazonaws.com`. It is named in the path instead, as in
+    `localhost:9000/backups`, if the settings say so, if the endpoint comes from the environment, or if the bucket's name
+    cannot be a subdomain of the host.
+    """
     bucket = settings.aws_s3_bucket
     region = _region(settings, environment)
-    inherited = environment.get("AWS_ENDPOINT_URL_S3") or environment.get("AWS_ENDPOINT_URL")
-    endpoint = settings.aws_s3_endpoint or inherited or f"s3.{region}.{domain_of(region)}"
+    from_environment = environment.get("AWS_ENDPOINT_URL_S3") or environment.get("AWS_ENDPOINT_URL")
+    endpoint = settings.aws_s3_endpoint or from_environment or f"s3.{region}.{domain_of(region)}"
     scheme, host, port, path = _split_endpoint(endpoint, disables_tls=settings.aws_s3_disable_tls)
-    is_inherited = bool(inherited) and not settings.aws_s3_endpoint
+    is_from_environment = bool(from_environment) and not settings.aws_s3_endpoint
     can_be_subdomain = re.fullmatch("[a-z0-9-]+", bucket) and not _WITHOUT_SUBDOMAINS.fullmatch(host)
-    if settings.aws_s3_force_path_style or is_inherited or not can_be_subdomain:
+    if settings.aws_s3_force_path_style or is_from_environment or not can_be_subdomain:
         return BucketEndpoint(scheme, host + port, f"{path}/{bucket}", region)
     return BucketEndpoint(scheme, f"{bucket}.{host}{port}", path, region)
 
 
 def _region(settings: S3Settings, environment: Mapping[str, str]) -> str:
-    inherited = environment.get("AWS_REGION") or environment.get("AWS_DEFAULT_REGION")
-    region = settings.aws_s3_region or inherited or DEFAULT_REGION
+    from_environment = environment.get("AWS_REGION") or environment.get("AWS_DEFAULT_REGION")
+    region = settings.aws_s3_region or from_environment or DEFAULT_REGION
     if not re.fullmatch(_PATTERNS["aws_s3_region"], region, re.ASCII):
         raise ObjectStoreError("AWS_REGION must be a name like us-east-1")
     return region
 
 
 def _split_endpoint(endpoint: str, *, disables_tls: bool) -> tuple[str, str, str, str]:
-    """Return the scheme, the host, the port and the path. The port has its colon; the scheme's default is empty."""
+    """Return the scheme, the host, the port and the path. The port has its colon, or is "" if it is the scheme's default."""
     found = _ENDPOINT.fullmatch(endpoint)
-    if found is None or int((found[3] or ":0")[1:]) > 0xFFFF:
+    scheme, host, port, path = found.groups("") if found else ("", "", "", "")
+    is_port_valid = not port or int(port.removeprefix(":")) <= 0xFFFF
+    if found is None or not is_port_valid:
         raise ObjectStoreError("the S3 endpoint must be a host, or an HTTP or HTTPS URL without a user or a query")
-    scheme, host, port, path = found.groups("")
     if scheme == "https" and disables_tls:
         raise ObjectStoreError("aws_s3_disable_tls contradicts an endpoint with https://")
     if not scheme:
@@ -114,7 +122,7 @@ def _split_endpoint(endpoint: str, *, disables_tls: bool) -> tuple[str, str, str
 
 
 def fixed_key(settings: S3Settings, environment: Mapping[str, str]) -> Key | None:
-    """Return the key of the settings or the variables, or None for the node's other credentials."""
+    """Return the access key of the settings, or else of the environment. With None, the node's other credentials apply."""
     if settings.aws_access_key_id:
         return Key(settings.aws_access_key_id, settings.aws_secret_access_key, settings.aws_session_token)
     access_key, secret_key, token = (clean_value(environment.get(name, "")) for name in _KEY_VARIABLES)

@@ -1,6 +1,11 @@
-"""Implements `ctx.external_key`. Only the leader calls holders; each configuration is a resource of `sys/`.
+"""Implements `ctx.external_key`, with which an engine signs and encrypts with a key that never leaves another system.
 
-A *resource* is an object that the leader keeps open between requests. Here it is the client of one holder.
+That system is the key's *holder*: an HSM, or another server's transit engine. A *configuration* is the stored way to reach
+one holder, and a *reference* names a key as "CONFIGURATION:KEY". Only the leader calls holders. It keeps the client of each
+configuration open between requests, as a *resource* of `sys/` (`sdk/connectors/resources.py`).
+
+An HSM allows only a few logins with a wrong PIN. So a rejection is stored with the configuration, and that PIN is not sent
+again, even by the next leader.
 
 A seal may use the same external key as a mount, whose users must not decrypt an unseal key. So a plaintext that has the
 form of an unseal key gets a suffix before its encryption, and decryption rejects such a plaintext without the suffix.
@@ -80,13 +85,18 @@ class ExternalKeys:
 
     def key(self, ctx: RequestContext, reference: str, *, is_anonymous: bool) -> ExternalKey:
         """Implement `MountContext.external_key`."""
-        if not self._vault.leads and ctx.attempt is None and ctx.run_step is None:  # a read on a standby
+        is_read = ctx.attempt is None and ctx.run_step is None  # A write has an attempt, and a job has `run_step`.
+        if not self._vault.leads and is_read:
             raise NeedsLeader
         settings = KeyTable(ctx.view).granted(reference, ctx.mount.uuid, ctx.mount.path)
         return _Key(self, ctx, reference, settings, is_anonymous)
 
     def holder(self, namespace: Namespace, config: str) -> LimitedHolder:
-        """Return the holder of a configuration as it is committed now, so that an older request opens no older one."""
+        """Return the holder of a configuration, and open it if necessary.
+
+        The settings come from the committed state, not from a request's view. Otherwise, a request that began before a change
+        of the settings would replace the open holder by one with the old settings.
+        """
         if not self._vault.leads:
             raise Unavailable("this node no longer leads; try again")
         table = self._table(namespace)
@@ -94,13 +104,14 @@ class ExternalKeys:
         if record.is_rejection_certain:
             raise Unavailable(WRONG_PIN)
         new_holder = partial(self._new_holder, namespace)
-        return self._vault.jobs.resource(
-            table.system.info(0, 0), f"external-keys/{config}", record.settings, new_holder
-        )
+        # The lifetimes of leases do not matter for a resource.
+        system = table.system.info(default_lease_ttl_seconds=0, max_lease_ttl_seconds=0)
+        return self._vault.jobs.resource(system, f"external-keys/{config}", record.settings, new_holder)
 
     def location(self, namespace: Namespace, reference: str, key: KeySettings) -> str:
-        """Return the `key_location` of the key that `holder` reaches now."""
-        return key_location(self._table(namespace).config(reference.partition(":")[0]).settings, key)
+        """Return the text by which `non_seal_keys` names a key, for the committed settings that `holder` uses."""
+        config, _, _ = reference.partition(":")
+        return key_location(self._table(namespace).config(config).settings, key)
 
     async def verify(self, namespace: Namespace, settings: Settings) -> None:
         """Log in with settings that are not stored yet. Raises like `Holder.call`."""
@@ -112,10 +123,15 @@ class ExternalKeys:
     def _new_holder(self, namespace: Namespace, settings: Settings) -> LimitedHolder:
         if settings.plugin == "transit":
             return LimitedHolder(self.fakes.get(settings.address) or Transit(settings), running_max=CALLS_MAX // 2)
-        note = partial(self._store_rejection, namespace, settings)
+        store_rejection = partial(self._store_rejection, namespace, settings)
+        # A suspect PIN is not sent to an HSM that reports failed attempts (`hsm.py`).
         is_suspect = any(each.is_pin_rejected for each in _same_logins(self._table(namespace), settings).values())
         hsm = Hsm(
-            settings, namespace.path, self.libraries, lambda: self._vault.spawn(note()), is_pin_suspect=is_suspect
+            settings,
+            namespace.path,
+            self.libraries,
+            lambda: self._vault.spawn(store_rejection()),
+            is_pin_suspect=is_suspect,
         )
         return LimitedHolder(hsm, running_max=1)
 
@@ -133,7 +149,10 @@ class ExternalKeys:
             await asyncio.sleep(SEARCH_SECONDS)
 
     def keep_credentials(self, namespace: Namespace) -> None:
-        """Start the missing renewals of a namespace, unless it is sealed or this node is a drill's."""
+        """Start renewing the credentials of each configuration in a namespace, where that has not begun yet.
+
+        Nothing happens in a sealed namespace, or on a node with `pause_jobs`, which is meant for trying out a restore.
+        """
         if self._vault.jobs.is_paused:
             return
         with contextlib.suppress(RequestError):
@@ -161,6 +180,7 @@ class ExternalKeys:
 
 
 def _same_logins(table: KeyTable, settings: Settings) -> dict[str, Config]:
+    """Return the configurations with the same PIN for the same token of an HSM as `settings`, by their names."""
     records = {config: table.config(config) for config in table.configs()}
     return {config: each for config, each in records.items() if login_digest(each.settings) == login_digest(settings)}
 
@@ -202,10 +222,12 @@ class _Key(ExternalKey):
 
     @override
     async def encrypt(self, plaintext: bytes, associated_data: bytes = b"", *, owner: bytes = b"") -> bytes:
+        # `decrypt` removes one suffix, so a plaintext that already ends with one needs another.
         if has_suffix(plaintext) or (may_be_sealed(plaintext) and self._location() not in self.service.non_seal_keys):
             plaintext += suffix_of(owner)
         with self._holder() as holder:
             ciphertext = await self._ask(holder, Call("encrypt", self.settings, plaintext, associated_data))
+            # Each key is tried once with associated data, and once without.
             proof = (self.settings, bool(associated_data))
             if proof not in holder.proofs:
                 await self._prove(holder, Call("decrypt", self.settings, ciphertext, associated_data), plaintext)
@@ -225,7 +247,7 @@ class _Key(ExternalKey):
             return
         except (InvalidRequest, Unavailable) as error:
             failure = error
-        remedy = _TRANSIT_REMEDY if self.settings.name else _HSM_REMEDY
+        remedy = _TRANSIT_REMEDY if self.settings.name else _HSM_REMEDY  # Only transit's keys have a `name`.
         kind = InvalidRequest if isinstance(failure, InvalidRequest) else Unavailable
         raise kind(f"the key cannot decrypt its own ciphertext: {failure}. {remedy}")
 
@@ -234,6 +256,7 @@ class _Key(ExternalKey):
         location = self._location()  # The configuration can change during the call.
         plaintext = await self._call(Call("decrypt", self.settings, ciphertext, associated_data))
         is_suffixed = has_suffix(plaintext)
+        # A value with the form of an unseal key is foreign unless `encrypt` has given it the suffix of this owner.
         is_foreign = not plaintext.endswith(suffix_of(owner)) if is_suffixed else may_be_sealed(plaintext)
         if is_foreign and location not in self.service.non_seal_keys:
             raise InvalidRequest(
@@ -250,6 +273,7 @@ class _Key(ExternalKey):
             return await self._ask(holder, call)
 
     async def _ask(self, holder: LimitedHolder, call: Call) -> bytes:
+        """Make a call, and name its mount and its client, which take turns in the holder's queue."""
         token = self.ctx.token_record
         client: str | int | None = None
         if token is not None:
@@ -261,9 +285,13 @@ class _Key(ExternalKey):
 
     @contextlib.contextmanager
     def _holder(self) -> Iterator[LimitedHolder]:
-        """Limit, count and explain one call. A client without a token learns nothing about the holder."""
+        """Yield the key's holder for a block with a time limit, and record the block's result and duration as metrics.
+
+        A failure gets the key's reference in its message. A client without a token learns nothing about the holder: it gets
+        a general `HolderFailed`, even for an invalid request.
+        """
         namespace = self.ctx.view.namespace
-        config = self.reference.partition(":")[0]
+        config, _, _ = self.reference.partition(":")
         metrics = self.service.metrics
         now = asyncio.get_running_loop().time
         began = now()

@@ -1,4 +1,13 @@
-"""sys/invitations: a new machine gets the cluster's settings and a certificate. It becomes a member only by unsealing."""
+"""sys/invitations: a new machine gets the cluster's settings and a certificate. It becomes a member only by unsealing.
+
+1. An operator creates an invitation for the machine's address, and gets a secret.
+2. On the machine, `conclave setup -join` accepts the invitation, with that secret and a public key of its own.
+3. The active node connects to the invited address, to check that the machine with this key is there
+   (`lifecycle/invitations/machine.py`). It then returns the settings, and a certificate for the key.
+
+If a member already has the invited address, the new machine *replaces* it: that member is removed in step 3, and the machine
+gets its id.
+"""
 
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -33,7 +42,7 @@ lazy from conclave.system.lifecycle.tls.issuing import fingerprint
 
 TTL_SECONDS_MAX: Final = 3600
 CERTIFICATE_LIFETIME: Final = timedelta(days=1)
-"""The node signs its own certificate as soon as it is unsealed."""
+"""Of the machine's first certificate. It can be short, because the node signs its own as soon as it is unsealed."""
 BODY_BYTES_MAX: Final = 2048
 REMOVAL: Final = "sys/storage/raft/remove-peer"
 
@@ -71,7 +80,7 @@ class InvitationOperations:
         ttl_ns = int((body.ttl or TTL_SECONDS_MAX) * NANOSECONDS)
         if not 0 < ttl_ns <= TTL_SECONDS_MAX * NANOSECONDS:
             raise InvalidRequest("ttl must be positive, and at most 1h")
-        invited = Invited(host, port, ctx.now_ns + ttl_ns, ctx.wall_ns + ttl_ns)
+        invited = Invited(host, port, end_ns=ctx.now_ns + ttl_ns, wall_end_ns=ctx.wall_ns + ttl_ns)
         ca = self._ca(ctx.view)
         replaced, others = self._members(invited)
         if replaced == self.node.node_id:
@@ -116,7 +125,9 @@ class InvitationOperations:
         await machine.call_back(invited.host, invited.port, body.secret, body.public_key)
         seal = await ctx.in_thread(lambda: describe_seal(self.lifecycle.node.seal_blocks))
         replaced, _ = self._members(invited)
-        is_repeat = bool(invited.key_hash)  # Then the member at this address may already be the new machine.
+        # Remove only the member for which the inviter's permission was checked. If this machine has used the invitation
+        # before, remove none: the member at this address may already be the new machine.
+        is_repeat = bool(invited.key_hash)
         if replaced and replaced == invited.replaces and not is_repeat:
             await self._remove_replaced(replaced)
 
@@ -144,7 +155,10 @@ class InvitationOperations:
             raise InvalidRequest(f"the member {node_id} has this address: {error}") from error
 
     def _other_name(self, invited: Invited) -> str:
-        """Return a free name if a member that has moved still has the usual one; else ""."""
+        """Return a free id for the new node if its usual one is taken; "" if it can use the usual one.
+
+        `setup` names a node after its address. A member that has moved away from this address still has that name.
+        """
         usual = node_name(invited.host, invited.port)
         taken = {peer.node_id for peer in self.node.membership.peers()}
         if usual not in taken:
@@ -160,6 +174,7 @@ class InvitationOperations:
             "address": join(invited.host, invited.port),
             "cluster_name": info.name if info else "",
             "api_addresses": _urls(others),
+            # The new machine checks that it can reach each of these.
             "required_addresses": [*_urls(alive), *(f"https://{peer.cluster_address}" for peer in alive)],
         }
 
@@ -180,7 +195,10 @@ class InvitationOperations:
         return ca
 
     def _members(self, invited: Invited) -> tuple[str, list[Peer]]:
-        """Return the id of the member at the invited address, or ""; and the other members, the fittest first."""
+        """Return the id of the member at the invited address, or ""; and the other members.
+
+        Among those, the leader comes first, and then the healthy ones.
+        """
         peers = sorted(self.node.membership.peers(), key=lambda peer: (not peer.is_leader, not peer.is_healthy))
         address = join(invited.host, invited.port + 1)  # The cluster port is one above the API's.
         replaced = next((peer.node_id for peer in peers if peer.cluster_address.lower() == address), "")

@@ -1,4 +1,9 @@
-"""Compares two secrets, and copies a key from one to the other. No page here has a value."""
+"""Compares two secrets, and copies a key from one to the other. No page here sends a secret's values to the browser.
+
+A copy must not overwrite a value that has changed since the comparison. So each row's form has the field `seen`, with a
+*fingerprint* of the key's value in each secret: an HMAC that does not reveal the value (`draft.py`). `copy_key` computes
+the fingerprints again, and rejects the copy if they differ.
+"""
 
 from typing import Any
 
@@ -40,16 +45,18 @@ async def compare_paths(ctx: PageContext, name: str) -> Response:
         right = (await place_at(ctx, typed)).like(left)
     except InvalidRequest as error:
         return ctx.render("kv/compare.html", status=400, **values | {"error": filters.message(error)})
-    return ctx.render("kv/compare_secrets.html", right=right, **values, **await _secrets(ctx, left, right))
+    return ctx.render("kv/compare_secrets.html", right=right, **values, **await _comparison(ctx, left, right))
 
 
-async def _secrets(ctx: PageContext, *places: Place) -> dict[str, Any]:
+async def _comparison(ctx: PageContext, *places: Place) -> dict[str, Any]:
+    """Return the template's values for the left and the right place. A page has the keys after the query's `after`."""
     secrets = [await place.store.secret(place.name) for place in places]
     states = [await secret.comparable() for secret in secrets]
     sides = list(zip(secrets, states, strict=True))
     after = ctx.query.get("after")
     salt = new_salt(ctx)
-    rows = [row for row in compared_keys(states[0].data, states[1].data) if after is None or row.key > after]
+    left, right = states
+    rows = [row for row in compared_keys(left.data, right.data) if after is None or row.key > after]
     return {
         "sides": sides,
         "rows": rows[:PAGE_NAMES],
@@ -61,14 +68,14 @@ async def _secrets(ctx: PageContext, *places: Place) -> dict[str, Any]:
 
 
 def _may_take(secret: Secret, state: Snapshot) -> bool:
-    """Whether a key can be added. A new version of a deleted secret would bring it back with that key alone."""
+    """Whether a key can be copied to a secret. Not to a deleted one: a new version would revive it with that key alone."""
     if state.state == "missing":
         return secret.may.create
     return state.state == "live" and (secret.may.update or secret.may.patch)
 
 
 def _seen(ctx: PageContext, salt: str, key: str, states: list[Snapshot]) -> str:
-    """Return a fingerprint of one key in both secrets."""
+    """Return the fingerprints of one key in both secrets. A secret without the key gives its state, such as "live"."""
     secret_key = fingerprint_key(ctx, salt)
     return " ".join(fingerprint(secret_key, key, each.data[key]) if key in each.data else each.state for each in states)
 
@@ -80,6 +87,7 @@ async def copy_key(ctx: PageContext, name: str) -> Response:
     key = key_in(ctx.form.get("key", ""))
     there = (await place_at(ctx, ctx.query.get("with", ""))).like(Place(here.store, name))
     secrets = [here, await there.store.secret(there.name)]
+    # A masked read returns the values, too. But nobody sees them, so reports do not count it as a use of the secret.
     states = [await secret.read(is_masked=True) for secret in secrets]
     if ctx.form.get("to") == "right":
         target = secrets[1]

@@ -1,5 +1,10 @@
 """The pages and actions that create and edit a secret.
 
+Each request rebuilds an `Editor` from the submitted form (`form.py`). Its *draft* is the edited content, and the draft's
+`base` has a fingerprint of each value that the edit began with. The fingerprints show which keys others have changed
+meanwhile (`draft.py`). A `Snapshot` is the stored secret, as far as the token may know it; its state is "unknown" if the
+token cannot even tell whether the secret exists (`store.py`).
+
 A save never overwrites a change that the person has not seen, and a repeated save writes once. With versions, check-and-set
 guarantees that. Without them, the secret is compared just before the write, which leaves a gap of milliseconds.
 """
@@ -55,7 +60,7 @@ async def _submitted(ctx: PageContext, name: str) -> Editor:
 
 @secret_action("import")
 async def import_dotenv(ctx: PageContext, name: str) -> Response:
-    editor = await _submitted(ctx, name)
+    editor = await _submitted(ctx, name)  # Reading the form adds the values of its .env file to the rows.
     return editor.render(400 if editor.errors else 200)
 
 
@@ -76,12 +81,15 @@ async def edit_as_json(ctx: PageContext, name: str) -> Response:
     editor = await _submitted(ctx, name)
     if editor.errors:
         return editor.render(400)
-    # Revealing stored values counts as a use, and a denial names the missing rule.
+    # The JSON reveals the stored values, if the secret had any. So this needs `read` instead of `_current`: reports count
+    # `read` as a use of the secret, and its denial names the rule that the token lacks.
     if editor.secret and editor.draft.base:
         current = await editor.secret.read()
     else:
         current = await _current(editor.secret)
-    if editor.mode == "closed":
+    if (
+        editor.mode == "closed"
+    ):  # The secret has too many keys for rows, so the form had no content. The edit begins now.
         editor = Editor.opened(editor.store, editor.secret, current)
     if editor.secret and _has_conflict(editor, editor.secret, current):
         return await _conflict(editor, editor.secret, current)
@@ -184,7 +192,7 @@ def _is_unchanged(editor: Editor, current: Snapshot) -> bool:
 
 
 def _data(editor: Editor, stored: Mapping[str, Any]) -> dict[str, Any] | None:
-    """Return the data to save; None if the form has errors."""
+    """Return the data to save; None if the form has errors, which the editor then has for its page."""
     data = editor.draft.data(stored)
     if data is None:
         if editor.mode == "json":
@@ -193,13 +201,15 @@ def _data(editor: Editor, stored: Mapping[str, Any]) -> dict[str, Any] | None:
     if not data:
         editor.errors[""] = _NO_KEYS
         return None
+    # A new value with invisible characters is an error, until the person confirms it in the field "exact".
     confirmed = editor.store.ctx.form.getlist("exact")
-    if editor.draft.has_unseen(confirmed, is_json=editor.mode == "json"):
+    if editor.draft.has_unseen(confirmed, is_json=editor.mode == "json"):  # This also sets the errors of the rows.
         return None
     return data
 
 
 def _has_conflict(editor: Editor, secret: Secret, current: Snapshot) -> bool:
+    # If the token may not read the values, fingerprints cannot show a changed value. Then any other version is a conflict.
     is_hidden_change = not secret.may.read and current.version != editor.version
     return is_hidden_change or any(editor.draft.changes_of_others(current.data))
 

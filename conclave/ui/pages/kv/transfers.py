@@ -1,7 +1,12 @@
-"""Copies, moves, deletes and undeletes secrets and folders with the commands' code: first as a preview, then in fact.
+"""Copies, moves, deletes and undeletes secrets and folders with the code of the `kv` commands (`conclave/copying/`).
 
-One request handles one batch. The form has the position, so any node can take the next batch. Only secrets that the preview
-has found are overwritten, deleted or undeleted; so if such a batch fails halfway, the rest needs a new preview.
+`ask` shows the form, `preview` begins a dry run, and `start` begins the real run. One request handles one *batch* of at most
+`BATCH_SECRETS` secrets, and `go_on` takes each further batch of either run. The form has the whole state as a `Job`, so any
+node can take the next batch.
+
+Only secrets that the preview has found are overwritten, deleted or undeleted. For that, the preview keeps a digest of these
+secrets for each batch, and a batch of the real run must have one of the digests. So if such a batch fails halfway, the rest
+needs a new preview.
 """
 
 import hashlib
@@ -43,11 +48,13 @@ class Job(Struct):
 
     Attributes:
         after: the last path of the last batch.
+        done: the number of secrets that this run has handled.
         total: the number of secrets in the preview.
         previewed: a digest of the paths that each batch of the preview would overwrite, delete or undelete.
         counts: by result: that of an `Outcome`, "conflict", "failed" or "skipped".
         listed: the first paths of each result, with their remarks.
-        since: the time from which deletions are undone. Other jobs have that of their preview.
+        since: for an undelete, the time from which deletions are undone. Other jobs have the time of their preview, so that
+            the result of a delete can offer to undo it.
     """
 
     verb: Literal["copy", "move", "delete", "undelete"]
@@ -76,10 +83,15 @@ class Job(Struct):
         findings = (f"{filters.sentence(each.reason)} {each.remedy}" for each in outcome.skipped + outcome.notes)
         remarks = " ".join([*outcome.losses, *findings])
         rows = [*self.listed.get(result, ()), (outcome.path, remarks)]
-        self.listed[result] = sorted(rows, key=lambda row: not row[1])[:LISTED_MAX]
+        with_remarks = [(path, text) for path, text in rows if text]
+        without_remarks = [(path, text) for path, text in rows if not text]
+        self.listed[result] = [*with_remarks, *without_remarks][:LISTED_MAX]
 
     def check(self, endangered: Iterable[str]) -> None:
-        """Record the paths that a batch overwrites, deletes or undeletes; after the preview, reject others."""
+        """Record the paths that a batch overwrites, deletes or undeletes; after the preview, reject others.
+
+        A caller can append a secret's version or losses to its path. A change of those then stops the run, too.
+        """
         paths = list(endangered)
         digest = hashlib.sha256(msgspec.json.encode(paths)).hexdigest()[:16]
         if self.is_preview:
@@ -135,7 +147,7 @@ def _new_job(ctx: PageContext, target: str) -> Job:
         "is_current_only": "current_only" in ctx.form,
         "is_permanent": "permanent" in ctx.form or not Store(ctx).is_versioned,
     }
-    return _decoded(msgspec.json.encode(fields))
+    return _decoded(msgspec.json.encode(fields))  # Decoding checks the verb, which comes from the address.
 
 
 def _job_in(ctx: PageContext) -> Job:
@@ -157,8 +169,9 @@ async def _advance(ctx: PageContext, name: str, job: Job) -> Response:
     except InvalidRequest as error:
         return await _render("kv/transfer.html", source, job, status=400, error=filters.message(error))
     if job.target and not job.is_preview:
-        target.store.note_write()
+        target.store.note_write()  # If the target is the cubbyhole, signing out must now ask first.
     state = msgspec.json.encode(job).decode()
+    # The page needs the token's capabilities. For a folder, those at a made-up secret in it stand for all.
     probe = name + ANY_NAME if is_folder(name) else name
     may = (await source.store.secret(probe)).may
     return await _render("kv/transfer_progress.html", source, job, target=target, state=state, may=may)
@@ -174,9 +187,11 @@ async def _target(job: Job, source: Place) -> Place:
 
 def _run_batch(job: Job, source: Place, target: Place, remote: Remote) -> None:
     report = Report()
-    found = (
-        trees.walk(remote, source.tree, report, with_itself=False, after=job.after) if is_folder(source.name) else [""]
-    )
+    found: Iterable[str]
+    if is_folder(source.name):
+        found = trees.walk(remote, source.tree, report, with_itself=False, after=job.after)
+    else:
+        found = [""]  # Paths are relative to the source, so this is the secret itself.
     paths = list(islice(found, BATCH_SECRETS))
     if job.verb == "delete":
         loses_versions = job.is_permanent and source.store.is_versioned
@@ -230,7 +245,8 @@ def _transfer(job: Job, source: Place, target: Place, remote: Remote, paths: lis
         is_move=job.verb == "move",
         is_recursive=is_folder(source.name),
         is_current_only=job.is_current_only,
-        overwrites=job.overwrites or job.is_preview,
+        overwrites=job.overwrites
+        or job.is_preview,  # A preview shows a different secret as a conflict, not as a failure.
     )
     if job.is_preview or job.overwrites:
         planned = list(transfer(is_dry_run=True).run(paths))

@@ -1,4 +1,12 @@
-"""The editor of a policy. It saves only over the version that it has shown, after showing warnings and effects."""
+"""The editor of a policy. It saves only over the version that it has shown, after showing warnings and effects.
+
+*Findings* are the errors and warnings in the policy's text (`findings.py`). The *preview* is the response of `DRY_RUN`, which
+tells how the change would affect access.
+
+A save with warnings or with a notable preview first only shows them, and a second save goes through. The server stores
+nothing in between. Instead, the form has two hidden fields: `seen` has the `Draft.digest` of the warnings that were shown,
+and `previewed` has the `Draft.fingerprint` of the change whose preview was shown.
+"""
 
 import difflib
 import hashlib
@@ -45,7 +53,7 @@ class Draft:
     """The content of the editor.
 
     Attributes:
-        version: the one that saving replaces; 0 if the policy must not exist.
+        version: the policy's version that saving replaces; 0 if the policy must not exist.
         findings: None if the text could not be checked.
         errors: by the name of their field; "" for the whole form.
         rival: the record that somebody else has saved meanwhile.
@@ -138,7 +146,7 @@ async def save_draft(ctx: PageContext, name: str) -> Response:
     if draft.expiration:
         body["expiration"] = draft.expiration
     else:
-        body["ttl"] = 0
+        body["ttl"] = 0  # This removes an earlier expiration.
     try:
         reply = await ctx.api.write(path, body)
     except InvalidRequest as error:
@@ -176,6 +184,7 @@ def _is_notable(draft: Draft, answer: answers.Answer) -> bool:
         if has_failed or effects["exists"]:  # The name may be invalid or taken, and saving will report that.
             return False
         return bool(effects["changes"])
+    # `gaps` are the parts that the dry run could not examine. With `since`, the person has asked about past requests.
     return has_failed or bool(effects["changes"] or answer.gaps or draft.since)
 
 

@@ -1,4 +1,9 @@
-"""Finds policies and roles by their paths, for the search. They have no index, so their lists are read, within limits."""
+"""Finds policies and roles by their paths, for the search. They have no index, so their lists are read, within limits.
+
+A *folder* is the path of such a list, such as `sys/policies/acl/` or `database/roles/`. An engine's *outline*, which is
+derived from its routes, tells where it lists roles (`pages/declared/outline.py`). If the token may not list every folder, the
+paths in the rules of its own policies are searched, too.
+"""
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -15,11 +20,13 @@ from conclave.ui.pages.declared.outline import Collection, outline_of
 from conclave.ui.rules import granted_below
 
 LISTS_MAX: Final = 40
+"""The most folders that one search lists."""
 NAMES_MAX: Final = 5000
-"""Of one list. Each pause in typing reads all these names."""
+"""The most names that are read from one folder. Each pause in typing reads them all."""
 CHECKED_PATHS_MAX: Final = 500
-"""The lists, and the matches, whose capabilities are queried."""
+"""The most folders, and the most matches, for which the token's capabilities are queried."""
 RULES_AT_ONCE: Final = 256
+"""After this many of the token's rules, other requests get a turn."""
 
 
 class Named(NamedTuple):
@@ -30,7 +37,10 @@ class Named(NamedTuple):
 
 
 async def policies_and_roles(ctx: PageContext, words: Sequence[str], prefix: str, limit: int) -> Named:
-    """Return the policies and roles whose path has all folded words, one of them in the name."""
+    """Return the policies and roles whose path starts with `prefix`, and has all words, at least one in its last segment.
+
+    The words must be results of `fold`, which removes differences of case.
+    """
     mounts = await ctx.mounts.all("auth", "secret")
     folders = await _folders(mounts, prefix)
     permissions = await ctx.api.permissions(folders[:CHECKED_PATHS_MAX])
@@ -49,6 +59,7 @@ async def policies_and_roles(ctx: PageContext, words: Sequence[str], prefix: str
 
 async def _folders(mounts: Sequence[Mount], prefix: str) -> list[str]:
     """Return the lists of policies and roles that may have paths with this prefix."""
+    # Mounts of one kind have their roles at the same paths, so one mount of each kind is examined.
     one_mount_by_kind = {mount.kind: mount for mount in mounts}
     roles_by_kind = {}
     for kind, mount in one_mount_by_kind.items():
@@ -76,6 +87,7 @@ async def _listed_matches(ctx: PageContext, folders: Sequence[str], words: Seque
 
 
 def _roles(mount: Mount) -> Iterator[Collection]:
+    """Return the lists of a mount's engine whose items are roles with paths of their own."""
     collections = outline_of(mount.engine).collections if mount.engine else ()
     return (each for each in collections if each.is_offered and each.item and each.noun.endswith("role"))
 
@@ -84,7 +96,9 @@ def _matches(path: str, words: Sequence[str], prefix: str) -> bool:
     folded = fold(path)
     if not path.startswith(prefix) or not all(word in folded for word in words):
         return False
-    return any(word.rpartition("/")[2] in folded.rpartition("/")[2] for word in words)
+    _, _, name = folded.rpartition("/")
+    # Of a word with slashes, such as "roles/app", only the last segment can be in the name.
+    return any(word.rpartition("/")[2] in name for word in words)
 
 
 def _names_one(mounts: Sequence[Mount], rule: str) -> bool:
@@ -96,4 +110,4 @@ def _names_one(mounts: Sequence[Mount], rule: str) -> bool:
     found = outline.endpoint_at(rule.removeprefix(mount.path))
     if rule.startswith(POLICIES):
         return True
-    return found is not None and outline.owner_of(found[0]) in list(_roles(mount))
+    return found is not None and outline.owner_of(found.endpoint) in list(_roles(mount))

@@ -7,9 +7,11 @@ Rejections are raised as request errors; `api/protocol/envelope.py` knows their 
 * The method: PUT equals POST. LIST and SCAN are methods, or a GET with `?list=true` or `?scan=true`. HEAD is only for
   `sys/health` and the nonces of ACME. A GET with `?help` reads the help of its path.
 * Headers: `X-Vault-Token` or `Authorization: Bearer`, `X-Vault-Wrap-TTL`, `X-Vault-Namespace`,
-  `X-Vault-Index` (only checked, because every read is up to date), forwarding, and those that ask for a stream of events.
-* A loaded snapshot: `read_snapshot_id` in a read; `recover_snapshot_id` or `X-Vault-Recover-*` in a write. In any other
-  request they are rejected, because it would reach the live record.
+  `X-Vault-Index` (only checked, because every read is up to date), those that control forwarding to the leader, and those
+  that ask for a stream of events.
+* A *loaded snapshot* is a backup that the leader has opened beside the live state. A read names one with `read_snapshot_id`,
+  and a write with `recover_snapshot_id` or `X-Vault-Recover-*`. Any other request with these is rejected, because it would
+  act on the live record instead.
 * The body: one JSON object, whatever its content type; a form is converted into one. A deletion takes only fields such
   as `keep_tokens` from it.
 
@@ -63,6 +65,8 @@ BODY_TOO_LARGE: Final = "http: request body too large"
 OCSP_REQUEST: Final = "application/ocsp-request"
 _OCSP_IN_PATH: Final = re.compile(rb"/ocsp/M[A-Za-z0-9+/=%]{80,4096}\Z")
 """An OCSP request in Base64 (RFC 6960, appendix A.1). It may contain "//", which is not an empty segment."""
+_OCSP_SEARCH_BYTES: Final = 4200
+"""Only this much of a path's end is searched. It is more than the longest match of `_OCSP_IN_PATH`."""
 MERGE_PATCH: Final = "application/merge-patch+json"
 FORM: Final = "application/x-www-form-urlencoded"
 
@@ -97,7 +101,8 @@ _OPERATIONS: Final = {
 _DELETES_WITH_BODY: Final = frozenset({"sys/rekey/init", "sys/rekey-recovery-key/init"})
 """Vault's client sends the nonce of the rekeying that it cancels."""
 _KEEPING: Final = "keep"
-"""Starts `keep_tokens` and `keep_leases`. Vault ignores the body of a deletion, and clients rely on that for other fields."""
+"""The prefix of the fields that are taken from the body of a deletion: `keep_tokens` and `keep_leases`. All other fields are
+ignored, because Vault ignores that body, and clients rely on it."""
 _SNAPSHOT_FIELDS: Final = frozenset({"read_snapshot_id", "recover_snapshot_id", "recover_source_path"})
 _RECOVERY_HEADERS: Final = {
     b"x-vault-recover-snapshot-id": "recover_snapshot_id",
@@ -124,7 +129,7 @@ class RequestHeaders(Struct, frozen=True):
     content_type: str = ""
     is_forwarding_rejected: bool = False
     is_for_leader: bool = False
-    is_from_proxy: bool = False
+    is_from_proxy: bool = False  # The User-Agent is Vault Proxy. Responses then take account of that proxy's cache.
     stream: Stream | None = None
     rejection: RequestError | None = None  # for an invalid header; raised once the path is known
     implied_query: dict[str, str] | None = None  # headers that stand for fields of the query
@@ -172,18 +177,18 @@ def request_of(
         path = HELP_PREFIX + path
     if request_headers.rejection is not None:
         raise request_headers.rejection
-    request = Request(  # Each keyword costs a search among the fields.
+    request = Request(  # Most arguments are positional for speed: each keyword costs a search among the fields.
         request_id,
         operation,
         path,
         request_headers.token,
         b"",  # body
         query,
-        remote[0],
+        remote[0],  # remote_address
         request_headers.content_type,
         "",  # forwarded_by
         request_headers.wrap_ttl_seconds,
-        remote[1],
+        remote[1],  # remote_port
         request_headers.is_forwarding_rejected,
         request_headers.is_for_leader,
         is_from_proxy=request_headers.is_from_proxy or (request_headers.is_from_go and path == "sys/capabilities-self"),
@@ -215,7 +220,7 @@ def take_body(request: Request, body: bytes, *, is_counted: bool = False) -> Non
     Args:
         request: the request without its body.
         body: the received bytes.
-        is_counted: whether its values were already counted while it arrived.
+        is_counted: whether the body's JSON values were already counted, for the limits of `check_body`, while it arrived.
 
     Raises:
         UnsupportedContent: a PATCH does not have the type of a JSON merge patch.
@@ -225,7 +230,8 @@ def take_body(request: Request, body: bytes, *, is_counted: bool = False) -> Non
         if request.content_type and is_form(request, body):
             body = _form(body)
         elif request.path.endswith("/ocsp") and media_type(request) == OCSP_REQUEST:
-            body = b'{"request":"%b"}' % base64.b64encode(body[:FORM_BYTES_MAX])  # the engine rejects far shorter ones
+            # An OCSP request is binary, so it becomes a JSON field. Cutting it is harmless: the engine's limit is far lower.
+            body = b'{"request":"%b"}' % base64.b64encode(body[:FORM_BYTES_MAX])
         request.body = check_body(body, is_counted=is_counted)
     elif request.operation is Operation.PATCH:
         if media_type(request) != MERGE_PATCH:
@@ -280,8 +286,10 @@ def path_of(raw: bytes, query: bytes = b"") -> str:
     plain = _PLAIN_PATH.fullmatch(raw)
     if plain is not None:
         return plain[1].decode()
-    if ocsp := _OCSP_IN_PATH.search(raw, max(0, len(raw) - 4200)):
-        raw = raw[: ocsp.start()] + re.sub(rb"(?:/|%2[Ff]){2}", b"__", ocsp[0])  # Base64's alphabet for URLs
+    if ocsp := _OCSP_IN_PATH.search(raw, max(0, len(raw) - _OCSP_SEARCH_BYTES)):
+        # A "//" in the Base64 text must survive the cleaning below. So it becomes "__", its spelling in Base64's alphabet
+        # for URLs, which the PKI engine also accepts.
+        raw = raw[: ocsp.start()] + re.sub(rb"(?:/|%2[Ff]){2}", b"__", ocsp[0])
     if _UNCLEAN.search(raw):
         clean = clean_path(raw) + (b"?" + query if query else b"")
         raise Redirected(clean.decode("utf-8", "replace"))
@@ -466,11 +474,16 @@ def _stream(headers: Mapping[bytes, bytes]) -> Stream | None:
     is_foreign = bool(origin) and origin.partition(b"://")[2] != headers.get(b"host", b"?").lower()
     cursor = _text(headers.get(b"last-event-id", b""))
     is_operator = headers.get(b"user-agent", b"").startswith(b"vso/")  # Vault Secrets Operator
-    return Stream(is_websocket, is_websocket and is_foreign, cursor, is_operator=is_operator)
+    return Stream(
+        is_websocket=is_websocket,
+        is_cross_origin=is_websocket and is_foreign,
+        last_event_id=cursor,
+        is_operator=is_operator,
+    )
 
 
 def audited_headers_of(headers: Headers, is_hashed: Mapping[str, bool]) -> dict[str, AuditedHeader]:
-    """Return the headers for audit records; `is_hashed` has their names."""
+    """Return the headers for audit records. `is_hashed` has a key for each header to record, and tells whether to hash it."""
     return {name: AuditedHeader(values, is_hashed[name]) for name, values in headers.decoded(is_hashed).items()}
 
 

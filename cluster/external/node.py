@@ -6,6 +6,11 @@ joins: every node with access to the store is a member while it runs.
 * The *replica* follows the log in the store, and leads when it is this node's turn (`replica.py`).
 * The *roster* lists the running nodes, which register themselves in the store (`roster.py`).
 * The *links* are the connections to those nodes (`links.py`). This module issues and renews the certificate for them.
+
+The *head* is the record in the store that names the current term and its leader (`records.py`). A node *claims* leadership
+by replacing the head. The *authority* is the CA that signs the nodes' certificates (`membership/authority.py`). A node's
+*rank* says how fit it is to lead; a lower rank is *fitter* (`succession.py`). Where a leader is a number, that is its Raft
+id, or 0 if there is no leader.
 """
 
 import asyncio
@@ -64,7 +69,8 @@ NO_HA: Final = (
     "node, and give each its own cluster_addr"
 )
 CUT_OFF_SILENCES: Final = 2
-"""A dead leader is replaced after one `silence_seconds`, so one that lasts for this many is alive."""
+"""How many times `silence_seconds` a node waits before it reports that it cannot reach the leader. A dead leader is replaced
+after one such period. So a leader that remains for longer is alive, and this node is cut off from it."""
 
 
 class StoreSettings(Struct, frozen=True):
@@ -113,7 +119,18 @@ class ExternalNode(ClusterNode):
         self._connect = connect
         self._timing = settings.timing
         self._runtime = structs.replace(runtime, utc_now=self.clocks.utc_now)
-        first = Announce(node_id, cluster_address, "", "", "", True, 0, 0, 0, protocol=PROTOCOL)
+        first = Announce(
+            node_id=node_id,
+            cluster_address=cluster_address,
+            api_address="",
+            version="",
+            hostname="",
+            is_sealed=True,
+            applied_index=0,
+            last_index=0,
+            last_term=0,
+            protocol=PROTOCOL,
+        )
         self._announcer = Announcer(first, self.health, runtime.random_bytes, self._announcement_changed)
         self._handlers: dict[Service, Handler] = {}
         self._identity: Identity | None = None  # while it listens
@@ -122,7 +139,7 @@ class ExternalNode(ClusterNode):
         self._leader_watch = LeaderWatch(self.health, CUT_OFF_SILENCES * self._timing.silence_seconds)
         self._linked_at = runtime.clock()  # when it last had a way to the leader, or needed none
         self._is_cut_off = False
-        self._is_due = asyncio.Event()
+        self._is_due = asyncio.Event()  # starts the next round of housekeeping at once
         self._task: asyncio.Task[None] | None = None
         stored = StoredLog(store, self._timing.call_seconds)
         self._roster = Roster(self._raft_id, stored, self._timing, runtime.clock, self.clocks)
@@ -209,6 +226,7 @@ class ExternalNode(ClusterNode):
         self._report_store()
 
     def _report_connection(self) -> None:
+        """Tell `_redirects` and the health check whether the leader is connected, and log each new message of that check."""
         now = self._runtime.clock()
         leader = self._replica.leader
         needs_no_connection = self._replica.is_sealed or leader == self._raft_id or bool(self.store_fault)
@@ -237,13 +255,13 @@ class ExternalNode(ClusterNode):
         is_due = self.node_state is NodeState.LEADER and self._hand_over.is_due(own, self.term, now)
         if is_due and not self.store_fault and self._has_fitter_peer():  # A failed write ends a term by itself.
             self._hand_over.tried(own, now)
-            self._replica.resign(0)
+            self._replica.resign(pause_seconds=0)
 
     def _defers_claim(self) -> bool:
         """Tell whether this node lets other nodes claim the next term first.
 
-        That includes nodes of a release below `PROTOCOL_MIN`. This node's claim would raise the cluster version to that
-        protocol, and so stop them all.
+        It waits for a fitter node, and for a newer reading of another node's clock. It also waits for running nodes of a
+        release below `PROTOCOL_MIN`: its own claim would raise the cluster version to that protocol, and so stop them all.
         """
         head = self._replica.head
         if head is not None and head.version < PROTOCOL_MIN and self._roster.hears_outdated():
@@ -251,15 +269,16 @@ class ExternalNode(ClusterNode):
         return self._has_fitter_peer() or self._roster.awaits_clocks()
 
     def _has_fitter_peer(self) -> bool:
-        # By this node's clock, the certificates of other nodes are invalid, so it gets no announcements from them. But a node
-        # has a certificate only after it was unsealed, so they count as fitter.
+        # If this node's clock makes the certificates of other nodes invalid, it gets no announcements from them, and
+        # cannot compare ranks. But a node has a certificate only after it was unsealed, so they count as fitter.
         if self.clocks.rejects_majority:
             return True
-        # A fault of the store does not count: a claim succeeds only if it is over.
+        # A fault of the store does not count against this node: its claim can succeed only once that fault is over.
         conditions = tuple(each for each in self.health.conditions if each.name != Check.STORE.label)
         own = rank_of(structs.replace(self._announcer.current, conditions=conditions))
         others = self._roster.successor_ranks(self._links.reaches)
-        return own.severity is not Severity.WARNING and any(rank < own for rank in others)
+        has_fault = own.severity is not Severity.WARNING  # WARNING is the best value, which a healthy node has too.
+        return has_fault and any(rank < own for rank in others)
 
     async def _keep_roster(self) -> None:
         head = self._replica.head
@@ -268,7 +287,8 @@ class ExternalNode(ClusterNode):
         if head is None and not self._replica.objects:
             return
         leads = self.node_state is NodeState.LEADER
-        # The leader's registration always changes: `offline.py` tells by it that the cluster runs.
+        # A node *is heard* if it is connected to all others. They then know that it runs, so its registration need not
+        # change. The leader never counts as heard: `offline.py` tells by its changing registration that the cluster runs.
         others = {self._replica.leader, *(peer.raft_id for peer in self.peers())} - {self._raft_id}
         is_heard = not leads and not self._replica.is_sealed and all(map(self._links.reaches, others))
         await self._roster.refresh(
@@ -285,7 +305,9 @@ class ExternalNode(ClusterNode):
         stored = self._roster.authority_key()
         head = self._replica.head
         if stored is None or head is None:
-            if self._links.is_left_behind:  # It is sealed, and trusts a dropped authority.
+            # A sealed node cannot read the authority's key. So if its peers have dropped the authority of its certificate,
+            # it cannot issue a new certificate.
+            if self._links.is_left_behind:
                 await self._stop_listening()
             return
         authority = Authority.decode(stored)
@@ -293,6 +315,8 @@ class ExternalNode(ClusterNode):
             return
         await self._keep_certificate(head.cluster_id, authority)
         if head.authority == authority.fingerprint:
+            # This node has completed a step of the authority's replacement only when no connection is left that a dropped
+            # authority may have authenticated.
             if not self._links.transport.is_draining():
                 self._authority_serial = authority.serial
         elif self.node_state is NodeState.LEADER and self._roster.authority_key() == stored:
@@ -305,7 +329,11 @@ class ExternalNode(ClusterNode):
         self._links.is_left_behind = False
 
     async def _keep_certificate(self, cluster_id: str, authority: Authority) -> None:
-        """Listen with a current certificate of this authority."""
+        """Listen with a current certificate of this authority.
+
+        A certificate of the same authority, or of a predecessor, is renewed in the running transport. In any other case,
+        the transport is closed, and a new one starts.
+        """
         if self._connect is None:
             return
         if (old := self._identity) is not None:
@@ -323,7 +351,7 @@ class ExternalNode(ClusterNode):
                 self._links.is_left_behind = False
                 return
         await self._stop_listening()
-        identity = self._new_identity(cluster_id, authority, b"")
+        identity = self._new_identity(cluster_id, authority, known_pem=b"")
         try:
             transport = self._connect(identity)
         except OSError as error:
@@ -378,7 +406,7 @@ class ExternalNode(ClusterNode):
     @property
     @override
     def leader(self) -> Peer | None:
-        return self._roster.peer(self._replica.leader, self._replica.leader)
+        return self._roster.peer(self._replica.leader, leader=self._replica.leader)
 
     @property
     @override
@@ -446,7 +474,9 @@ class ExternalNode(ClusterNode):
 
     def _announcement_changed(self) -> None:
         self._links.announce()
-        if not self.store_fault:  # Otherwise, each failed call would start the next one.
+        # A failed call to the store can change this node's health, and so its announcement. If that started a round of
+        # housekeeping, each failed call would start the next one.
+        if not self.store_fault:
             self._is_due.set()
 
     # -- Membership --

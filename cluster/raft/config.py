@@ -1,4 +1,8 @@
-"""Settings of one core. All durations are in ticks of the driver, all sizes in bytes."""
+"""Settings of one node's Raft core (`core.py`). All durations are in ticks, all sizes in bytes.
+
+The core has no clock or disk. The *driver* is the code that runs it: it calls `tick` at regular intervals, and carries out
+each `Ready`, the batch of messages, writes and committed entries that the core hands out (`__init__.py`).
+"""
 
 from enum import Enum
 from typing import Final
@@ -11,9 +15,9 @@ NO_LIMIT: Final = 2**63 - 1
 class ReadOnly(Enum):
     """How `read_index` confirms leadership.
 
-    SAFE confirms with a quorum. LEASE relies on CheckQuorum: no other leader can be elected while it holds. That needs
-    clocks that run at the same rate and has no margin, so a server uses SAFE and has its own read lease
-    (`Raft.confirmed_sequence`).
+    SAFE asks a quorum. LEASE asks nobody, and relies on `check_quorum`: no other leader can be elected while a quorum sticks
+    to this one. LEASE needs clocks that run at the same rate, and has no safety margin. So a server uses SAFE, and has its
+    own read lease (`Raft.confirmed_sequence`).
     """
 
     SAFE = "safe"
@@ -29,14 +33,16 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
         heartbeat_ticks: ticks between two heartbeats of a leader.
         read_lease_ticks: L, the leader stickiness; for this time after a leader's message, a node helps no other node
             to be elected. None: T.
-        startup_sticky_ticks: for this time after its start, a node rejects votes, because it may have stuck to a leader
-            before.
+        startup_sticky_ticks: for this time after its start, a node rejects requests for votes. It may have heard from a
+            leader just before the restart, and that leader still relies on its stickiness.
         applied: the last entry that the state machine holds; 0: the snapshot's index.
         max_size_per_message: bytes of entries in one APPEND; one entry is always sent.
         max_inflight_messages: unacknowledged APPENDs to one peer.
         max_inflight_bytes: payload in unacknowledged APPENDs; the message that crosses the limit is still sent.
         max_uncommitted_bytes: payload of uncommitted entries on a leader; above it, proposals are dropped.
         max_committed_bytes_per_ready: size of unacknowledged entries handed out for applying; None: `max_size_per_message`.
+        pre_vote: before a node raises its term to campaign, it asks whether a quorum would vote for it.
+        check_quorum: a leader steps down if no quorum has responded for T. It also turns on the leader stickiness.
         step_down_on_removal: a leader that applies its own removal steps down.
         disable_conf_change_validation: accept membership changes in any order (for tests of the applying side).
         disable_proposal_forwarding: a follower drops proposals instead of forwarding them. Raft's forwarding may repeat a

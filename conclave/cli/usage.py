@@ -1,4 +1,8 @@
-"""Help texts, generated from the declarations of commands, groups and the program."""
+"""Help texts, generated from the declarations of commands, groups and the program; and the error for an unknown command.
+
+A command's *full name* has all its words, such as "operator raft join". A *group* is the start of such names, such as
+"operator" or "operator raft". Its *members* are the commands and groups with one more word. The group "" is the program.
+"""
 
 from collections.abc import Sequence
 from typing import Final
@@ -11,7 +15,7 @@ from conclave.client.spelling import nearest
 
 PROGRAM: Final = "conclave"
 _WORD_CHARACTERS_MAX: Final = 24
-"""A longer word is not repeated: it may be a token or a key share."""
+"""The error for an unknown command does not quote a longer word: it may be a token or a key share."""
 _SYNONYMS: Final = (
     ("list", "ls"),
     ("move", "mv", "rename"),
@@ -74,7 +78,11 @@ def unknown_command(group: str, words: Sequence[str]) -> str:
 
 
 def _probably_meant(group: str, word: str) -> str | None:
-    """Return the full name of a command: a synonym of the word, one in a subgroup, or else one with a similar spelling."""
+    """Return the full name of the command or group that an unknown word may mean; None if there is none.
+
+    Within a group, a member that is a synonym of the word comes first, and then a name in a subgroup that ends with the word.
+    At the top level, these two swap places. The last resort is a member with a similar spelling.
+    """
     member_by_word = {name.rpartition(" ")[2]: name for name in members(group)}
     synonyms = []
     for family in _SYNONYMS:

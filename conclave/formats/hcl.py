@@ -33,8 +33,9 @@ DEPTH_MAX: Final = 64
 """Limit of nested objects and lists; far more than any policy needs, and far below Python's limit."""
 
 CLIENT_TOKENS_MAX: Final = 12_000
-"""For the text of a request: about 30 ms. A rule with only a path and capabilities counts as `_RULE_TOKENS`."""
+"""The `tokens_max` for text that a client sends. Parsing this many tokens takes about 30 ms."""
 _RULE_TOKENS: Final = 4
+"""What a policy's rule with only a path and capabilities counts towards `tokens_max`, because one match reads all of it."""
 
 type Value = str | int | float | bool | list[Value] | Object | None
 
@@ -140,6 +141,11 @@ def parse(
 
 
 def _labelled(item: Item, wanted: int, source: str) -> Iterator[Item]:
+    """Yield the blocks in an item, each with `wanted` labels.
+
+    A list stands for several blocks. If labels are missing, the inner keys supply them: with one label wanted,
+    `path { "a" {…} "b" {…} }` yields `path "a" {…}` and `path "b" {…}`.
+    """
     if isinstance(item.value, list):
         for each in item.value:
             yield from _labelled(Item(item.key, item.labels, each, item.line), wanted, source)
@@ -193,6 +199,8 @@ _TOKEN: Final = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
+"""One token; the name of the group is its kind. `string` is a whole string without escapes or `$`. For any other string, only
+its opening `quote` matches, and the parser reads the rest. The empty `end` also matches before an illegal character."""
 
 # The fast paths. They take a whole list or rule in one match, if its strings are *plain*: without escapes and `$`.
 _NAME: Final = r"[^\W\d][\w.-]*"
@@ -256,7 +264,8 @@ class _Parser:
         _kind, _value: the type ("name", "string", "number", "mark" or "end") and text of the next token.
         _start, _end: its position.
         _counted, _line: the last position whose line was needed, and that line; `_line_at` counts on from there.
-        _tokens_left: the remaining work. A fast path or a heredoc reads many words at once, and counts a part of them.
+        _tokens_left: what remains of `tokens_max`. A fast path or a heredoc reads many words at once, so it counts only a
+            fraction of them, such as one token for four lines.
     """
 
     def __init__(
@@ -366,6 +375,7 @@ class _Parser:
         else:
             raise self._error("illegal char escape", start)
         end = fits.end()
+        # Two escapes that form a UTF-16 surrogate pair, a high half and then a low half, stand for one character.
         low = _LOW_SURROGATE.match(self._text, end)
         if 0xD800 <= code <= 0xDBFF and low is not None:
             code = 0x10000 + ((code - 0xD800) << 10) + (int(low.group(1), 16) - 0xDC00)
@@ -396,7 +406,7 @@ class _Parser:
         """
         is_indented = self._value.startswith("<<-")
         mark = self._value[3 if is_indented else 2 :].strip()
-        if not mark or not f"_{mark}".isidentifier():
+        if not mark or not f"_{mark}".isidentifier():  # The "_" lets a mark start with a digit.
             raise self._error("heredoc needs a marker after <<")
         lines = []
         for line in _LINE.finditer(self._text, self._end):
@@ -406,7 +416,7 @@ class _Parser:
         else:
             raise self._error("heredoc not terminated")
         self._count(2 + len(lines) // 4)
-        margin = line[0].partition(mark)[0]
+        margin = line[0].partition(mark)[0]  # `line` is now the closing line; this is its indentation.
         if not is_indented:
             lines.append(margin)
         elif all(each.startswith(margin) for each in lines):
@@ -416,6 +426,7 @@ class _Parser:
     # -- the grammar --
 
     def _items(self, closing: str) -> tuple[Item, ...]:
+        """Read items up to `closing`, which is "}" or "end". At each one, the fast path `_list_blocks` is tried first."""
         items: list[Item] = []
         while not self._at(closing):
             items += self._list_blocks() or [self._item()]
@@ -423,7 +434,7 @@ class _Parser:
         return tuple(items)
 
     def _list_blocks(self) -> list[Item]:
-        """Return the next items, as long as they have the most common form and only white space between them."""
+        """Read the next items, as long as they match `_LIST_BLOCK` or its JSON form, with only white space between them."""
         text = self._text
         is_json = self._is_json
         blocks = list[Item]()
@@ -533,6 +544,7 @@ class _Parser:
         self._next()
 
     def _at(self, mark: str) -> bool:
+        """Tell whether the next token is this sign, such as "{". `mark` can also be "end", for the end of the text."""
         return self._kind == mark or (self._kind == "mark" and self._value == mark)
 
     def _take_if(self, mark: str) -> bool:

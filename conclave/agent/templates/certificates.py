@@ -1,4 +1,9 @@
-"""Finds the certificate that `pkiCert` rendered earlier, so that a restart does not issue a new one."""
+"""Finds the certificate that the template function `pkiCert` rendered earlier, so that a restart does not issue a new one.
+
+A template can put the certificate, its key and its authorities (CAs) into its destination file in any layout. It can also put
+the key and the authorities into *side files*, with `writeToFile` (`rendering.py`). This module reads the PEM blocks back from
+these files, and rebuilds the response of pki/issue.
+"""
 
 import datetime as dt
 import re
@@ -18,17 +23,19 @@ _VALIDITY: Final = re.compile(rb"\x30[\x1e\x20\x22]" + rb"(?:\x17\x0d|\x18\x0f)(
 
 
 def rendered_certificate(path: str, side_paths: Sequence[str] = ()) -> tuple[Document, float] | None:
-    """Return a file's certificate with the fields of pki/issue, and the start of its validity.
+    """Return a file's certificate with the fields of pki/issue, and the start of its validity in seconds since 1970.
 
-    The result is None unless the file has exactly one certificate that is not an authority. The key and the authorities may
-    be in the files of `writeToFile`. All files must exist and agree: an agent may have stopped between writing two.
+    The result is None unless `path` has exactly one certificate that is not an authority. An agent may have stopped between
+    writing two files. So all files must exist, and the authorities in each must be the start of the longest chain. A key
+    that belongs to another certificate is left out of the result.
     """
     try:
         contents = [read_file(Path(each)) for each in (path, *side_paths)]
         found = [_certificates(each) for each in contents]
         chains = [[text for text in each if _is_authority(text)] for each in found]
         chain = max(chains, key=len)
-        (leaf,) = set(found[0]) - set(chain)
+        in_destination = found[0]
+        (leaf,) = set(in_destination) - set(chain)  # This raises ValueError unless exactly one remains.
         starts_at, expires_at = _validity(leaf)
     except ValueError, ssl.SSLError:
         return None
@@ -63,7 +70,11 @@ def _is_authority(text: str) -> bool:
 
 
 def _validity(text: str) -> tuple[float, float]:
-    """Return the two times of a certificate that OpenSSL has accepted; an X.509 library would take 9 MB for this."""
+    """Return the start and the end of a certificate's validity, in seconds since 1970.
+
+    An X.509 library would take 9 MB for this. A search in the DER bytes suffices, because OpenSSL has already accepted the
+    certificate in `_is_authority`.
+    """
     found = _VALIDITY.search(ssl.PEM_cert_to_DER_cert(text))
     if found is None:
         raise ValueError("the certificate has no validity")
@@ -71,6 +82,6 @@ def _validity(text: str) -> tuple[float, float]:
 
 
 def _seconds(digits: str) -> float:
-    if len(digits) == 12:
+    if len(digits) == 12:  # YYMMDDhhmmss: its year is between 1950 and 2049.
         digits = ("19" if digits >= "50" else "20") + digits
     return dt.datetime.fromisoformat(f"{digits[:8]}T{digits[8:]}Z").timestamp()

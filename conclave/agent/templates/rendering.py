@@ -32,6 +32,7 @@ from conclave.formats.gotemplate.values import Number, Receiver, bytes_of
 _QUOTED_VALUE: Final = re.compile(r"(range can't iterate over|non-comparable type) .*", re.DOTALL)
 """Go's messages that end with a value, which may be a secret."""
 _PLACEHOLDER: Final = "PART-OF-A-CERTIFICATE"
+# The data that `pkiCert` gets in a trial rendering.
 _TRIAL: Final = {
     "certificate": "-",
     "private_key": _PLACEHOLDER,
@@ -56,7 +57,15 @@ class _Certificate(Record, Receiver):
 
 
 class Rendering:
-    """One rendering; `get` resolves its queries, which are collected in `used`."""
+    """One run of a template's text.
+
+    Args:
+        get: returns the response to a *query*, which is one input of the template, such as a secret or a file (`queries.py`).
+
+    Attributes:
+        used: the queries that the template has made so far.
+        is_parsed: whether the text could be parsed. After a failure, it tells whether the template itself is invalid.
+    """
 
     def __init__(self, settings: AnyTemplate, text: str, get: Callable[[Query], Document]) -> None:
         self.used: set[Query] = set()
@@ -141,7 +150,8 @@ class Rendering:
         return sorted((data or {}).get("keys") or ())
 
     def _certificate(self, path: str, *pairs: str) -> Record:
-        # With several certificates in one template, the file does not tell which is whose.
+        # Only the template's first certificate can be reused from the destination: with several, the file does not tell
+        # which call of `pkiCert` each belongs to. A query without a `destination` reuses nothing from a file.
         certificates = [each for each in self.used if each.kind == "certificate"]
         is_first = all((each.path, each.fields) == (_clean(path), _fields(pairs)) for each in certificates)
         destination = self._settings.destination if is_first and isinstance(self._settings, FileTemplate) else ""
@@ -150,6 +160,8 @@ class Rendering:
             if self._side_paths is None:
                 self._side_paths = self._find_side_paths()
             side_paths = self._side_paths
+        # A certificate is reused only with the parts that the template needs. A search for their fields in its text tells
+        # which those are.
         query = Query(
             "certificate",
             _clean(path),
@@ -201,6 +213,7 @@ class Rendering:
         content = bytes_of(text)
         is_appended = "append" in flags
         if is_appended and (earlier := self._side_files.get(file)):
+            # Both calls become one write. The earlier call decides whether that write keeps the file's present content.
             content = earlier.content + content
             is_appended = earlier.is_appended
         self._side_files[file] = _SideFile(content, int(mode, 8), user, group, is_appended)
@@ -231,6 +244,7 @@ def _pem(text: str | None) -> str:
 
 
 def _fields(pairs: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
+    """Parse "name=value" arguments; the last value of a name applies. Sorting makes the order irrelevant to a query."""
     parts = [pair.partition("=") for pair in pairs if pair]
     if not all(mark for _, mark, _ in parts):
         raise ValueError("each argument after the path must be a k=v pair")
@@ -273,4 +287,6 @@ def _with_numbers(value: Any) -> Any:
         return {key: _with_numbers(each) for key, each in value.items()}
     if isinstance(value, list):
         return [_with_numbers(each) for each in value]
-    return Number(scalar(value, none="")) if isinstance(value, int | float) and not isinstance(value, bool) else value
+    if isinstance(value, int | float) and not isinstance(value, bool):
+        return Number(scalar(value, none=""))
+    return value

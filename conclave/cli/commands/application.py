@@ -1,7 +1,8 @@
 """`application`: creates, lists, shows, changes and deletes applications.
 
 An application is a role of an auth method, and its grants. Its *platform* is where it runs, such as Kubernetes. Each platform
-has *questions*, such as the service account, and each question is a flag here.
+has *questions*, such as the service account, and each question is a flag here. A *grant* gives the role access to one path,
+beside its policies. `kind` is the name of a platform. A *field* is a flag's name with underscores instead of hyphens.
 
 `client/applications/` plans the changes. The web interface uses that package, too, so its functions are coroutines. The
 commands need no event loop for them: the methods of `_Api` block instead of suspending, and `_run` drives the coroutine.
@@ -30,6 +31,7 @@ from conclave.client.responses import Secret
 from conclave.formats.durations import format_short
 from conclave.formats.text import printable
 
+# Help texts by field: the questions of all platforms, the other fields of `create`, and the other fields of `update`.
 _QUESTIONS: Final = {name: text for each in PLATFORMS.values() for name, text in each.questions.items()}
 _NEW: Final = {
     "engine": "The key/value engine; secret/ by default.",
@@ -89,14 +91,16 @@ async def _create(call: Call, kind: str, values: dict[str, str]) -> None:
     app = setup.app
     folder = setup.folder
     remark = await steps.remark_on(api, folder, values["engine"]) or "folder is still empty"
-    texts = {
+    texts = {  # The sentence that announces each possible write, by its path.
         f"sys/{app.method}": f"Enable {app.method}/.",
         f"{app.method}/config": f"Configure {app.method}/.",
         app.role_path: f"Create the role {app.role_path}.",
         steps.GRANT: f"Let it read {folder}. The {remark}.",
     }
     notes = [f"It admits {words.who_logs_in(app, setup.config)}."]
-    if "token_reviewer_jwt_set" in setup.config:  # The method was configured before.
+    # Only the server's response has this field, so this is a Kubernetes method that was configured before. The only possible
+    # change of its configuration is then to add the token with which Conclave asks the cluster to review a pod's token.
+    if "token_reviewer_jwt_set" in setup.config:
         texts[f"{app.method}/config"] = f"Give {app.method}/ the token for reviews. That applies to all its roles."
         if REVIEWER_JWT in values and f"{app.method}/config" not in setup.writes:
             notes.append(f"{app.method}/ keeps its present token for reviews; `application update` replaces it.")
@@ -104,14 +108,16 @@ async def _create(call: Call, kind: str, values: dict[str, str]) -> None:
     planned = [texts[path] for path in setup.writes]
     if not _is_agreed(call, app, planned, notes):
         return
-    later = await steps.perform(api, setup)
-    if not _show_result(call, app, planned, notes + later):
+    server_notes = await steps.perform(api, setup)
+    if not _show_result(call, app, planned, notes + server_notes):
         start = "Success!" if planned else "Nothing is changed."
-        _print(call, [f"{start} The application {app.name} can read {folder}.", *_unseen(call, planned, notes), *later])
+        summary = f"{start} The application {app.name} can read {folder}."
+        _print(call, [summary, *_unseen(call, planned, notes), *server_notes])
         call.out(f"\n{_login(call, app)}")
 
 
 def _login(call: Call, app: Application) -> str:
+    """Return the instructions for the application's first login."""
     options = _options(call)
     login = f"conclave write{options} -field=token {app.method}/login"
     if app.kind != "approle":
@@ -146,8 +152,9 @@ async def _list(call: Call) -> None:
     for app in found:
         policies = inventory.written_policies(app.role.get("token_policies") or ())
         rows.append(record(**_identity(app), **_rights(inventory.own_grants(app, listed["grants"]), policies)))
+    # A *gap* is a sentence about something that the token may not see.
     answer = {"incomplete": gaps + inventory.gaps_in(listed), "applications": rows}
-    if show_answer(call, answer, _COLUMNS, rows):
+    if show_answer(call, answer, _COLUMNS, rows):  # It prints every format except the table.
         return
     if not rows:
         call.out("No applications were found. `conclave application create NAME` creates one.")
@@ -264,6 +271,7 @@ async def _delete(call: Call) -> None:
 
 
 async def _apply(call: Call, api: _Api, app: Application, change: changes.Change, done: str) -> None:
+    """Confirm and send the steps of an update or a deletion. `done` is the word for the result: "changed" or "deleted"."""
     planned = [step.text for step in change.steps]
     notes = list(change.notes)
     if not _is_agreed(call, app, planned, notes):
@@ -407,8 +415,9 @@ class _Api(NamedTuple):
         self.require_any({"create", "update"}, "write", paths)
 
     def require_any(self, capabilities: set[str], verb: str, paths: Sequence[str]) -> None:
-        """Raise a denial if the token has none of these capabilities at one of the paths."""
-        with suppress(Rejected):  # The default policy allows this question only in the token's own namespace.
+        """Raise a denial unless the token has, at each path, at least one of these capabilities."""
+        # The default policy lets a token ask for its capabilities only in its own namespace. Elsewhere, the check is skipped.
+        with suppress(Rejected):
             held = (self.client.write("sys/capabilities-self", {"paths": paths}) or Secret()).data or {}
             sufficient = {"root", *capabilities}
             denied = [path for path in paths if sufficient.isdisjoint(held[path])]

@@ -1,4 +1,8 @@
-"""Loaded snapshots: load, unload, and recover a secret, a folder or a mount from one."""
+"""`operator raft snapshot load` and `unload`, and `recover`.
+
+A *loaded snapshot* is a backup that the active node has opened beside the live state. `recover` copies a secret, a folder or
+a mount from it into the live state.
+"""
 
 import time
 from collections import Counter
@@ -92,7 +96,8 @@ def recover(call: Call) -> int:
         $ conclave recover -snapshot-id="$ID" sys/policies/acl/app
         $ conclave recover -snapshot-id="$ID" sys/auth/approle
     """
-    slash = "/" if call.flags.boolean("recursive") else ""
+    is_recursive = call.flags.boolean("recursive")
+    slash = "/" if is_recursive else ""  # A path that ends in a slash asks the server for a whole folder.
     path = call.path_argument() + slash
     source = call.flags.text("from").strip().strip("/")
     query = {"recover_snapshot_id": call.flags.text("snapshot-id")}
@@ -102,8 +107,9 @@ def recover(call: Call) -> int:
         raise UsageError("-from is empty")
     if source:
         query["recover_source_path"] = source + slash
+    # A mount is often typed with a final slash, but is no folder. A namespace may precede "sys/".
     is_mount = any(f"/sys/{table}/" in f"/{path}" for table in ("mounts", "auth"))
-    if call.argument(0).endswith("/") and not (slash or is_mount):
+    if call.argument(0).endswith("/") and not (is_recursive or is_mount):
         raise UsageError("A folder needs -recursive")
     with doing(f"Error recovering {path}"):
         secret = _send(call, path, query)

@@ -1,4 +1,11 @@
-"""Reads the secrets of a program, and revokes their leases."""
+"""Reads the secrets that `conclave run` gives to a program as environment variables, and revokes their leases.
+
+Each flag -path is a `Selection` (`selections.py`): one secret, or with a final "/*" all secrets below a *folder*. Its `place`
+is that path, split into mount and key. Reading it gives a `Reading`, which is replaced when the path is read again.
+
+A read of a dynamic secret creates an account in an external system. So `Sources` records every lease that it receives, even
+if the secret then turns out to be unusable.
+"""
 
 import threading
 import time
@@ -44,10 +51,10 @@ class Sources:
     """The secrets of one command.
 
     Args:
-        allowed: the dangerous names that variables may have.
+        allowed: names that variables may have, although `check` in `variables.py` would reject them as dangerous.
 
     Attributes:
-        client: for later requests, which neither ask nor wait for an approval.
+        client: for all requests except the first read of a path. Only that read may ask and wait for an approval.
         readings: the newest usable one of each path, in the order of the flags. Other threads replace the list.
         lease_ids: those that are still to be revoked, also of secrets that were not usable.
     """
@@ -76,12 +83,14 @@ class Sources:
             CommandError: a secret is missing, or cannot become variables.
         """
         found: dict[int, Reading] = {}
-        # A "?" in a path may be a misspelt option, which must fail before an account is created.
+        # Paths with a "?" are read first. It may start a misspelt option, and that must fail before the read of another
+        # path creates an account.
         for position, selection in sorted(enumerate(selections), key=lambda each: "?" not in each[1].path):
             found[position] = reading = self._first(selection)
             # That read may have waited hours for an approval, and nothing renews the earlier leases yet.
             for each in found.values():
-                if each.lease_id and 0 < each.response["lease_duration"] < reading.read_at - each.read_at:
+                age_seconds = reading.read_at - each.read_at
+                if each.lease_id and 0 < each.response["lease_duration"] < age_seconds:
                     raise ServerError(
                         f"The lease of {each.place.shown} has expired during the wait for {reading.place.shown}; "
                         "name that path first"
@@ -125,6 +134,8 @@ class Sources:
             with doing(f"Error reading {path}"):
                 return read_resolved(self.client, path, self.warn, read, version=selection.version)
         except Rejected as error:
+            # The "?" starts no known option, so it was taken as a part of the secret's name. If the server rejects that name
+            # for good, a misspelt option is the likely cause.
             if "?" in path and is_final(error) and NEEDS_APPROVAL not in error.cause:
                 wrong = unknown_option(path, path.rpartition("?")[2].partition("=")[0])
                 raise UsageError(
@@ -158,7 +169,8 @@ class Sources:
         try:
             names = _secrets_in(client, folder)
         except Rejected as error:
-            if is_denial(error):  # A secret that is named "*" needs no right to list.
+            # The path may also mean one secret whose name is "*". Reading that needs no right to list the folder.
+            if is_denial(error):
                 with suppress(Rejected):
                     return _variables(selection, place, self._fetch(client, place), "*")
             raise
@@ -174,7 +186,7 @@ class Sources:
         try:
             response = client.fetch("GET", place.api_path(), params={"version": version} if version else None)
         except Missing as error:
-            if json_object(error.body).get("data"):
+            if json_object(error.body).get("data"):  # The 404 for a deleted version still has its metadata.
                 reason = f"version {version} is deleted" if version else "its newest version is deleted"
             else:
                 reason = (

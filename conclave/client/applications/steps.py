@@ -1,7 +1,10 @@
 """Sets up an application, for `application create` and its page: an auth method, a role, and a grant of a folder.
 
+`plan` finds the writes that are missing, and `perform` sends them. A *grant* gives the role access to one path, beside its
+policies. `kind` names the platform on which the application runs, and `values` are the user's answers (`platforms.py`).
+
 Nothing that exists is replaced. Each step recognizes its own result, so the same values finish an interrupted setup.
-A setup that can admit nobody is refused. A `UsageError` starts with the name of the field that must change.
+A setup with which nobody could log in is refused. A `UsageError` starts with the name of the field that must change.
 """
 
 from collections.abc import Mapping
@@ -24,9 +27,11 @@ from conclave.client.errors import UsageError
 from conclave.client.spelling import nearest
 
 GRANT: Final = "sys/access/grant"
-GRANT_WRITES: Final = ("sys/policies/acl/grant-", "identity/group/name/grants-")
-"""A dry run of a grant shows whether the token may give it, but needs a role or group that exists. For a new one, the
-token's rights on these paths are checked instead."""
+_GRANT_POLICY: Final = "sys/policies/acl/grant-"
+GRANT_WRITES: Final = (_GRANT_POLICY, "identity/group/name/grants-")
+"""To give a grant, a token needs the rights to write a policy, and to assign it by a group or in a role. A dry run of the
+grant checks these rights, but only for a role or group that exists. For a new one, the rights on these paths are checked
+instead."""
 _UNFINISHED_UPGRADE: Final = "upgrade finish"
 """The command that a refusal names if it lasts until the cluster is upgraded."""
 _NO_POD: Final = "no credentials of a pod"
@@ -54,20 +59,26 @@ async def plan(api: Api, kind: str, values: Mapping[str, str]) -> Setup:
     method = method_at(values.get("auth_path") or default_path(kind, await types_of_methods(api)))
     app = Application(values["name"].lower(), method, kind, role_of(kind, values))
     writes, config = await method_writes(api, method, kind, values)
-    if f"sys/{method}" not in writes and (saved := await api.read(app.role_path)):
+    is_method_enabled = f"sys/{method}" not in writes
+    if is_method_enabled and (saved := await api.read(app.role_path)):
         writes |= await _rest_for(api, app, saved, folder)
-        if writes.keys() - {GRANT}:
+        if writes.keys() - {GRANT}:  # The method and the role exist, so any other write is that of the configuration.
             await api.require(f"{method}/config")
         return Setup(app, folder, config, writes)
     writes[app.role_path] = app.role
-    grant_writes = (*GRANT_WRITES, "identity/entity-alias") if kind == "approle" else GRANT_WRITES[:1]
+    # An AppRole's grant belongs to its entity, which the server creates with an alias. Any other grant belongs to the role,
+    # whose path is among `writes` already.
+    grant_writes = (*GRANT_WRITES, "identity/entity-alias") if kind == "approle" else (_GRANT_POLICY,)
     await api.require(*writes, *grant_writes)
     await _require_grants(api, app.reading(folder))
     return Setup(app, folder, config, writes | {GRANT: app.reading(folder)})
 
 
 async def _rest_for(api: Api, app: Application, saved: Mapping[str, Any], folder: str) -> Writes:
-    """Return the grant if an existing role is this setup's own, and lacks it."""
+    """Return the writes that remain if the role exists already, with the fields `saved`: the grant, or nothing.
+
+    Raises `UsageError` unless that role looks like the result of an earlier run of this setup.
+    """
     # All empty values are the same setting: "", [] and a missing field.
     is_same_role = all((saved.get(name) or None) == (value or None) for name, value in app.role.items())
     if is_same_role:
@@ -90,7 +101,10 @@ async def _is_unused(api: Api, app: Application) -> bool:
 
 
 async def _require_grants(api: Api, grant: dict[str, Any]) -> None:
-    """Fail before any write if the server gives no grants now. That it does not know the role yet is no failure."""
+    """Fail before any write if the server gives no grants until its upgrade is finished.
+
+    Other refusals of this dry run are ignored, because the role does not exist yet.
+    """
     try:
         await api.attempt(GRANT, grant | {"dry_run": True})
     except Refused as refusal:
@@ -125,7 +139,11 @@ async def perform(api: Api, setup: Setup) -> list[str]:
 
 
 async def _configure(api: Api, app: Application, config: dict[str, Any]) -> None:
-    """Write the configuration of an application's method. Only the server knows whether it runs in that cluster."""
+    """Write the configuration of an application's method.
+
+    A Conclave that runs in the Kubernetes cluster can use the CA and the token of its own pod. Only the server knows whether
+    it does. So `plan` cannot tell that the user must give these, and they are checked here.
+    """
     path = f"{app.method}/config"
     try:
         await api.attempt(path, config)
@@ -195,12 +213,14 @@ def _advice_on_secret(app: Application, secret: str, options: str) -> str:
 
 
 async def _listing_path(api: Api, folder: str, engine: str) -> str:
+    """Return the API path that lists a folder. For "secret/shop/" in a versioned engine, it is "secret/metadata/shop/"."""
     engine = engine.rstrip("/") + "/"
     mount = (await api.read(MOUNTS, path=engine))["secret"].get(engine, {})
     if mount.get("type") not in ("kv", "generic"):
         raise UsageError(f"engine must be a key/value engine; your token sees none at {engine}")
-    area = "metadata/" if (mount.get("options") or {}).get("version") == "2" else ""
-    return engine + area + folder.removeprefix(engine)
+    is_versioned = (mount.get("options") or {}).get("version") == "2"
+    prefix = f"{engine}metadata/" if is_versioned else engine
+    return prefix + folder.removeprefix(engine)
 
 
 def notes_in(data: Mapping[str, Any]) -> list[str]:

@@ -1,9 +1,13 @@
 """The option `max_bytes` of a file device: the log is rotated by size, and its oldest files are deleted.
 
-* The files are named as by logrotate: `audit.log.1` is the newest. The newest rotation is never deleted.
-* The dated files of Conclave's rule for logrotate count too, so both can work on one log.
+To rotate is to rename the current file, so that the device starts a new one. The renamed files are the *rotations*.
+
+* They are numbered as by logrotate: `audit.log.1` is the newest. The newest rotation is never deleted.
+* Conclave's rule for logrotate puts a date into the names instead. Those files also count towards the limit, so the device
+  and logrotate can work on one log.
 * The device checks the size about once a second, so a busy log exceeds its limit by the records of that time.
-* Only a declared device rotates. A client could otherwise delete any log by naming its file.
+* Only a device that is declared in the server's configuration rotates. A client could otherwise delete any log by naming
+  its file.
 * A numbered file that is not an audit log is neither moved nor deleted.
 * A failed rotation does not fail the device, which can still write.
 """
@@ -21,7 +25,7 @@ from conclave.core.audit.file_device import HEAD_BYTES, RECORD_STARTS
 log = logging.getLogger(__name__)
 
 PARTS: Final = 8
-"""The log is rotated at one of this many parts of its limit, so that a deletion takes only a few of the records."""
+"""The current file is rotated when it reaches `max_bytes / PARTS`. So deleting a file loses only a small part of the log."""
 
 
 class Rotation:
@@ -64,6 +68,7 @@ class Rotation:
 
     def _rotate(self) -> None:
         _require_records(self._path)
+        # The current file counts as number 0. The highest number moves first, so that no file is overwritten.
         files = {0: self._path} | self._numbered_files()
         for number, file in reversed(files.items()):
             file.rename(f"{self._path}.{number + 1}")
@@ -104,7 +109,11 @@ def _require_records(file: Path) -> None:
 
 
 def _delete(file: Path) -> None:
-    """Freeing a large file can take seconds, while requests wait. It happens at the last `close`, so a thread does that."""
+    """Delete a file without making requests wait.
+
+    Freeing the space of a large file can take seconds. The system does that at the last `close` of an unlinked file. So the
+    file is opened before it is unlinked, and another thread closes it.
+    """
     descriptor = os.open(file, os.O_RDONLY | os.O_NONBLOCK)
     try:
         file.unlink()

@@ -1,4 +1,14 @@
-"""Keeps the stored rules of an unsealed node in memory: audit devices, rate limits, settings of HTTP, and engines."""
+"""Keeps the stored rules of an unsealed node in memory: audit devices, rate limits, settings of HTTP, and engines.
+
+These *rules* are records of the replicated state, but they take effect through objects of each node: its open audit devices,
+its rate limiter, its listeners, and its imported engines. So `Rules` reads them at each unsealing, and subscribes to their
+*areas*, the directories of the state that hold them. The overlay's *feed* then calls back with the storage key of each
+committed change.
+
+A real node imports an engine only when a mount needs it (`engines.is_lazy`). `Rules` starts these imports in the background.
+Mounts of the root namespace are in `AREA_MOUNTS`. New mounts of other namespaces are noticed in the *mount index*, which
+lists the namespace of each such mount (`core/state/mount_index.py`).
+"""
 
 import asyncio
 import contextlib
@@ -47,7 +57,7 @@ class Rules:
         self.own_headers = OWN_HEADERS
         self.engine_ids: frozenset[tuple[bool, str]] = frozenset()
         self._loading: set[asyncio.Task[None]] = set()
-        self._indexed: set[bytes] = set()  # storage keys of new mounts in namespaces
+        self._indexed: set[bytes] = set()  # storage keys of changed records of the mount index, until a task takes them
         self._node = node
         self._broker = broker
         self._rate_limiter = rate_limiter
@@ -77,7 +87,10 @@ class Rules:
     def _follow(
         self, use: Callable[[StateView], None], *areas: str, use_key: Callable[[bytes, StateView], None] | None = None
     ) -> None:
-        """Call `use` now and for each new role. After each change in these areas, call `use_key`, or else `use`."""
+        """Call `use` now, and whenever the cluster's role in DR replication changes.
+
+        After each change of a record in these areas, call `use_key` with its storage key. Without `use_key`, call `use`.
+        """
         node = self._node
         scope = self._scope
         keys = self._node.serving_keys()
@@ -98,7 +111,11 @@ class Rules:
         read()
 
     def _use_audit_devices(self, view: StateView) -> None:
-        """Open the devices. A secondary opens none: they may be in the lost region, and would prevent its promotion."""
+        """Open the devices.
+
+        A DR secondary opens none. Its records name the devices of the primary, which may be lost together with the primary's
+        region. Their failure would then prevent the secondary's promotion.
+        """
         try:
             self._broker.use([] if read_role(view).is_secondary else AuditTable(view.area(AREA_AUDIT)).all())
         except Exception as error:  # noqa: BLE001  # Whatever has failed, no request may go unrecorded.
@@ -130,6 +147,8 @@ class Rules:
             self._load((view, mount) for mount in new)
 
     def _mount_indexed(self, _index: int, key: bytes) -> None:
+        # While keys are waiting and a task runs, no further task is needed: `_indexed_mounts` goes on until the set is empty.
+        # A new task starts only after this call, so it finds the key that is added below.
         if not (self._indexed and self._loading):
             self._load(self._indexed_mounts())
         self._indexed.add(key)
@@ -139,7 +158,7 @@ class Rules:
             key = self._indexed.pop()
             root = self._node.reading()
             uuid = root.area(AREA_MOUNT_INDEX).directory.name_under(key)
-            if not uuid or uuid == SWEPT:
+            if not uuid or uuid == SWEPT:  # The record was deleted, or it is the index's subdirectory and not a mount.
                 continue
             view = view_of_mount(root, uuid)
             if mount := view.router.by_uuid.get(uuid):
@@ -148,7 +167,8 @@ class Rules:
     def _load(self, mounts: Iterable[tuple[StateView, Mount]]) -> None:
         task = self._scope.spawn(self._load_engines(mounts))
         self._loading.add(task)
-        task.add_done_callback(self._loading.discard)  # The traceback of a cancelled task refers to the keys.
+        # A finished task must not be kept: if sealing has cancelled it, its traceback still refers to the node's keys.
+        task.add_done_callback(self._loading.discard)
 
     async def _load_engines(self, mounts: Iterable[tuple[StateView, Mount]]) -> None:
         """Import what mounts need before their first requests; also on a standby, which may become the leader."""
@@ -163,7 +183,7 @@ class Rules:
         self.engine_ids |= {(mount.is_auth, mount.engine_key)}
         try:
             await view.load_engines([mount])
-            with contextlib.suppress(Sealed):  # its namespace
+            with contextlib.suppress(Sealed):  # The mount's namespace is sealed, so its storage cannot be read.
                 await view.engines_of(mount).require(mount.engine_key).load_libraries(view.mount_storage(mount.uuid))
         except Exception as error:  # noqa: BLE001  # the edge of a plugin; the other mounts do not depend on it
             reason = str(error) if isinstance(error, NotLoaded) else cause_of(error)

@@ -3,6 +3,11 @@
 The group "leads" can be written at `identity/group/name/leads` and at `identity/group/id/ID`. In Vault, a `deny` on one
 leaves the other open. Here, a *guard* holds at both if it `_is_about_request`. A guard is a `deny`, a rule without
 capabilities, an approval, or a condition on parameters or wrapping. A rule for another route never grants anything.
+
+The request's *own route* is the path that the client has sent, and the *granting rule* is the one that decides there. A rule
+at another route *has a say* if it must permit the request, too. Of the rules that cover one path, the most specific one
+*overrides* the *wider* ones. An *included write* is a write that the request causes at another route: kv's `rotate/a` writes
+`data/a`. `targets.py` defines the remaining terms, and `acl.py` explains the four steps and the notation of the examples.
 """
 
 from typing import Final
@@ -22,7 +27,7 @@ SCANNED_MAX: Final = 256
 def may_be_guarded(rules: RuleSet, target: Target, needed: set[str]) -> bool:
     """Tell whether `guards_in` could find a rule that denies, without the cost of working out the other routes.
 
-    It cannot if each rule that could match one of them has the needed capabilities, and no conditions.
+    No rule can deny if each rule that could match one of those routes has the `needed` capabilities, and no conditions.
     """
     starts = target.other_starts
     if not starts or len(rules.by_path) > SCANNED_MAX:
@@ -43,7 +48,7 @@ def guards_in(rules: RuleSet, target: Target, operation: Operation) -> list[tupl
     found = []
     for route in target.others():
         there = rules.covering(route.of(operation))
-        if route.needs_grant:
+        if route.needs_grant:  # The deciding rule there must permit the write. Without a rule, `NOTHING` denies it.
             found.append((route, there[0] if there else Covering("", [], NOTHING)))
         elif rule := (pair := _Routes(target, own[0], own[1:], route, operation)).rule_with_say(there):
             found.append((pair.judged_by(rule), rule))
@@ -51,7 +56,14 @@ def guards_in(rules: RuleSet, target: Target, operation: Operation) -> list[tupl
 
 
 class _Routes(Struct):
-    """A request with the rule that grants it at its own route, the `wider` rules there, and one other route."""
+    """A request, and one of its other routes. In the methods, `there` has the rules at that route, the deciding one first.
+
+    Attributes:
+        target: the request at its own route.
+        own: the granting rule.
+        wider: the rules that `own` overrides at the request's own route.
+        route: the same request at the other route.
+    """
 
     target: Target
     own: Covering
@@ -77,7 +89,10 @@ class _Routes(Struct):
         return None
 
     def _has_say(self, rule: Covering, there: list[Covering], *, is_overridden: bool) -> bool:
-        """**Policies add up.** A rule that merely grants something else has a say only in two named cases.
+        """**Policies add up.** A rule that merely grants something else has a say only in two cases.
+
+        These are `_is_in_granting_policy` and `_protects_object`. `is_overridden` tells that `rule` is not the deciding one
+        at its route.
 
         Example:
             policy a: update on identity/*
@@ -116,11 +131,15 @@ class _Routes(Struct):
         """
         own = self.own
         route = self.route
+        # The granting rule does not guard against itself. And `sys/mounts/*` does not mean the route of an auth method.
         if rule.path in [each.path for each in (own, *own.parts)] or not route.is_meant_by(rule.path):
             return False
+        # Case 1: the granting rule also covers the other route.
         is_exception = any(each.path == own.path for each in there)
+        # Case 2: for the name "leads", the rule `le*` spells out two characters, and `*` none.
         spelled = self.target.spelled_by(own.path)
         is_more_exact = any(count > spelled.get(name, 0) for name, count in route.spelled_by(rule.path).items())
+        # Case 3: the granting rule is for secrets engines, and this guard is not among those that it overrides.
         is_only_for_route = not rule.permissions.only_grants and all(each.path != rule.path for each in self.wider)
         is_more_exact |= is_only_for_route and not self.target.is_meant_by(own.path)
         has_operation = any(each.permissions.capabilities & {self.operation, route.twin} for each in (rule, *there))

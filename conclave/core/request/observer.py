@@ -1,4 +1,9 @@
-"""The observer of a process's requests. It is None, except with traces (`core/node/tracing.py`)."""
+"""The interface through which tracing watches the stages of a request: authorization, handler, forwarding and commit.
+
+If a process has an observer, the code that serves a request hands each stage to it, instead of running that stage directly.
+The only implementation is in `core/node/tracing.py`, and records a span around each stage. Without traces, a process's
+observer is None.
+"""
 
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import Any, Protocol
@@ -7,6 +12,7 @@ from conclave.core.context.plans import Plan
 from conclave.sdk.engine import Declaration, Engine, Request, Response, Step
 
 type Handled = Response | Coroutine[Any, Any, Response | Step]
+"""The result of calling a handler: its response, or a coroutine if the handler has to wait."""
 
 
 class Observer(Protocol):
@@ -19,7 +25,7 @@ class Observer(Protocol):
         """Tell whether the caller is within `run` for this request."""
 
     def is_recording(self, request: Request) -> bool:
-        """Tell whether this request is among the sampled ones."""
+        """Tell whether this request's spans are recorded. Tracing may record only a sample of the requests."""
 
     def planned(self, plan: Plan, request: Request) -> None:
         """Learn the mount and operation of a request."""

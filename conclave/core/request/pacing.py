@@ -1,11 +1,16 @@
 """Keeps bursts of writes and background work from delaying reads and commits on the leader.
 
 Writing clients send in bursts, because one commit releases all their responses. If a burst ran in one iteration of the
-event loop, reads would wait for all of it, and followers and workers would be idle. So each iteration executes a slice
-of about ten milliseconds. A certificate takes several times as long as other writes, so such writes have their own queue,
-with smaller slices. Without that queue, reads beside certificates take three times as long. No write waits for a timer.
+event loop, reads would wait for all of it, and followers and workers would be idle. So each iteration executes only a
+*slice* of the burst, about ten milliseconds of writes (`Pacer`). Issuing a certificate takes several times as long as other
+writes, so such *costly* writes have their own queue, with smaller slices. Without that queue, reads beside certificates take
+three times as long. No write waits for a timer.
 
-Thousands of leases can expire at once. While the leader is busy with reads, it revokes them one by one, with pauses.
+For example, 100 ordinary writes arrive in one iteration, and no reads. The first 3 start at once, and 97 wait. The next three
+iterations start 33, 33 and 31 of them: `SLICE_WRITES`, and one more while at least `BACKLOG_PER_WRITE` are waiting.
+
+Thousands of leases can expire at once. While the leader is busy with reads, it revokes them one by one, with pauses
+(`Throttle`).
 """
 
 import asyncio
@@ -14,18 +19,19 @@ from collections.abc import Callable
 from typing import Final
 
 FIRST_WRITES: Final = 3
-"""So many of a burst start at once. The others run together once all are received, which takes less processor time."""
+"""The writes of a burst that start at once. The others run together once all are received, which saves processor time."""
 SLICE_WRITES: Final = 32
-"""The writes of one iteration; beside reads, an iteration has one more for each read."""
+"""The writes of each later slice. A slice has one more for each read that was served since the previous slice began."""
 SLICE_COSTLY_WRITES: Final = 1
-"""With more, commits and the writes of workers wait longer, and cores become idle."""
+"""The costly writes of a slice. With more, commits and the writes of workers wait longer, and cores become idle."""
 BACKLOG_PER_WRITE: Final = 64
 """A slice has one more write for this number of waiting ones, so that a long queue drains faster."""
 SLICE_WRITES_MAX: Final = 64
-"""With any number of reads and waiting writes, so that heartbeats stay on time."""
+"""The limit of a slice, however many reads and waiting writes there are, so that heartbeats stay on time."""
 SLICE_SECONDS_MAX: Final = 0.025
-"""Likewise with large writes."""
+"""A slice also ends after this time, so that large writes do not delay heartbeats either."""
 READING_NS: Final = 100_000_000
+"""The shortest period over which a `Throttle` measures the rate of reads."""
 BUSY_READS: Final = 200
 """A leader that serves this number of reads within `READING_NS` is busy."""
 PAUSE_SECONDS: Final = 0.004
@@ -40,16 +46,16 @@ class Pacer:
     """Decides when the writes of one process start.
 
     Attributes:
-        read_count: the number of reads that it has served.
-        forwarded: the queue for the requests of standbys.
+        read_count: the number of reads that the process has served; `reading.py` raises it.
+        forwarded: the queue for the requests of standbys. `core/node/execution.py` uses it directly.
     """
 
     def __init__(self, now_seconds: Callable[[], float]) -> None:
         self.now_seconds = now_seconds
         self.read_count = 0
-        self.forwarded = _Queue(self, SLICE_WRITES_MAX, SLICE_WRITES_MAX)
-        self._usual = _Queue(self, FIRST_WRITES, SLICE_WRITES)
-        self._costly = _Queue(self, SLICE_COSTLY_WRITES, SLICE_COSTLY_WRITES, grows=False)
+        self.forwarded = _Queue(self, first_writes=SLICE_WRITES_MAX, writes=SLICE_WRITES_MAX)
+        self._usual = _Queue(self, first_writes=FIRST_WRITES, writes=SLICE_WRITES)
+        self._costly = _Queue(self, first_writes=SLICE_COSTLY_WRITES, writes=SLICE_COSTLY_WRITES, grows=False)
 
     def admit(self, *, is_costly: bool) -> bool:
         """Count a write for this iteration's slice; return False if it has to be deferred."""
@@ -87,7 +93,8 @@ class _Queue:
 
     def admit(self) -> bool:
         if self._left is None:
-            self._counted = max(self._counted, self._pacer.read_count - 1)  # most reads are from earlier iterations
+            # A burst begins. Most reads since the previous burst are from earlier iterations, so at most one of them counts.
+            self._counted = max(self._counted, self._pacer.read_count - 1)
             self._left = min(self._first_writes, self._begin_slice())
         if self._waiting or not self._left or self._pacer.now_seconds() > self._end_seconds:
             return False
@@ -103,6 +110,7 @@ class _Queue:
             self._waiting.popleft()()
 
     def _begin_slice(self) -> int:
+        """Start a slice's time, schedule the next slice for the next iteration, and return how many writes may start."""
         asyncio.get_running_loop().call_soon(self._next_slice)
         reads = self._pacer.read_count - self._counted
         self._counted = self._pacer.read_count
@@ -132,8 +140,10 @@ class Throttle:
 
     def __init__(self, pacer: Pacer) -> None:
         self._pacer = pacer
-        self._counted = self._counted_ns = self._shared_ns = 0
-        self._is_busy = self._is_slowed = False
+        self._counted = self._counted_ns = 0  # the pacer's `read_count` at the last measurement, and the time of that
+        self._shared_ns = 0  # the time of the last share
+        self._is_busy = False  # whether the last measurement found at least `BUSY_READS` reads per `READING_NS`
+        self._is_slowed = False  # whether the work was slowed down at the last share
         self._behind_since_ns: int | None = None
 
     def share(self, limit: int, now_ns: int) -> int:

@@ -1,4 +1,11 @@
-"""Rolesets: service accounts that the engine creates. Other bindings get a new account, so that old secrets stop working."""
+"""Rolesets: Google service accounts that the engine creates, and whose keys or access tokens it hands out.
+
+A roleset's *bindings* are the IAM roles of its account, by resource. If they change, the roleset gets a new account and the
+old one is deleted, so that the old keys and tokens stop working.
+
+Storing a change only schedules the removals at Google, as *tasks*. Each handler then runs its tasks with `finish_now`, and
+the leader repeats those that fail (`accounts.py`). A *cleanup* is the stored description of such a removal (`cleanups.py`).
+"""
 
 import re
 from http import HTTPStatus
@@ -112,9 +119,11 @@ def _project(old: Account | None, sent: str | None) -> str:
 async def _with_new_account(ctx: MountContext, name: str, old: Account | None, wanted: Account) -> list[str]:
     """Create an account with its bindings and key, and store the roleset; return the tasks of `accounts.replace`."""
     google = google_of(ctx)
-    await held_roles(google, "", wanted.bindings)  # A resource that cannot be read could not be cleaned up either.
+    # This call only proves that the policy of each resource can be read. Otherwise it could not be cleaned up either.
+    await held_roles(google, email="", bindings=wanted.bindings)
     task = cleanups.new_task(ctx)
     email = _new_email(ctx, name, wanted.project)
+    # The cleanup is committed before anything is created, so that a crash leaves no account behind. `store` cancels it.
     await cleanups.begin(ctx, task, Cleanup(email, wanted.bindings, wanted.project))
     account = None
     change = Change(google, email)
@@ -124,7 +133,10 @@ async def _with_new_account(ctx: MountContext, name: str, old: Account | None, w
         new = structs.replace(wanted, email=account.email, unique_id=account.unique_id)
         new = await accounts.with_token_key(ctx, google, new, is_new=True)
     except RequestError as error:
-        project = "" if account is None and isinstance(error, Rejected) else wanted.project
+        # Roll back only what may have happened: the roles that were sent, and the account, unless Google has rejected its
+        # creation. A cleanup without a project deletes no account.
+        is_creation_rejected = account is None and isinstance(error, Rejected)
+        project = "" if is_creation_rejected else wanted.project
         await cleanups.roll_back(ctx, task, Cleanup(email, among(wanted.bindings, change.sent), project))
         raise
 
@@ -138,7 +150,7 @@ async def _with_new_account(ctx: MountContext, name: str, old: Account | None, w
 def _new_email(ctx: Context, name: str, project: str) -> str:
     """Return an address of Vault's form, with random digits instead of the time: no other account has it."""
     stem = re.sub(r"[^a-z0-9-]+", "-", name.lower())[:_NAME_CHARACTERS]
-    domain, _, project_name = project.rpartition(":")
+    domain, _, project_name = project.rpartition(":")  # A project's id can have a domain: "example.com:shop".
     number = int.from_bytes(ctx.random(8)) % 10**10
     return f"vault{stem}-{number:010}@{project_name}{'.' + domain if domain else ''}.iam.gserviceaccount.com"
 
@@ -147,7 +159,8 @@ async def _create(google: Google, project: str, email: str, name: str) -> Servic
     details = {"displayName": f"Conclave roleset {name}"[:_DISPLAY_CHARACTERS_MAX]}
     value = {"accountId": email.partition("@")[0], "serviceAccount": details}
 
-    def repeats(reply: Reply) -> bool:  # A project that is full has the same status as one that is throttled.
+    def repeats(reply: Reply) -> bool:
+        """Tell whether to retry. A project that is full has the same status as one that is throttled, but stays full."""
         return is_temporary(reply) and b"Maximum number of service accounts" not in reply.body
 
     reply = await google.call("POST", "iam", f"v1/projects/{project}/serviceAccounts", value, repeats=repeats)

@@ -1,4 +1,8 @@
-"""The identity engine, assembled from its groups of operations."""
+"""The identity engine: the paths below `identity/`, for entities, groups, their aliases, MFA and OpenID Connect.
+
+Each base class of `Identity` has the operations of one kind of object. This file adds the declarations that concern the whole
+engine. `Engine` in `sdk/engine/base.py` documents each of these attributes.
+"""
 
 from collections.abc import Iterable, Mapping
 from typing import Any, override
@@ -46,7 +50,7 @@ class Identity(
     )
     importer = "conclave.engines.identity.importing:IdentityImporter"
     unlisted = ("entity", "group", "oidc/provider/{name}/", "mfa/method/{method_id}")
-    sets_any_header = True  # OAuth prescribes some.
+    sets_any_header = True  # OAuth prescribes some response headers.
     swept = tickets.DIRECTORY
     spellings = tuple(Spelling(f"{kind}/name/{{name...}}", str.lower, keeps_typed=True) for kind in ("entity", "group"))
     same_routes = SAME_ROUTES
@@ -54,7 +58,9 @@ class Identity(
 
     @override
     def unused_fields(self, ctx: Context, route: Match, body: Any) -> Iterable[str]:
-        return ("id", *route.arguments) if route.arguments else ()  # At a path with an id, `name` renames.
+        # If the path names the object, the body's `id` has no effect, nor has a field with the name of a placeholder. So
+        # `name` is unused at `group/name/{name}`, but not at `group/id/{group_id}`, where it renames the group.
+        return ("id", *route.arguments) if route.arguments else ()
 
     @override
     def other_names(self, ctx: Context, path: str, values: Mapping[str, str]) -> Iterable[Mapping[str, str]]:

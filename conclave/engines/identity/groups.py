@@ -1,8 +1,13 @@
 """group: shared policies for entities and groups. Groups are created, changed, listed and removed, by id and by name.
 
+Clients set the members of an *internal* group. An *external* group gets its members from the logins of an auth method.
+
 A small internal group lists its entities in its own record. Large and external groups have theirs in an *index* of
-memberships (`core/identity/groups.py`), so reading or replacing them can take several steps (`members.py`). While that index
-is incomplete, the members of an external group are found by a *search* of all memberships.
+memberships (`core/identity/member_index.py`). Reading or replacing those can take several steps (`members.py`), and a method
+then returns a coroutine (`Later`) instead of a response. After an upgrade from a release without the index, it is filled in
+the background. Until it is complete, the members of an external group are found by a *search* of all memberships.
+
+`Records` in `records.py` has the logic that groups share with entities, and calls the methods of `Groups`.
 """
 
 from collections import Counter
@@ -85,7 +90,7 @@ class Groups(Records[Group, WriteGroup]):
     """The groups, for one request."""
 
     unknown = "invalid group ID"
-    _searched: Counter[str] | None = None  # the members of each group, while their index is incomplete
+    _searched: Counter[str] | None = None  # the number of entities by group id, once this request has needed a search
 
     @cached_property
     def aliases(self) -> GroupAliases:
@@ -113,7 +118,8 @@ class Groups(Records[Group, WriteGroup]):
         changed = partial(_changed, body=body, kind=_type_after(before, body))
         group = before or new_group(self.ctx, body.name)
         if entity_ids is not None:
-            if len(entity_ids) > ENTRIES_MAX or (before is not None and not groups.lists_all(before)):
+            needs_index = len(entity_ids) > ENTRIES_MAX or (before is not None and not groups.lists_all(before))
+            if needs_index:
                 # An inner request, such as that of `sys/access/add-member`, names only the entity that joins or leaves.
                 if before is not None and isinstance(self.ctx.supplement, OneMember):
                     return self._change_member(before, self.ctx.supplement)
@@ -136,12 +142,15 @@ class Groups(Records[Group, WriteGroup]):
         return _saved(await replace_members(self.ctx, group, entity_ids, changed), is_new=is_new)
 
     async def _count(self, group: Group) -> int:
+        """Return the number of a group's entities."""
         if self.store.groups.needs_search(group):
-            self._searched = await self._count_all() if self._searched is None else self._searched
+            if self._searched is None:
+                self._searched = await self._count_all()
             return self._searched[group.id]
         count = self.store.groups.index.count(group.id, COUNTED_AT_ONCE_MAX)
         if count < COUNTED_AT_ONCE_MAX:
             return len(group.member_entity_ids) + count
+        # The count has stopped at its limit. Count again in pieces, between which other requests can run.
         return sum([len(piece) async for piece in in_pieces(self.store.groups.members(group))])
 
     async def _count_all(self) -> Counter[str]:
@@ -153,9 +162,11 @@ class Groups(Records[Group, WriteGroup]):
     async def summary(self, record: Group) -> dict[str, Any]:
         """Return a group's name, its alias if it has one, and the numbers of its entities and parents."""
         alias = self.aliases.of(record.id) if record.type == EXTERNAL else None
-        known = {} if alias is None else {"id": alias.id, "name": alias.name, **mount_fields(alias, self.mounts)}
+        alias_field: dict[str, Any] = {}
+        if alias is not None:
+            alias_field["alias"] = {"id": alias.id, "name": alias.name, **mount_fields(alias, self.mounts)}
         return {
-            **({"alias": known} if known else {}),
+            **alias_field,
             "name": record.name,
             "num_parent_groups": len(self.store.groups.parent_ids(record.id)),
             "num_member_entities": await self._count(record),
@@ -193,7 +204,7 @@ class Groups(Records[Group, WriteGroup]):
         alias = self.aliases.of(record.id)
         if alias is not None:
             self.aliases.delete(alias)
-        end_subject(self.ctx.view, Subject(SubjectKind.GROUP, record.id))
+        end_subject(self.ctx.view, Subject(SubjectKind.GROUP, record.id))  # This ends the grants that the group holds.
         self.store.groups.delete(record)
         delete_members_later(self.ctx.view, record.id)
         return Response()

@@ -1,4 +1,8 @@
-"""Settings that are written field by field. A request's Struct has the attribute names of the stored record. Pure."""
+"""Helpers for the objects of OIDC and MFA, whose writes change only the fields that a client sends. Pure.
+
+The Struct of such a request has the same attribute names as the stored record. So `updated` can copy the sent fields into
+the record, and `shown` can read them back.
+"""
 
 from typing import Annotated, Any, Final
 
@@ -11,7 +15,8 @@ SECONDS_MAX: Final = 100 * 365 * 86_400
 """The longest duration: its expiry must fit into a timestamp."""
 
 _TEXTS: Final = ("description", "template")
-"""These keep their line breaks at both ends; Terraform would take their loss for drift."""
+"""Fields that keep the white space at their ends. If a read lacked a line break that Terraform has written, Terraform would
+take that for a change by somebody else."""
 
 type Name = Annotated[str, Meta(max_length=NAME_CHARACTERS_MAX)]
 type Names = Annotated[list[Name], Meta(max_length=ENTRIES_MAX)]
@@ -39,12 +44,13 @@ def shown(record: Struct, fields: type[Struct]) -> dict[str, Any]:
 
 
 def _is_plain(text: str) -> bool:
-    """Tell whether a text has content, and only JSON's white space around it."""
+    """Tell whether a text has content, and `clean_value` would remove only spaces, tabs and line breaks around it."""
     content = clean_value(text)
     return bool(content) and content == text.strip(" \t\r\n")
 
 
 def _cleaned(value: object) -> object:
+    """Trim a string, or each string of a list. A list also loses its empty and repeated entries."""
     if isinstance(value, list):
         return list(dict.fromkeys(filter(None, map(clean_value, value))))
     return clean_value(value) if isinstance(value, str) else value

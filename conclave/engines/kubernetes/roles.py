@@ -1,4 +1,13 @@
-"""Roles of the kubernetes engine: their fields and their validation."""
+"""Roles of the kubernetes engine: their fields and their validation.
+
+The engine issues tokens of Kubernetes service accounts. A role has exactly one of three fields, which selects its mode:
+
+    service_account_name    the token is for this existing account; the engine creates nothing, and cannot revoke the token
+    kubernetes_role_name    each lease gets a new account, and a binding to this existing Kubernetes role
+    generated_role_rules    each lease also gets a new Kubernetes role with these rules
+
+A *namespace* here is one of Kubernetes. Lifetimes are in seconds, and 0 means unset.
+"""
 
 from collections.abc import Iterator
 from typing import Annotated, Any, Final
@@ -18,8 +27,10 @@ EXISTING_SECONDS_MAX: Final = 3600
 class Role(Struct, frozen=True, array_like=True):
     """A role, as it is stored. New fields come last, with defaults.
 
-    `selector` and `rules` are the parsed `namespace_selector` and `generated_role_rules`. Older versions omit them.
-    `has_implied_limit` is set if the role was created without `token_max_ttl`, unless it is imported or from such a version.
+    `selector` and `rules` are the parsed `namespace_selector` and `generated_role_rules`. Older releases omit them.
+
+    `has_implied_limit` is set if the role was created without `token_max_ttl`. Tokens of an existing account then get
+    `implied_max_ttl` instead of the mount's limit. Imported roles, and those of older releases, do not have it set.
     """
 
     namespaces: list[str] = []
@@ -58,7 +69,7 @@ class Role(Struct, frozen=True, array_like=True):
 
     @property
     def can_bind_cluster(self) -> bool:
-        """Whether a role like this can be bound in the whole cluster."""
+        """Whether a request may ask for a ClusterRoleBinding. For an existing account, no binding is created anyway."""
         return self.kubernetes_role_type == "ClusterRole" or bool(self.service_account_name)
 
     def allows(self, namespace: str) -> bool:
@@ -162,7 +173,7 @@ def changed(role: Role, sent: WriteRole, selector: Selector | None, rules: Rules
     Raises:
         InvalidRequest: it contradicts itself.
     """
-    names = {
+    names = {  # The two fields that have another name in the stored role.
         "allowed_kubernetes_namespaces": "namespaces",
         "allowed_kubernetes_namespace_selector": "namespace_selector",
     }
@@ -180,7 +191,8 @@ def changed(role: Role, sent: WriteRole, selector: Selector | None, rules: Rules
         raise InvalidRequest(
             "one (at least) of allowed_kubernetes_namespaces or allowed_kubernetes_namespace_selector must be set"
         )
-    if sum(map(bool, (role.service_account_name, role.kubernetes_role_name, role.generated_role_rules))) != 1:
+    modes = [each for each in (role.service_account_name, role.kubernetes_role_name, role.generated_role_rules) if each]
+    if len(modes) != 1:
         raise InvalidRequest(
             "one (and only one) of service_account_name, kubernetes_role_name or generated_role_rules must be set"
         )

@@ -11,7 +11,8 @@
 * While a mount is upgraded from version 1 (`upgrade.py`), a secret may still be in `data/<path>`. It is read as version 1,
   and converted before its first change. A secret is never in both places.
 
-Data inside the metadata record is called *beside* the metadata, as in `has_data_beside`.
+Data inside the metadata record is called *beside* the metadata, as in `has_data_beside`. An *author* is the client that has
+made a change. Each secret has a table of them, and its versions refer to them by number (`authors.py`).
 """
 
 from collections.abc import Callable, Iterable
@@ -43,7 +44,7 @@ SEGMENT_BYTES_MAX: Final = 2048
 UNVERSIONED: Final = "data/"
 """The directory in which version 1 of the engine keeps its secrets."""
 _DATE_NS_MAX: Final = 2**62
-"""Leaves a task's time within 64 bits, whatever the period is."""
+"""The latest date of an automatic rotation. It keeps the time of its task within 64 bits, whatever the period is."""
 
 
 class Version(Struct, array_like=True, frozen=True, gc=False):
@@ -158,7 +159,16 @@ def _unversioned(ctx: Context, path: str) -> Secret | None:
 def upgraded(since_ns: int, data: bytes = b"") -> Secret:
     """Return the metadata of a secret that an upgrade has made version 1."""
     versions = {1: Version(since_ns, created_by=1)}
-    return Secret(since_ns, since_ns, 1, 1, versions, newest_data=data, authors={1: UPGRADE}, updated_by=1)
+    return Secret(
+        created_ns=since_ns,
+        updated_ns=since_ns,
+        current_version=1,
+        oldest_version=1,
+        versions=versions,
+        newest_data=data,
+        authors={1: UPGRADE},
+        updated_by=1,
+    )
 
 
 def load_config(ctx: Context) -> Config:
@@ -269,13 +279,18 @@ def add_version(
     For example, a secret keeps 3 versions, and has 4, 5 and 6. The new version 7 pushes out 4. Small new data goes beside
     the metadata; if it does not fit there, the data of 5 and then of 6 moves to separate records.
 
+    Args:
+        operation: the kind of change that is recorded with the author, such as "rotate".
+        kept_min: the number of versions that are kept, including the new one, even if `max_versions` is lower.
+
     Raises:
         InvalidRequest: the secret is full, and its settings keep every version.
     """
     number = secret.current_version + 1
     authors, author = _with_client(ctx, secret, operation)
-    version = Version(ctx.wall_ns, deletion_ns(secret, config, ctx.now_ns), False, author)
-    kept = max(secret.max_versions, config.max_versions) or VERSIONS_DEFAULT  # the larger, as measured
+    version = Version(ctx.wall_ns, deletion_ns(secret, config, ctx.now_ns), is_destroyed=False, created_by=author)
+    # Of the secret's and the mount's setting, the larger one applies, as measured on a real server.
+    kept = max(secret.max_versions, config.max_versions) or VERSIONS_DEFAULT
     versions = secret.versions | {number: version}
 
     # Choose the versions to remove.
@@ -288,7 +303,8 @@ def add_version(
             oldest = each
             break
         pushed_out.append(each)
-    if len(secret.versions) == VERSIONS_MAX and not pushed_out:  # Imports and release 0.1.0 have made larger ones.
+    # Imports and release 0.1.0 have made secrets with more than `VERSIONS_MAX` versions. The `==` leaves those writable.
+    if len(secret.versions) == VERSIONS_MAX and not pushed_out:
         raise InvalidRequest(
             f"a secret has at most {VERSIONS_MAX} versions, and max_versions={kept} keeps all of this one's; "
             f"lower max_versions of the secret and its mount to {VERSIONS_MAX} or less, so that writes remove the oldest"
@@ -308,7 +324,7 @@ def add_version(
             separate_removals.append(each)
     is_beside = len(data) <= BESIDE_BYTES_MAX
     newest_data = data if is_beside else b""
-    # The puts come before the removals, which then need not check for an empty directory.
+    # The puts come before the removals. The storage then need not check whether a removal has emptied `version/`.
     if not is_beside:
         ctx.storage.put(_version_name(path, number), data)
     _move_out_oldest(ctx, path, older_data, len(newest_data))
@@ -335,6 +351,8 @@ def emit_new_version(ctx: Context, event_type: str, path: str, secret: Secret) -
 
 
 def _with_client(ctx: Context, secret: Secret, operation: str) -> tuple[dict[int, Author], int]:
+    """Return the secret's table of authors with the request's client in it, and that client's number."""
+
     def used() -> set[int]:
         return {number for each in secret.versions.values() for number in (each.created_by, each.deleted_by)}
 
@@ -412,11 +430,13 @@ def delete_after_seconds(secret: Secret, config: Config) -> int:
     Of the mount's and the secret's setting, the shorter one applies. A setting of 0 is unset, and a negative one turns
     automatic deletion off, whatever the other one is.
     """
-    mine = secret.delete_version_after_seconds
-    mounts = config.delete_version_after_seconds
-    if mine < 0 or mounts < 0:
+    of_secret = secret.delete_version_after_seconds
+    of_mount = config.delete_version_after_seconds
+    if of_secret < 0 or of_mount < 0:
         return 0
-    return min(mine, mounts) if mine > 0 and mounts > 0 else max(mine, mounts)
+    if of_secret and of_mount:
+        return min(of_secret, of_mount)
+    return of_secret or of_mount
 
 
 def deletion_ns(secret: Secret, config: Config, now_ns: int) -> int:

@@ -1,7 +1,10 @@
-"""Libraries: accounts that are lent to one borrower at a time.
+"""Libraries: sets of existing LDAP accounts, each of which is lent to one borrower at a time.
 
-A loan ends at check-in, or when its lease is revoked. Either way the account gets a new password before anybody else
-can borrow it.
+A *check-out* gives a client an account's password, and starts a *loan* with a lease. The loan ends at *check-in*, or when its
+lease is revoked. Either way the account gets a new password before anybody else can borrow it.
+
+A library's record names its accounts. Each account has its own record, with its password and its loan; `accounts.py` has
+those, and the steps of a change of password. The account with which the engine itself logs in (`is_own`) is never lent.
 """
 
 from collections.abc import Sequence
@@ -76,7 +79,7 @@ class LibraryLease(Struct, frozen=True, array_like=True, tag="lent"):
 
     library: str
     username: str
-    loan: str
+    loan: str  # the `Loan.id`; it tells this loan from a later one of the same account
 
 
 @keeps_omitted
@@ -143,10 +146,11 @@ class LibraryOperations(Engine):
                 continue
             if account is None or not account.is_available:
                 continue
-            if account.doubt:
+            if account.doubt:  # The directory has denied a login with this password.
                 ctx.warn(UNVERIFIED)
             loan = Loan(ctx.random(16).hex(), _borrower(ctx), ctx.token.entity_id)
             save(ctx, replace(account, loan=loan))
+            # The shorter lifetime applies. 0 or None means unset; if both are unset, the lease gets the mount's default.
             ttl = library.ttl if body.ttl is None else min(filter(None, (body.ttl, library.ttl)), default=0)
             leased = LibraryLease(name, username, loan.id)
             lease = ctx.lease(leased, ttl_seconds=ttl, max_ttl_seconds=library.max_ttl, target=TARGET)
@@ -229,6 +233,7 @@ def _library(ctx: Context, name: str) -> Library:
 
 
 def _borrower(ctx: Context) -> str:
+    """Return the hash of the caller's token that a loan stores."""
     return hash_text(ctx.mount.uuid + ctx.request.token, "ldap borrower")
 
 
@@ -236,8 +241,12 @@ def _status(account: Account | None) -> dict[str, str | bool]:
     if account is None or account.loan is None:
         return {"available": account is not None and account.is_available}
     loan = account.loan
-    # Without the loan's secret id, a reader could test guesses of a chosen token. Vault's hash has a salt already.
-    token = loan.token if loan.accessor or not loan.token else hash_text(loan.id + loan.token, "ldap borrower")
+    # A token can have an id that its creator chose, and a reader could test guesses of that id against the stored hash. So
+    # the hash is hashed again with the loan's id, which is secret. An imported loan, which has an accessor, has Vault's hash,
+    # and that has a salt already.
+    token = loan.token
+    if token and not loan.accessor:
+        token = hash_text(loan.id + token, "ldap borrower")
     borrower = {"borrower_client_token": token, "borrower_entity_id": loan.entity_id}
     return {"available": False} | {name: value for name, value in borrower.items() if value}
 
@@ -247,9 +256,9 @@ def _status(account: Account | None) -> dict[str, str | bool]:
 
 async def _check_in(ctx: MountContext, name: str, usernames: Sequence[str], *, is_forced: bool) -> Response:
     library = _library(ctx, name)
-    is_open = is_forced or library.disable_check_in_enforcement
+    allows_any_caller = is_forced or library.disable_check_in_enforcement
     borrowed = _borrowed(ctx, name, library, usernames)
-    own = [account for account in borrowed if is_open or _is_borrower(ctx, account)]
+    own = [account for account in borrowed if allows_any_caller or _is_borrower(ctx, account)]
     if not usernames and len(own) > 1:
         raise InvalidRequest(
             "when multiple service accounts are checked out, the 'service_account_names' to check in must be provided"
@@ -287,7 +296,10 @@ def _is_borrower(ctx: Context, account: Account) -> bool:
 
 
 async def _take_back(ctx: MountContext, accounts: Sequence[Account]) -> None:
-    """End these loans, unless another request has done so meanwhile. After a failure, tasks continue."""
+    """End these loans, unless another request has done so meanwhile.
+
+    The new password ends a loan. If setting it fails, the account stays `is_requested`, and a background task retries.
+    """
 
     def mark(step: MountContext) -> list[Account]:
         """Request a new password for each account that still has the same loan, and return these accounts."""
@@ -313,7 +325,8 @@ async def _take_over(ctx: MountContext, name: str, body: WriteLibrary) -> None:
     path = LIBRARIES.path(name)
     added = _added(ctx, name, body)
     accounts = [Account(each, path) for each in added]
-    async with engine_session(ctx) as session:  # A misspelled name must not cost the others their passwords.
+    # All accounts are looked up first, so that a misspelled name fails before any password has changed.
+    async with engine_session(ctx) as session:
         rotations = [AccountRotation(each, await find_dn(ctx, session, each)) for each in accounts]
     before, replaced = await ctx.atomically(lambda step: (LIBRARIES.get(step, name), _write(step, name, body, added)))
 

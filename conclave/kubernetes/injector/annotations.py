@@ -1,4 +1,9 @@
-"""A pod's annotations as typed values. The pod's own value wins, then the injector's setting, then `DEFAULTS`."""
+"""A pod's annotations as typed values.
+
+A pod configures its injected agent with annotations, such as `vault.hashicorp.com/agent-limits-cpu`. The pod's own value
+wins, then the injector's setting (`defaults`), then `DEFAULTS`. Reading a value marks its name as used, so that `unused` can
+report the annotations that had no effect.
+"""
 
 import re
 from collections.abc import Collection, Mapping
@@ -42,17 +47,21 @@ _QUANTITY: Final = re.compile(r"\+?(\d{1,20}(\.\d{0,20})?|\.\d{1,20})([KMGTPE]i|
 
 
 class WorkloadIdentity(NamedTuple):
-    """What a cloud's own webhook has put into the application's containers only, and the agent needs too."""
+    """How to recognize a pod's cloud credentials.
 
-    variables: str  # the start of their names
-    mounts: str  # a part of their paths
+    A cloud's own webhook adds these only to the application's containers. The agent needs them for its login, so the injector
+    copies them.
+    """
+
+    variables: str  # the prefix of the names of their environment variables
+    mounts: str  # a part of the paths of their volume mounts
 
 
 WORKLOAD_IDENTITIES: Final = {
     "aws": WorkloadIdentity("AWS_", "eks.amazonaws.com"),
     "azure": WorkloadIdentity("AZURE_", "/secrets/azure/"),
 }
-"""By `auth-type`. Google's comes from the metadata server."""
+"""By `auth-type`. Google needs no entry, because its credentials come from the metadata server."""
 
 
 class InvalidPod(Exception):
@@ -94,7 +103,7 @@ class Annotations:
         return OPENBAO_PREFIX if full_name.startswith(OPENBAO_PREFIX) else PREFIX
 
     def respelled(self, message: str) -> str:
-        """Return a message that names annotations as the pod writes them."""
+        """Return the message with each `PREFIX` replaced by the prefix that the pod uses for that annotation."""
         return re.sub(re.escape(PREFIX) + r"([\w.-]+)", lambda found: self.prefix_of(found[1]) + found[1], message)
 
     def suffixes(self, start: str) -> list[str]:

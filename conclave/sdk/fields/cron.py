@@ -60,8 +60,8 @@ class Schedule(Struct, frozen=True):
     days: frozenset[int]
     months: frozenset[int]
     weekdays: frozenset[int]  # Sunday is 0
-    is_any_day: bool
-    is_any_weekday: bool
+    is_any_day: bool  # The day of the month is unrestricted, as with "*". "1-31" counts as restricted.
+    is_any_weekday: bool  # The same for the day of the week.
     zone: dt.tzinfo = dt.UTC
 
     def has_day(self, date: dt.date) -> bool:
@@ -92,6 +92,8 @@ class Schedule(Struct, frozen=True):
 
     def longest_gap_seconds(self) -> int:
         """Return the longest time between two matches. In a zone, a change of the clocks may add an hour."""
+        # The longest gap lies either between two times of one day, or between the last time of a matching day and the first
+        # time of the next one. The distance between matching days is measured in eight sample years.
         dates = (dt.date(2000, 1, 1) + dt.timedelta(days=offset) for offset in range(YEARS_MAX * 366))
         gap_days = max((later - day).days for day, later in pairwise(filter(self.has_day, dates)))
         times = sorted(hour * 3600 + minute * 60 for hour in self.hours for minute in self.minutes)

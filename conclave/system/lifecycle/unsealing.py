@@ -3,8 +3,15 @@
     unseal   get the unseal key (`unseal/unsealer.py`); open the root key with it, and the keyring with the root key
     seal     hand leadership over, then drop every key
 
+This module checks whether unsealing is possible, and passes each change of the state on to the parts that do the work:
+
+* `Unsealer` gets the unseal key, from key shares or from the *key service* of an automatic seal, such as a cloud's KMS.
+* `Opening` decrypts the keys with it. A node that has just joined has no state yet, so `Opening` waits for one to arrive.
+* `RootKeyRotation` follows changes of the root key.
+* `Founding` initializes a new cluster, and `Joiner` joins an existing one.
+
 The unseal key exists in memory only while it is created, split, restored or used. A sealed node can only read the three
-records of `storage/barrier/seal.py`. Messages recorded from a real server; source: Vault's page "Seal/Unseal".
+*clear records* of `storage/barrier/seal.py`. The messages are those of a real server. Source: Vault's page "Seal/Unseal".
 """
 
 import contextlib
@@ -84,7 +91,7 @@ class Unsealing:
         if self._node.replica.node_state is NodeState.LEADER:
             with contextlib.suppress(ClusterError):  # without a successor, the node is sealed all the same
                 await self._node.membership.step_down()
-        self._unsealer.hold()
+        self._unsealer.hold()  # Otherwise an automatic seal would unseal the node again at once.
         self.reset_progress()
         self._root_key_rotation.stop_following()
         self._opening.close()
@@ -99,6 +106,7 @@ class Unsealing:
     def unseal_automatically(self, scope: Scope) -> None:
         """Keep this node unsealed with the key service of its seal, if it has one."""
         scope.spawn(self._unsealer.automatic.run())
+        # The disabled seal is the former one, from which the cluster migrates.
         for service in filter(None, (self._seals.current, self._seals.disabled)):
             scope.spawn(service.run())
 

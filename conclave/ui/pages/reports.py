@@ -1,4 +1,7 @@
-"""The report of stale and expiring objects, and its download as CSV. Both show `sys/reports/findings`."""
+"""The page with the report of stale and expiring objects, and its download as CSV.
+
+Both show the response of `sys/reports/findings`. A *finding* is one row of that report: an object, and what is wrong with it.
+"""
 
 import asyncio
 from typing import Any, Final
@@ -22,6 +25,7 @@ DOWNLOAD_BYTES_MAX: Final = 32 << 20
 """About 150,000 findings; a download is complete before it is sent, so that a failure cannot cut it short."""
 _FILTERS: Final = ("kind", "path", "owner", "unused_for", "expires_within")
 _PIECE_FINDINGS: Final = 200
+"""The findings that a download fetches with one request."""
 
 
 @page(FINDINGS)
@@ -34,9 +38,11 @@ async def report(ctx: PageContext) -> Response:
     except InvalidRequest as error:
         return ctx.render("reports/findings.html", status=400, error=filters.message(error), reply=None, **values)
     findings = reply.data["findings"]
-    pages = [await _page_of(ctx, each) for each in findings]
-    permissions = await ctx.api.permissions([CONFIG, NEW_ARCHIVE, *filter(None, pages)])
-    addresses = [ctx.url(path) if path and permissions.allows(path, "read") else "" for path in pages]
+    # A row links to the page of its object if there is one, and the user may read it. An empty address means no link.
+    paths = [await _page_of(ctx, each) for each in findings]
+    # The right to write `NEW_ARCHIVE`, the settings of a backup archive, decides whether the page offers to set up backups.
+    permissions = await ctx.api.permissions([CONFIG, NEW_ARCHIVE, *filter(None, paths)])
+    addresses = [ctx.url(path) if path and permissions.allows(path, "read") else "" for path in paths]
     return ctx.render(
         "reports/findings.html",
         error="",
@@ -76,4 +82,6 @@ async def _page_of(ctx: PageContext, finding: dict[str, Any]) -> str:
     mount = await ctx.mounts.at(path)
     if mount is None or finding["kind"] == Kind.ROOT_TOKEN:
         return ""
-    return f"{mount.path}metadata/{path.removeprefix(mount.path)}" if mount.kind == "kv-v2" else path
+    if mount.kind == "kv-v2":
+        return f"{mount.path}metadata/{path.removeprefix(mount.path)}"
+    return path

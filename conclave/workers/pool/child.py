@@ -2,6 +2,9 @@
 
 Three socket pairs lead to a worker. `channel` carries the RPCs, and `config_sync` its keys and settings. On the control
 socket, the worker reports its process id, and gets the listening sockets. Shutting that socket down tells it to stop.
+
+The main process does not fork a worker itself, but orders it from the *fork server* (`fork_server.py`). It then adopts the
+worker as its child, and so can wait for its exit. `supervisor.py` calls the methods here, and updates the reported values.
 """
 
 import asyncio
@@ -27,7 +30,7 @@ class Child:
     """A worker.
 
     Attributes:
-        number: its place in the table of `api/load/balance.py`.
+        number: its place in the shared table with which the processes balance their connections (`api/load/balance.py`).
         pid: 0 before its start and after its end.
         is_ready: whether it has replied to the last poll in time.
         in_flight: its open requests, as of its last report.
@@ -50,13 +53,17 @@ class Child:
     async def start(self, fork_server: ForkServer, audit_slots: int) -> None:
         """Have the process forked; it then waits for its first configuration. Call `end` in any case.
 
+        Args:
+            audit_slots: the descriptor of the shared memory with the locks of the audit files.
+
         Raises:
             OSError: it was not started.
         """
         loop = asyncio.get_running_loop()
         ours = []
         theirs = []
-        with contextlib.ExitStack() as passed:
+        with contextlib.ExitStack() as passed:  # This process closes the worker's ends once it has sent them.
+            # The pairs are in the order of `Descriptors`: channel, config_sync, control.
             for kind in (socket.SOCK_STREAM, socket.SOCK_STREAM, socket.SOCK_SEQPACKET):
                 one, other = socket.socketpair(type=kind)
                 ours.append(self._open.enter_context(one))
@@ -65,6 +72,7 @@ class Child:
         channel, config_sync, self._control = ours
         self._control.setblocking(False)
         async with asyncio.timeout(START_SECONDS_MAX):
+            # The worker sends its id in decimal digits. An empty read means that its end was closed without that.
             self.pid = int(await loop.sock_recv(self._control, 16) or 0)
         if not self.pid:
             raise ChildProcessError("the process could not be forked")
@@ -76,10 +84,12 @@ class Child:
     def share(self, listeners: Listeners, table: int, process_count: int) -> None:
         """Let the worker accept connections: send it the descriptors of the table and of the listening sockets."""
         sockets = listeners.sockets()
+        # After the first two bytes, each byte is the number of a socket's listener. `_control_arrived` in
+        # `worker/process.py` reads this message.
         numbers = bytes([self.number, process_count, *(number for number, _ in sockets)])
         try:
             socket.send_fds(self._control, [numbers], [table, *(each.fileno() for _, each in sockets)])
-        except OSError:  # It is replaced.
+        except OSError:  # The supervisor replaces a worker that has stopped.
             self.stop()
 
     def stop(self) -> None:

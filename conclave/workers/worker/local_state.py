@@ -1,7 +1,8 @@
 """A worker's state: the mirror, with the keys and settings of the newest configuration.
 
-The *mirror* is the worker's copy of the records (`mirror.py`). A *configuration* has the keyring and the settings. The main
-process sends one over a socket after each change, and numbers them by *generation*.
+The *mirror* is the worker's copy of the records (`mirror.py`). It reads new log entries from the *ring*, a buffer in shared
+memory. A *configuration* has the keyring and the settings. The main process sends one over a socket after each change, and
+numbers them by *generation*.
 
 The *lease page* is shared memory in which the main process publishes a `Status`: the read lease, the end of the applied
 entries, the clocks, and the newest generation. `view` reads the page first. If it announces generation 8 while this worker
@@ -36,7 +37,7 @@ REST_SECONDS: Final = 1.0
 UNUSED_BYTES_MAX: Final = 1 << 20
 """After entries of this size without a request, the mirror is closed: applying more would cost more than reopening it."""
 UNUSED_BYTES_PER_NAME: Final = 256
-"""Each cached name of a large directory adds this, because it would have to be read again."""
+"""Each cached name of a large directory adds this to that limit: after reopening, it would have to be read again."""
 
 
 class LocalState:
@@ -44,12 +45,14 @@ class LocalState:
 
     Args:
         pipeline: engines and caches.
-        boot_ns: the clock of the lease page.
+        boot_ns: returns the time of the *boot clock*, to which the times in the lease page refer.
         await_config: blocks until `use` has been called with this generation or a later one.
 
     Attributes:
         has_read_lease: whether the state was the cluster's newest at the last call of `view`.
         is_leading: whether this node had the read lease then, even if it had not applied every committed entry.
+        barrier: None while the node is sealed.
+        styles: how each audit device formats its records, by the device's path; None without devices.
         rate_limits: only tells which requests are counted; the main process counts them.
     """
 
@@ -70,12 +73,15 @@ class LocalState:
         self.http_rules = HttpRules()
         self.rate_limits = pipeline.rate_limiter
         self.has_read_lease = self.is_leading = False
+        # A hash of the settings, which the leader compares with its own for a prepared write; empty while sealed.
         self._rules_id = b""
         self._cluster_version = 0
         self._boot_ns = boot_ns
         self._await_config = await_config
-        # As of the last `view`: the cluster's time, its offset from the boot clock, and the position of the ring's end.
-        self._now_ns = self._offset_ns = self._used_end = 0
+        # These are as of the last `view`.
+        self._now_ns = 0  # the cluster's time
+        self._offset_ns = 0  # the cluster's time minus the boot clock
+        self._used_end = 0  # the position of the ring's end, in bytes
         mirror.on_reset = pipeline.caches.clear
 
     def status(self) -> Status | None:
@@ -173,8 +179,8 @@ class LocalState:
                 if self._is_unused(status):
                     mirror.close()
                 elif mirror.follow(status):
-                    mirror.trim(status)
-                else:
+                    mirror.trim(status)  # This frees the entries that LMDB now has.
+                else:  # One call applies only a limited number of entries, so the next round starts at once.
                     pause_seconds = 0
             await asyncio.sleep(pause_seconds)
 

@@ -1,4 +1,9 @@
-"""JSON, YAML and TOML, in the layout of the Go libraries that Vault Agent uses."""
+"""The template functions that parse JSON and YAML, and write JSON, YAML and TOML.
+
+Their output has the layout of the Go libraries that Vault Agent uses. The table `OWN` has the functions of consul-template,
+and `SPRIG` those of the library Sprig. `Record`, `Number` and `Receiver` stand for Go's structs, `json.Number` and values
+with methods (`formats/gotemplate/values.py`).
+"""
 
 import json
 import re
@@ -13,12 +18,14 @@ from conclave.formats.gotemplate.values import Number, Receiver, Record, printed
 lazy from conclave.agent.templates.functions.yaml_text import parsed, written
 
 _HTML_ESCAPES: Final = {r"\u003c": "<", r"\u003e": ">", r"\u0026": "&"}
+"""The encoder always writes these escapes, as Go's does. The "unescaped" functions turn them back."""
 
 
 def _json_writer(*, is_pretty: bool = False, escapes_html: bool = True) -> Function:
     def write(value: Any) -> str:
         encode = pretty_json if is_pretty else compact_json
-        text = re.sub("[\udc80-\udcff]", r"\\ufffd", encode(_for_json(value)))  # bytes that are not UTF-8
+        # These surrogates stand for bytes that are not UTF-8. Each becomes the replacement character.
+        text = re.sub("[\udc80-\udcff]", r"\\ufffd", encode(_for_json(value)))
         if escapes_html:
             return text
         # Every escape is matched, so that the second half of an escaped backslash cannot start one.
@@ -28,12 +35,14 @@ def _json_writer(*, is_pretty: bool = False, escapes_html: bool = True) -> Funct
 
 
 def _for_json(value: Any) -> Any:
+    """Convert a template's value for the encoder, which keeps the order of `Fields`, and the exact text of a `Literal`."""
     if isinstance(value, dict):
         members = {key: _for_json(each) for key, each in value.items()}
         return Fields(members) if isinstance(value, Record) else members
     if isinstance(value, list):
         return [_for_json(each) for each in value]
     if isinstance(value, float):
+        # Go writes an exponent only outside this range, and without a leading zero: 1e-7. It writes 2.0 as 2.
         has_exponent = value and not 1e-6 <= abs(value) < 1e21
         if has_exponent:
             return Literal(repr(value).replace("e-0", "e-"))
@@ -44,7 +53,7 @@ def _for_json(value: Any) -> Any:
 
 
 def _parse_json(text: str) -> Any:
-    return json.loads(text or "{}", parse_int=float)
+    return json.loads(text or "{}", parse_int=float)  # Go decodes every JSON number as a float.
 
 
 def _json_or_nothing(text: str) -> Any:
@@ -53,6 +62,7 @@ def _json_or_nothing(text: str) -> Any:
     return None
 
 
+# The tables name these two wrappers, because naming `written` or `parsed` there would trigger their lazy import.
 def _to_yaml(value: Any) -> str:
     return written(value)
 
@@ -75,7 +85,7 @@ def _toml_lines(table: dict[str, Any], path: tuple[str, ...]) -> Iterator[str]:
         is_array = isinstance(value, list)
         subtables = _toml_tables(value)
         for subtable in subtables:
-            if is_array or not path:
+            if is_array or not path:  # An empty line precedes each element of an array, and each top-level table.
                 yield ""
             yield f"{margin}[[{name}]]" if is_array else f"{margin}[{name}]"
             yield from _toml_lines(subtable, inner)
@@ -84,6 +94,7 @@ def _toml_lines(table: dict[str, Any], path: tuple[str, ...]) -> Iterator[str]:
 
 
 def _toml_tables(value: Any) -> list[Any]:
+    """Return the tables that a value is written as: one for a map, several for a list of maps, and none for other values."""
     items = value if isinstance(value, list) else [value]
     return items if all(isinstance(each, dict) for each in items) else []
 

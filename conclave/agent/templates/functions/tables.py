@@ -1,4 +1,10 @@
-"""Declares the parameter types of short functions, and limits the size of their results."""
+"""Helpers for the *tables* of this package, which map the name of a template function to its Python function.
+
+The template engine reads a function's annotations to check and convert its arguments (`formats/gotemplate/functions.py`). A
+lambda or a method of `str` has none. So `of_text`, `of_two_strings` and `of_list` wrap one in an annotated function:
+
+    "trimPrefix": of_two_strings(str.removeprefix)      {{ "v1" | trimPrefix "v" }} calls str.removeprefix("v1", "v")
+"""
 
 from collections.abc import Callable
 from typing import Any, Final
@@ -11,7 +17,7 @@ SIZE_MAX: Final = 100_000
 
 
 def bounded(size: int) -> int:
-    """Return a size.
+    """Return the size unchanged, after checking that a function may generate a result that large.
 
     Raises:
         ValueError: it is negative or too large.
@@ -22,6 +28,7 @@ def bounded(size: int) -> int:
 
 
 def of_text(function: Callable[[str], object]) -> Function:
+    """Declare a function of one string."""
 
     def call(text: str) -> object:
         return function(text)
@@ -30,7 +37,7 @@ def of_text(function: Callable[[str], object]) -> Function:
 
 
 def of_two_strings(function: Callable[[str, str], object]) -> Function:
-    """Declare a function of two strings. It gets the piped one first, like a method of `str`."""
+    """Declare a function of two strings. A template passes the piped string last, but `function` gets it first."""
 
     def call(argument: str, text: str) -> object:
         return function(text, argument)
@@ -39,6 +46,7 @@ def of_two_strings(function: Callable[[str, str], object]) -> Function:
 
 
 def of_list(function: Callable[[list[Any]], object]) -> Function:
+    """Declare a function of one list."""
 
     def call(items: list[Any]) -> object:
         return function(items)

@@ -3,9 +3,14 @@
     postgresql://{{username}}:{{password}}@db1:5432,db2:5433/shop?sslmode=verify-full
     host=db1,db2 port=5432,5433 user={{username}} password={{password}} dbname=shop
 
-* Without `sslmode`, it is `verify-full` unless all hosts are local. The node's variables do not change that.
+As in libpq, the node's environment variables, such as PGHOST, and its files supply missing parameters. In the code, `written`
+has the parameters of the address itself, and `given` has them together with these defaults.
+
+* Without `sslmode`, the mode is `verify-full` unless all hosts are local. The node's variables do not change that. Imported
+  connections and those of earlier releases lack `defaults_to_tls`, and so do not get this default.
 * The fields `tls_ca` and `tls_certificate` make TLS mandatory.
-* In a namespace, nothing of the node is used: no file, socket or variable.
+* A connection in a namespace is *confined*: it uses no file, socket or variable of the node.
+* Some checks apply only while a connection is being written (`is_new`), so that stored connections keep working.
 * Messages never quote the address, because any part of a malformed one may be a password.
 """
 
@@ -25,7 +30,7 @@ _TEMPLATE: Final = re.compile(r"\{\{(username|password)\}\}")
 
 
 def address_of(settings: Settings, password: str) -> libpq.Address:
-    """Return how to connect with one of the passwords.
+    """Return the hosts, TLS settings and parameters for a login with this password.
 
     Raises:
         InvalidRequest: the address is malformed, or requests an unsupported feature.
@@ -66,7 +71,7 @@ def _parameters(text: str, settings: Settings, password: str) -> dict[str, str]:
         name: _TEMPLATE.sub(lambda found: values[found[1]], value)
         for name, value in libpq.parse(text, has_templates=True).items()
     }
-    if settings.is_static:
+    if settings.is_static:  # This tests the login of a static role, so it replaces any login that the address has.
         written |= {"user": settings.username, "password": password}
     if settings.is_confined:
         _check_confined(written, has_certificate=bool(settings.details.get("tls_certificate")))
@@ -85,6 +90,7 @@ def _least_mode(details: dict[str, Any]) -> str:
 
 
 def _check_confined(written: Mapping[str, str], *, has_certificate: bool) -> None:
+    # "sslrootcert=system" names no file: it selects the system's CAs.
     named = sorted(
         name for name in libpq.OF_FILES & written.keys() if (name, written[name]) != ("sslrootcert", "system")
     )
@@ -97,6 +103,7 @@ def _check_confined(written: Mapping[str, str], *, has_certificate: bool) -> Non
 
 
 def _with_fields(tls: Tls, details: dict[str, Any]) -> Tls:
+    """Return the TLS settings, with the connection's fields for the CA, certificate and key overriding the address."""
     certificate = certificates_of(details, "tls_certificate")
     key = key_of(details, "private_key")
     has_certificate = certificate is not None

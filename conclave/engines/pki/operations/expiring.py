@@ -1,6 +1,10 @@
 """The expiring certificates of a mount, for `sys/reports`. Revoked ones are left out; so are expired ones, except issuers.
 
 Certificates are public, so a token that may list them needs no further capability.
+
+`_issued` and `_issuers` are the `find` functions of `Certificates` (`sdk/engine/reports.py`). Each certificate has a
+*position*, a text that orders it, and `start` is the position at which a page of the report begins. They yield None for a
+piece of work without a result, so that the caller can let other requests run.
 """
 
 import re
@@ -18,22 +22,29 @@ from conclave.sdk.engine.reports import Certificates, Expiring
 from conclave.sdk.formats import NANOSECONDS
 
 _POSITION: Final = re.compile(r"([0-2][0-9a-f]{9})-([0-9a-f]{1,128})")
+"""The position of an issued certificate: its expiry in seconds since 1970, and its serial number, both in hex."""
 
 
 def _issued(storage: Storage, start: str, now_ns: int, until_ns: int) -> Iterator[Expiring | None]:
-    after = Place(now_ns // NANOSECONDS, -1)
+    # `by_expiry` excludes the place `after` itself. So each serial number here is one below the first that is wanted.
+    after = Place(expires_at=now_ns // NANOSECONDS, serial=-1)
     if start:
         match = _POSITION.fullmatch(start)
         if match is None:
             raise InvalidRequest("after must be the `next` of the previous page")
-        after = max(after, Place(int(match[1], 16), int(match[2], 16) - 1))
-    of_issuers = {issuer.der for issuer in catalog_of(storage).issuers.values()}
+        after = max(after, Place(expires_at=int(match[1], 16), serial=int(match[2], 16) - 1))
+    of_issuers = {issuer.der for issuer in catalog_of(storage).issuers.values()}  # `_issuers` reports these.
     for place in CERTIFICATES.by_expiry(storage, after):
         if place.expires_at * NANOSECONDS > until_ns:
             return
         stored = None if place == PAUSE else CERTIFICATES.get(storage, place.serial)
-        revocation = stored and REVOCATIONS.get(storage, place.serial)
-        if stored is None or stored.der in of_issuers or (revocation and revocation.authority == stored.authority):
+        if stored is None:
+            yield None
+            continue
+        revocation = REVOCATIONS.get(storage, place.serial)
+        # A revocation of the same serial number under another authority is about another certificate.
+        is_revoked = revocation is not None and revocation.authority == stored.authority
+        if stored.der in of_issuers or is_revoked:
             yield None
         else:
             name = attribute_of(stored.certificate.subject, NameOID.COMMON_NAME)
@@ -50,5 +61,5 @@ def _issuers(storage: Storage, start: str, _now_ns: int, until_ns: int) -> Itera
             yield None
 
 
-ISSUED: Final = Certificates("cert/", ("certs",), _issued)
-ISSUERS: Final = Certificates("issuer/", ("certs", "issuers"), _issuers)
+ISSUED: Final = Certificates(area="cert/", listings=("certs",), find=_issued)
+ISSUERS: Final = Certificates(area="issuer/", listings=("certs", "issuers"), find=_issuers)

@@ -1,5 +1,8 @@
-"""Has every member search its own file devices, and combines the results.
+"""Searches the audit logs of the whole cluster.
 
+Each node writes only its own audit log. So the node with the client's request sends the query to every other member. Each
+searches the files of its audit devices in a child process, and the results are combined here. Whatever may be missing from
+the result, such as the log of a sealed member, becomes a sentence in `Found.incomplete`.
 A message names no file: each member takes the devices from its own state. The barrier encrypts both directions, so a
 sealed member can neither ask nor respond.
 """
@@ -38,15 +41,18 @@ from conclave.system.access.audit_search import SEARCH_PREFIX
 from conclave.tasks import together
 
 SECONDS_MAX: Final = 40.0
-"""Of a search. Clients wait for 60 seconds."""
+"""The time limit of a search. Clients wait for 60 seconds."""
 SEARCHES_MAX: Final = 2
-"""On one node at a time; others wait."""
+"""The searches that run on one node at a time; others wait."""
 SETUP_NS_MAX: Final = 3600 * NANOSECONDS
 """A log that begins this soon after its cluster or its device counts as whole: a node logs only when it has clients."""
 NOT_PERMITTED: Final = "The audit log was not searched: that needs sudo on sys/audit-search, in the root namespace."
 _GRACE_SECONDS: Final = 3.0
+"""A node waits this much longer than the time limit for its child process, and twice as much longer for another member."""
 _SILENT_SECONDS_MAX: Final = 5.0
+"""A member that was not heard from for longer is not asked."""
 _LOCATION: Final = hashlib.sha256(SEARCH_PREFIX).digest()
+"""The barrier binds each ciphertext to a storage key. The messages are not stored, so they use this fixed one."""
 _turns: Final[WeakKeyDictionary[LocalNode, asyncio.Semaphore]] = WeakKeyDictionary()
 
 
@@ -88,7 +94,10 @@ async def search_members(node: LocalNode, query: Query, seconds: float) -> Found
 
 
 def is_logged_as(view: StateView) -> Callable[[str], set[str]]:
-    """Return a function that gives each form of an accessor or serial number that `Row.handle` may have."""
+    """Return a function that gives each form of an accessor or serial number that `Row.handle` may have.
+
+    A log has either the value itself, or its hash with the key of that log's device.
+    """
     hashers = [hasher(each.key) for each in _devices(view)]
     return lambda value: {value, *(hide(value) for hide in hashers)}
 
@@ -97,7 +106,8 @@ async def serve_search(node: LocalNode, message: bytes) -> bytes:
     """Handle another member's message; raises `NotLeader` if this member cannot read it."""
     try:
         plain = node.reading().barrier.decrypt_record(_LOCATION, message.removeprefix(SEARCH_PREFIX))
-        found = await _search_here(node, *msgpack.decode(plain, type=tuple[Query, float]))
+        query, seconds = msgpack.decode(plain, type=tuple[Query, float])
+        found = await _search_here(node, query, seconds)
         return node.reading().barrier.encrypt_record(_LOCATION, msgpack.encode(found))
     except (RequestError, StorageError, MsgspecError) as error:
         raise NotLeader("this node is sealed, or not up to date") from error
@@ -130,7 +140,8 @@ async def _search_here(node: LocalNode, query: Query, seconds: float) -> Found:
 async def _run(task: bytes) -> bytes:
     child = await asyncio.create_subprocess_exec(sys.executable, "-P", "-m", process.__name__, stdin=PIPE, stdout=PIPE)
     try:
-        return (await child.communicate(task))[0]
+        output, _ = await child.communicate(task)
+        return output
     finally:
         with suppress(ProcessLookupError):
             child.kill()
@@ -143,8 +154,11 @@ def _skipped(node_id: str, obstacle: str) -> Found:
 def _unlogged(node: LocalNode, parts: dict[str, Found], since_ns: int) -> Iterator[str]:
     """Describe the time before each member's log, and the logs of former members."""
     view = node.reading()
+    # The cluster was founded when its first version was installed. That is in the cluster's time, while logs have dates of
+    # the wall clock; `ahead_ns` is the difference.
     founded_ns = min((each.installed_ns for each in versions.history(view)), default=view.now_ns) - view.ahead_ns
     yield from _late_starts(node, parts, since_ns, founded_ns)
+    # The checkpoints of the audit logs are in the state, so they also name nodes that have left the cluster.
     logged = {each.node_id for each in CheckpointTable(view).all() if each.time_ns >= since_ns}
     former_members = logged - parts.keys()
     for name in sorted(former_members):
@@ -157,8 +171,9 @@ def _unlogged(node: LocalNode, parts: dict[str, Found], since_ns: int) -> Iterat
 def _late_starts(node: LocalNode, parts: dict[str, Found], since_ns: int, founded_ns: int) -> Iterator[str]:
     """Name the logs that start later than they should.
 
-    Each should start by `since_ns`. But if the oldest starts with its cluster or its device, no earlier record can exist.
-    Then the others only have to start soon after that one.
+    Each should start by `since_ns`, the start of the searched period; 0 means all time. But if the oldest log begins when the
+    cluster was founded or its device was enabled, no earlier record can exist. Then the other logs only have to start soon
+    after that one. A part's `first_ns` is the time of its oldest record, or 0 if it has none.
     """
     expected_ns = since_ns
     with_records = [part for part in parts.values() if part.first_ns]
@@ -183,4 +198,5 @@ def _devices(view: StateView) -> list[AuditDevice]:
 
 
 def _file(device: AuditDevice) -> str:
+    """Return the path of a device's log; "" if it cannot be searched, because it is no file, or not JSON."""
     return "" if is_jsonx(device.options) else device.file

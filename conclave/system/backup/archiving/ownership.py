@@ -1,4 +1,11 @@
-"""Reads an archive for the decisions of `claims.py`."""
+"""Finds out whether this cluster may write to an archive. It reads the archive, and `claims.py` decides.
+
+An *archive* is a bucket or directory with backups: snapshots, called *bases*, and numbered *segments* with log entries. The
+*head* is the segment with the highest number. Only one cluster, the *owner*, appends segments, and it does so even while it
+is idle, as a *heartbeat*. Another cluster *takes over* by writing a *claim*, a segment that names it as the owner.
+
+A DR primary feeds its secondaries through the archive. So taking over from a primary that still works needs `force`.
+"""
 
 import asyncio
 import contextlib
@@ -21,9 +28,9 @@ PRIMARY_HEARTBEAT_SECONDS: Final = 20.0
 LATE_SECONDS_MAX: Final = 5.0
 """How much later a heartbeat may arrive."""
 CLOCK_ERROR_SECONDS_MAX: Final = 300.0
-"""Between two clusters. A segment that is older by more than this shows that its writer has stopped."""
+"""How far the clocks of two clusters may differ. If a segment is overdue by more than this, its writer has stopped."""
 RECENT_SEGMENTS: Final = 16
-"""Segments of release 0.3.0 show a primary only by their keyrings. So many are searched for those."""
+"""How many recent segments are searched for keyrings. In release 0.3.0, only those show that the owner is a primary."""
 
 WORKING_PRIMARY: Final = (
     "a DR primary seems to be writing to this archive. A take-over demotes it or ends its backups, and stops its "
@@ -61,7 +68,12 @@ async def owned(
 
 
 async def revoked_pairings(archive: Archive, pairings: dict[str, Pairing]) -> set[str]:
-    """Return the ids that the archive's newest keyrings lack. A cluster that is behind may have lost their revocation."""
+    """Return the ids of the pairings with secondaries that the archive shows as revoked.
+
+    A cluster whose state lacks some of its archived writes may have lost the revocation of a secondary. But a primary's
+    segments have a keyring for each secondary that is still paired (`storage/archive/keyrings.py`). So a pairing without one
+    in the newest keyrings was revoked. If no keyrings are found, or the archive is corrupt, all pairings count as revoked.
+    """
     with contextlib.suppress(Corrupt):
         if head := await archive.head():
             newest = await archive.newest(head.header)
@@ -74,7 +86,11 @@ async def revoked_pairings(archive: Archive, pairings: dict[str, Pairing]) -> se
 
 
 async def _has_working_primary(vault: Vault, archive: Archive, settings: ArchiveSettings, head: Header) -> bool:
-    """Wait for a primary's next segment. If that would take too long, judge by the age of its last one."""
+    """Tell whether a DR primary still writes to the archive.
+
+    It waits for the primary's next segment. If that would take too long for a request, it judges by the age of the last one.
+    """
+    # Segments of release 0.3.0 have no `stored_generation`, and get the longer heartbeat.
     heartbeat_seconds = PRIMARY_HEARTBEAT_SECONDS if head.stored_generation else HEARTBEAT_SECONDS
     due_seconds = max(heartbeat_seconds, settings.sync_interval_seconds) + LATE_SECONDS_MAX
     age_seconds = (vault.store.wall_ns() - head.until_ns) / 1e9
@@ -84,7 +100,8 @@ async def _has_working_primary(vault: Vault, archive: Archive, settings: Archive
         return False
     if due_seconds > PRIMARY_HEARTBEAT_SECONDS + LATE_SECONDS_MAX:
         return age_seconds < due_seconds
-    later = await archive.numbers(after=head.number)  # such as old objects that were copied back
+    # Higher numbers can exist already, such as old objects that were copied back. So only a change of them shows a writer.
+    later = await archive.numbers(after=head.number)
     for _ in range(round(due_seconds)):
         await asyncio.sleep(1)
         if await archive.numbers(after=head.number) != later:
@@ -95,6 +112,8 @@ async def _has_working_primary(vault: Vault, archive: Archive, settings: Archive
 async def _is_of_a_primary(archive: Archive, head: Header) -> bool:
     if head.stored_generation:
         return head.is_primary
+    # A segment of release 0.3.0 has no `is_primary`, but only a primary has keyrings for secondaries. None means that the
+    # previous ones still apply. So this searches the newest segments, and then the first one that names the newest base.
     recent_numbers = range(head.number, head.base.segment, -1)[:RECENT_SEGMENTS]
     for number in (*recent_numbers, head.base.segment):
         segment = await archive.segment(number)

@@ -1,10 +1,12 @@
-"""The records in which the live state differs from a copy, in short steps and constant memory.
+"""Finds the records in which the live state differs from a *copy*, the state of a backup. `survey.py` reports on them.
 
-A first pass counts them by their storage keys, so it misses none. Keys are hashes, so a path is only found by a walk from the
-top of its tree. Walks end as soon as all counted records are found. Neither needs the key of a sealed namespace.
+A first pass (`count_all`) counts them by their storage keys, so it misses none. But storage keys are hashes, so a record's
+path is only found by a *walk* (`below`), which descends from a directory and decrypts the names (`storage/barrier/tree.py`).
+Walks end as soon as all counted records are found. Neither pass needs the key of a sealed namespace. Both take constant
+memory, and yield None after each short step, so that the caller can let other work run.
 
-A record that was written again differs even if its value is the same, because its nonce is new. But a full rotation writes
-all records again, so after one, the plaintexts are compared.
+A record that was written again differs even if its value is the same, because its nonce is new. But a *full rotation* of the
+keys writes all records again, so after one, the plaintexts are compared.
 """
 
 from collections.abc import Callable, Iterator
@@ -19,7 +21,7 @@ from conclave.system.backup.opening import StateCopy
 
 PIECE_KEYS: Final = 64
 STEP_BYTES: Final = 16 << 10
-"""Records between two yields: a yield costs more than a small record."""
+"""The bytes of records between two yields. A yield after each record would cost more than comparing a small one."""
 
 type _Pairs = Iterator[tuple[bytes, bytes]]
 
@@ -33,7 +35,8 @@ class Differences:
         is_ignored: tells whether a storage key is left out.
 
     Attributes:
-        count: of the differing records. It ceases to include the marker of a directory when a walk finds that.
+        count: of the differing records. At first it includes *markers*, the records that stand for subdirectories, because
+            the first pass reads no names. A walk subtracts each marker that it finds.
     """
 
     def __init__(
@@ -42,8 +45,10 @@ class Differences:
         self.count = 0
         self._found_count = self._step_bytes = 0
         self._live = live
-        self._barrier = Barrier(barrier.keyring.for_backups())  # A rotation may end the reader's key terms meanwhile.
-        self._has_full_epoch = bool(barrier.keyring.full_term or (copy and copy.barrier.keyring.full_term))
+        # During the comparison, a rotation may make the node's barrier reject the older key terms that `live` still has.
+        # This barrier accepts them all.
+        self._barrier = Barrier(barrier.keyring.for_backups())
+        self._had_full_rotation = bool(barrier.keyring.full_term or (copy and copy.barrier.keyring.full_term))
         self._copy = copy
         self._is_ignored = is_ignored
 
@@ -57,7 +62,10 @@ class Differences:
                 yield None
 
     def below(self, directory_id: bytes, directory: str = "") -> Iterator[str | None]:
-        """Yield the path of each differing record below a directory, and None between steps. Rows of tables have no name."""
+        """Yield the path of each differing record below a directory, and None between steps. Call `count_all` first.
+
+        `directory` is the prefix of the yielded paths. A row of a table has no name, so it yields only that prefix.
+        """
         live = takewhile(lambda pair: pair[0].startswith(directory_id), self._live.pairs(directory_id))
         for key, record, is_equal in _merged(live, self._copied(directory_id), self._is_reencrypted):
             if self._found_count == self.count:
@@ -77,14 +85,15 @@ class Differences:
                 yield directory + name
 
     def _is_reencrypted(self, key: bytes, live: bytes, copied: bytes) -> bool:
-        if self._copy is None or not self._has_full_epoch:
+        if self._copy is None or not self._had_full_rotation:
             return False
         try:
             return self._barrier.decrypt_record(key, live) == self._copy.barrier.decrypt_record(key, copied)
-        except Corrupt:  # also the records for unsealing
+        except Corrupt:  # The record is damaged, or is one of those for unsealing, which the barrier does not encrypt.
             return False
 
     def _ends_step(self, record: bytes) -> bool:
+        """Count a record towards the current step, and tell whether that step is now complete."""
         steps, self._step_bytes = divmod(self._step_bytes + len(record), STEP_BYTES)
         return steps > 0
 
@@ -100,16 +109,21 @@ class Differences:
         return name_in(self._barrier.decrypt_record(key, record))
 
     def _copied(self, directory_id: bytes) -> _Pairs:
+        """Yield the copy's storage keys and records in a directory, in order."""
         start = b""
         while self._copy is not None and (keys := self._copy.scratch.keys(directory_id, start, PIECE_KEYS)):
             yield from ((key, record_at(self._copy.scratch, key)) for key in keys)
-            start = keys[-1] + b"\0"
+            start = keys[-1] + b"\0"  # the lowest possible key after the last one
 
 
 def _merged(
     first: _Pairs, second: _Pairs, is_same: Callable[[bytes, bytes, bytes], bool]
 ) -> Iterator[tuple[bytes, bytes, bool]]:
-    """Yield each key, one of its records, and whether both states have that record."""
+    """Merge two sequences of (key, record) that are sorted by key.
+
+    For each key, yield the key, its record, and whether both sequences have an equal record. The record is that of `first` if
+    it has one. Two records with different bytes still count as equal if `is_same` says so.
+    """
     other = next(second, None)
     for key, record in first:
         while other is not None and other[0] < key:

@@ -1,4 +1,8 @@
-"""What an invited machine learns about the seal: where its key is, but nothing that grants its use."""
+"""Describes this node's seal to a new machine that joins the cluster with an invitation (`setup/invitation.py`).
+
+The new machine needs the same seal in its configuration. It is told where the seal's key is, but gets no credential that
+would let it use that key. Of the secret settings it learns only the names, and the operator must supply their values.
+"""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -19,18 +23,22 @@ PUBLIC: Final = {
     "gcpckms": "project region key_ring crypto_key endpoint",
     "azurekeyvault": "vault_name key_name tenant_id client_id environment resource endpoint authority_host",
 }
-"""All other settings count as secret, also those of plugins."""
+"""The settings that may be sent, by the type of the seal. All other settings count as secret, also those of plugins."""
 
 
 def describe_seal(seals: Sequence[Seal]) -> dict[str, Any]:
-    """Return the response's fields about the enabled seal. It may read a file."""
+    """Return the response's fields about the enabled seal. It may read a file.
+
+    `seal_settings` has the public settings, `seal_files` the content of public files by setting, and `seal_secrets` the names
+    of the settings that are left out.
+    """
     seal = next((each for each in seals if not each.disabled), ShamirSeal())
     given = _given(seal)
     allowed = PUBLIC.get(seal.type, "").split()
     public = {name: value for name, value in given.items() if name in allowed and not _may_hold_login(value)}
     files = {}
     if isinstance(seal, TransitSeal) and seal.tls_ca_cert:
-        with suppress(TextError):  # Then the operator is asked for it.
+        with suppress(TextError):  # An unreadable file ends up in `secrets`, so the operator must supply it.
             files["tls_ca_cert"] = certificates(read_file(Path(seal.tls_ca_cert)), "tls_ca_cert")
     secrets = [name for name in given if name not in public and name not in files]
     return {"seal_type": seal.type, "seal_settings": public, "seal_files": files, "seal_secrets": secrets}

@@ -23,7 +23,7 @@ NOT_WRAPPED: Final = "the report of an import cannot be wrapped; it contains no 
 
 
 type _LastJob = ImportJob | None
-"""Without an alias, the dataclass would import it."""
+"""An alias is evaluated lazily. If the field's annotation named `ImportJob` itself, `@dataclass` would trigger its import."""
 
 
 @dataclass
@@ -32,17 +32,20 @@ class ImportOperations:
 
     lifecycle: Lifecycle
     snapshots: Snapshots
-    _import_job: _LastJob = None
-    unlisted = ("import",)
+    _import_job: _LastJob = None  # only while an import runs
+    unlisted = ("import",)  # The web interface does not offer this path.
 
-    @operation("import", read=True, writes=True, sudo=True)  # only the leader knows the progress
+    # This changes nothing. But `writes` sends the request to the leader, and only the leader knows the progress.
+    @operation("import", read=True, writes=True, sudo=True)
     def import_status(self, ctx: Context) -> Response:
         """Return the progress of the running import, and the report of the completed one."""
         _require_root(ctx)
         phase, done, total = self._import_job.progress() if self._import_job else ("", 0, 0)
-        marker = read_marker(core_context(ctx).view)
+        marker = read_marker(core_context(ctx).view)  # the record of a completed import, or None
         return Response({"phase": phase, "done": done, "total": total, "imported": marker and marker.describe()})
 
+    # A streamed body needs `is_local`: the node that has the connection runs this handler. `upload_to_leader` then calls
+    # `receive` if this node leads, and otherwise passes the request on.
     @operation("import", update=True, is_local=True, sudo=True, works=Works.BY_REDIRECT)
     async def import_snapshot(self, ctx: Context) -> Response:
         """Import a Vault or OpenBao snapshot that the command line has decrypted; `?dry_run=true` only reports on it."""
@@ -53,6 +56,7 @@ class ImportOperations:
         is_dry = ctx.request.query.get("dry_run", "false") != "false"
 
         async def receive(upload: AsyncIterator[bytes]) -> Response:
+            # A thread loads the importer's modules, because the lazy import above would block the event loop.
             imports = await asyncio.to_thread(importlib.import_module, "conclave.system.replication.importing.imports")
             if self._import_job is not None:
                 raise Unavailable(IN_PROGRESS)

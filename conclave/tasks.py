@@ -22,7 +22,7 @@ async def together[T](coroutines: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     try:
         raise first  # Outside the handler, it keeps its own cause and context.
     finally:
-        del first  # It refers to this frame.
+        del first  # Its traceback refers to this frame, so the variable would close a reference cycle.
 
 
 async def each_to_its_end(coroutines: Iterable[Coroutine[Any, Any, None]]) -> None:

@@ -17,10 +17,11 @@ class Collected:
     """The received part of a body.
 
     Args:
-        parsed: its request, or the response if the head was sufficient.
+        parsed: the request that the body belongs to. It is a response instead if the request line and the headers have
+            already decided the outcome; that response waits until a small body has been read.
 
     Attributes:
-        count: counts the body's values; a form has none.
+        count: counts the values of a JSON body, and checks their limits. None for a form, and before the first piece.
     """
 
     def __init__(self, parsed: Request | HttpResponse, bytes_max: int) -> None:
@@ -30,7 +31,7 @@ class Collected:
         self._bytes_max = bytes_max
 
     def add(self, piece: bytes) -> HttpResponse | None:
-        """Keep a piece; return the rejection if it exceeds a limit."""
+        """Keep a piece. Return the response to send at once if the body now exceeds a limit; None to go on reading."""
         is_first = not self.data
         self.data += piece
         if isinstance(self.parsed, HttpResponse):

@@ -1,8 +1,10 @@
 """A listener's TLS context, created from the configured files.
 
 The files may have any common text encoding (`formats/pem.py`), and are read once. An error names the setting and the file.
-New files lead to a new context, so an incomplete renewal cannot affect connections. Source:
-Vault's documentation of the listener; Go's names of cipher suites (crypto/tls).
+A context never changes: after a certificate's renewal, the caller reads the files again and creates a new context. So if only
+one file has been replaced yet, the new context fails, and connections keep using the old one.
+
+Source: Vault's documentation of the listener; Go's names of cipher suites (crypto/tls).
 """
 
 import ssl
@@ -79,15 +81,15 @@ def read_files(settings: TlsSettings) -> TlsFiles:
         TextError: a file cannot be read, or has the wrong content.
     """
 
-    def content(setting: str, file: str) -> tuple[bytes, str]:
-        return read_file(Path(file)), f"{setting} {file}"
+    def read(parse: Callable[[bytes, str], str], setting: str, file: str) -> str:
+        return parse(read_file(Path(file)), f"{setting} {file}")
 
-    has_authorities = settings.client_ca_file and not settings.disable_client_certs
-    return TlsFiles(
-        certificates(*content("tls_cert_file", settings.cert_file)),
-        private_key(*content("tls_key_file", settings.key_file or settings.cert_file)),
-        certificates(*content("tls_client_ca_file", settings.client_ca_file)) if has_authorities else "",
-    )
+    chain = read(certificates, "tls_cert_file", settings.cert_file)
+    key = read(private_key, "tls_key_file", settings.key_file or settings.cert_file)  # One file may hold both.
+    authorities = ""
+    if settings.client_ca_file and not settings.disable_client_certs:
+        authorities = read(certificates, "tls_client_ca_file", settings.client_ca_file)
+    return TlsFiles(certificates=chain, key=key, client_authorities=authorities)
 
 
 def new_context(
@@ -96,9 +98,9 @@ def new_context(
     """Return a context for new connections.
 
     Args:
-        settings: the listener's.
-        files: their content.
-        wants_certificates: tells for each connection whether an auth method reads client certificates.
+        files: the result of `read_files` for these settings.
+        wants_certificates: tells for each connection whether an auth method reads client certificates. With it, the
+            context can accept a certificate from an unknown CA, for the auth method to judge (`client_certificates.py`).
 
     Raises:
         ValueError: certificate and key do not match, or a setting is invalid.
@@ -127,7 +129,8 @@ def _configure(context: ssl.SSLContext, settings: TlsSettings, files: TlsFiles) 
         except ssl.SSLError as error:
             raise ValueError(f"tls_key_exchange_preferences: {ssl.OPENSSL_VERSION} lacks one of them") from error
     _load_pair(context, settings, files)
-    if settings.disable_client_certs or not (files.client_authorities or settings.require_and_verify_client_cert):
+    verifies_clients = files.client_authorities or settings.require_and_verify_client_cert
+    if settings.disable_client_certs or not verifies_clients:
         return
     if files.client_authorities:
         context.load_verify_locations(cadata=files.client_authorities)
@@ -166,10 +169,10 @@ def _load_pair(context: ssl.SSLContext, settings: TlsSettings, files: TlsFiles) 
         with as_file(files.certificates) as certificate_file, as_file(files.key) as key_file:
             context.load_cert_chain(certificate_file, key_file)
     except ssl.SSLError as error:
-        raise ValueError(_cause(error, settings, files)) from error
+        raise ValueError(_load_failure_message(error, settings, files)) from error
 
 
-def _cause(error: ssl.SSLError, settings: TlsSettings, files: TlsFiles) -> str:
+def _load_failure_message(error: ssl.SSLError, settings: TlsSettings, files: TlsFiles) -> str:
     reason = (error.reason or "unknown").lower().replace("_", " ")
     try:
         chain = x509.load_pem_x509_certificates(files.certificates.encode())

@@ -1,8 +1,10 @@
 """Snapshot transfer: a follower that is behind the start of the log fetches the state, chunk by chunk.
 
-The core only handles a descriptor (`raft.Snapshot`, with the snapshot's id as its data); the state is sent separately, as
-frames on the bulk connection. The follower requests the chunk after those that it has stored durably. This provides flow
-control, back pressure and resumption, and a lost frame costs one repeated request.
+In this file, "the core" is the Raft algorithm (`cluster/raft/`). It only handles a descriptor (`raft.Snapshot`, with the
+snapshot's id as its data). The state is sent separately, as frames on the bulk connection. Each request of the follower has
+its *progress*, which says what it has stored durably, and the sender responds with the next chunk. This provides flow
+control, back pressure and resumption, and a lost frame costs one repeated request. An empty chunk means that the sender
+cannot send this snapshot any more.
 
 Rules enforced here:
 
@@ -88,18 +90,18 @@ class _Offer:
 
     def __init__(self, reader: StateReader, snapshot_id: bytes, now: float) -> None:
         self.reader = reader
-        self.records: Pairs = []  # of the chunk that is being read
+        self.records: Pairs = []  # `stream` adds those of the chunk that it reads, so that they can be checked for damage
         self.stream = Stream(reader, snapshot_id, self.records.extend)
         self.snapshot_id = snapshot_id
         self.requested_at = now
-        self.advanced_at = now
-        self.sequences: dict[int, int] = {}  # the last chunk sent to each peer
+        self.advanced_at = now  # when a peer last got a chunk that it had not got before
+        self.sequences: dict[int, int] = {}  # the number of the furthest chunk sent to each peer
         self.at_end: set[int] = set()  # the peers whose last response was the end
         self.lock = asyncio.Lock()  # the reader is used by one thread at a time
-        self.waiting_count = 0
+        self.waiting_count = 0  # the requests that hold the lock or wait for it
         self.confirmation: asyncio.Task[bool] | None = None  # from the first request on
 
-    def given(self, peer: int, sequence: int, chunk: bytes, now: float) -> None:
+    def note_sent(self, peer: int, sequence: int, chunk: bytes, now: float) -> None:
         """Record a chunk sent to a peer."""
         if sequence > self.sequences.get(peer, -1):
             self.sequences[peer] = sequence
@@ -119,7 +121,7 @@ class _Offer:
         """Whether the end has to wait for the comparison."""
         return self.confirmation is not None and not self.confirmation.done()
 
-    async def is_confirmed(self) -> bool:
+    async def wait_for_confirmation(self) -> bool:
         """Wait for the comparison, and tell whether the end may be sent."""
         task = self.confirmation
         if task is None:
@@ -189,7 +191,11 @@ class SnapshotSender:
         return offer.descriptor()
 
     def take_for_repair(self, index_min: int) -> Snapshot:
-        """Do as `take`, but end no transfer: two repairs would replace each other's snapshot again and again."""
+        """Do as `take`, for a member that replaces its corrupt state (`cluster/node/repair.py`).
+
+        Unlike `take`, this never replaces a snapshot that is still being received. Otherwise the repairs of two members
+        would replace each other's snapshot again and again.
+        """
         offer = self._offer
         now = self._clock()
         if offer is not None:
@@ -206,7 +212,10 @@ class SnapshotSender:
         return self._offer is not None and peer in self._offer.at_end
 
     def is_silent(self, peer: int, since: float) -> bool:
-        """Tell whether a peer has requested nothing since it was offered a snapshot, so that the core should probe it."""
+        """Tell whether a peer has requested nothing for too long, so that the core should probe it.
+
+        `since` is the time at which the peer was offered a snapshot; earlier silence does not count.
+        """
         seconds_max = IDLE_SECONDS_MAX if self.is_at_end(peer) else SILENCE_SECONDS_MAX
         return self._clock() - max(since, self._requested_at.get(peer, since)) > seconds_max
 
@@ -243,8 +252,9 @@ class SnapshotSender:
         if offer is None or offer.waiting_count:
             return
         now = self._clock()
-        is_taken = offer.is_finished and not has_receiver and now - offer.requested_at > REPEAT_SECONDS_MAX
-        if is_taken or now - offer.advanced_at > IDLE_SECONDS_MAX:
+        is_delivered = offer.is_finished and not has_receiver and now - offer.requested_at > REPEAT_SECONDS_MAX
+        is_idle = now - offer.advanced_at > IDLE_SECONDS_MAX
+        if is_delivered or is_idle:
             self._drop()
 
     async def close(self) -> None:
@@ -281,7 +291,7 @@ class SnapshotSender:
     ) -> None:
         try:
             async with offer.lock:
-                if offer is not self._offer:
+                if offer is not self._offer:  # The snapshot was dropped while this request waited.
                     chunk = b""
                     seconds = 0.0
                 else:
@@ -289,9 +299,9 @@ class SnapshotSender:
         finally:
             offer.waiting_count -= 1
             if offer is not self._offer and offer.waiting_count == 0:
-                offer.reader.close()
+                offer.reader.close()  # `_drop` has left this to the last request.
         await asyncio.sleep(seconds)  # as long as the read took: at most half of one core
-        if chunk and chunk[0] == ChunkKind.END and not await offer.is_confirmed():
+        if chunk and chunk[0] == ChunkKind.END and not await offer.wait_for_confirmation():
             chunk = b""
             if offer is self._offer:
                 log.warning("cannot send a snapshot: the other members do not confirm this node's state")
@@ -312,7 +322,7 @@ class SnapshotSender:
         finally:
             offer.records.clear()
         now = self._clock()
-        offer.given(peer, sequence_of(progress), chunk, now)
+        offer.note_sent(peer, sequence_of(progress), chunk, now)
         return chunk, now - began
 
 
@@ -353,6 +363,8 @@ class SnapshotReceiver:
         self._is_fetching = True
         try:
             snapshot_id = _decode_descriptor(snapshot.data).snapshot_id
+            # The thread itself puts the installer on this stack. So it is closed even if this task is cancelled meanwhile,
+            # and never gets the thread's result.
             opened = contextlib.ExitStack()
             try:
                 installation = await to_the_end(self._run_in_thread(lambda: self._open(opened, snapshot_id)))
@@ -405,7 +417,7 @@ class SnapshotReceiver:
                 await to_the_end(self._run_in_thread(installation.restart))
             else:
                 corrupt_count = 0
-        _check_place(snapshot, installation)
+        _check_log_position(snapshot, installation)
 
     async def _request_chunk(self, peer: int, request: ChunkRequest) -> bytes:
         for _ in range(ATTEMPTS_MAX):
@@ -431,7 +443,7 @@ def _taking(installation: Installation, chunk: bytes) -> Callable[[], None]:
     return lambda: installation.take(chunk)
 
 
-def _check_place(snapshot: Snapshot, installation: Installation) -> None:
+def _check_log_position(snapshot: Snapshot, installation: Installation) -> None:
     """Raise unless the received snapshot is the one that was offered to the core."""
     manifest = installation.manifest
     assert manifest is not None, "a complete installation has a manifest"

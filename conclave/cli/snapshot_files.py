@@ -1,7 +1,7 @@
 """The FILE of the snapshot commands: a path, a pipe, a device, or "-" for a standard stream.
 
 Snapshots are checked before they are passed on, and read more than once. So a pipe goes through a temporary file, which has
-only encrypted records.
+only encrypted records. In each function, `word` is FILE as the user has typed it.
 """
 
 import contextlib
@@ -21,7 +21,7 @@ COPY_BYTES: Final = 1 << 16
 
 @contextlib.contextmanager
 def writing(call: Call, word: str) -> Iterator[IO[bytes]]:
-    """Yield a file whose content reaches the target unless the block fails."""
+    """Yield a temporary file to write to. Its content reaches the target after the block, and only if that succeeds."""
     target = Path(word).expanduser()
     if word == STREAM and call.stdout.isatty():
         raise UsageError("A snapshot is not written to a terminal; redirect standard output, or name a file")
@@ -43,7 +43,11 @@ def writing(call: Call, word: str) -> Iterator[IO[bytes]]:
 
 
 def is_stream(word: str) -> bool:
-    """Tell whether a target is written in place. It may then be standard output."""
+    """Tell whether a target must be opened and written, instead of being replaced by a new file.
+
+    That applies to "-", a link, a pipe and a device. Each may lead to standard output, as /dev/stdout does, so a command
+    must print nothing else there.
+    """
     target = Path(word).expanduser()
     return word == STREAM or target.is_symlink() or (target.exists() and not target.is_file())
 
@@ -67,7 +71,7 @@ def reading(call: Call, word: str) -> Iterator[Path]:
             raise CommandError(f"Error copying {word} into a temporary file: {error.strerror}") from error
         try:
             yield Path(whole.name)
-        except CommandError as error:
+        except CommandError as error:  # The message must name the user's source, not the temporary file.
             error.args = (str(error).replace(whole.name, "standard input" if word == STREAM else word),)
             raise
 

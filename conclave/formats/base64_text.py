@@ -1,13 +1,17 @@
-"""Base64 as decoded by Go (RFC 4648, strict, except for line ends), in steps short enough for a thread."""
+"""Base64 as decoded by Go (RFC 4648, strict, except for line ends), with Go's error message.
+
+A call of `binascii` holds the GIL, so it blocks the event loop even from another thread. So large values are converted in
+pieces.
+"""
 
 import base64
 import binascii
 from typing import Final
 
 _ALPHANUMERIC: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789"
-_ALPHABET: Final = "+/"
+_ALPHABET: Final = "+/"  # the last two characters of the standard alphabet; only these differ between alphabets
 PIECE_BYTES: Final = 3 << 18
-"""Bytes per step: in a thread, each call blocks the event loop for its whole duration."""
+"""Bytes per piece. It is a multiple of 3, so that only the last piece has padding."""
 _PIECE_CHARACTERS: Final = PIECE_BYTES // 3 * 4
 
 
@@ -17,7 +21,10 @@ def decode(text: str, alphabet: str = _ALPHABET) -> bytes:
     Raises:
         ValueError: the text is invalid; the message is Go's.
     """
-    standard = text if alphabet == _ALPHABET else text.translate(str.maketrans(alphabet + _ALPHABET, _ALPHABET + "**"))
+    standard = text
+    if alphabet != _ALPHABET:
+        # The alphabet's own two characters become "+" and "/". A "+" or "/" in the text is invalid, so it becomes "*".
+        standard = text.translate(str.maketrans(alphabet + _ALPHABET, _ALPHABET + "**"))
     try:
         return _decoded(standard)
     except ValueError:
@@ -27,12 +34,17 @@ def decode(text: str, alphabet: str = _ALPHABET) -> bytes:
             return _decoded(standard.replace("\n", "").replace("\r", ""))
         except ValueError:
             pass
+    raise ValueError(f"illegal base64 data at input byte {_error_position(text, alphabet)}")
+
+
+def _error_position(text: str, alphabet: str) -> int:
+    # For example: 2 in "YW*j", 4 in "YQ==YQ==", and 4 in "YWJjY", where the incomplete group of four begins.
     unpadded = text.rstrip("=\r\n")
     rest = unpadded.lstrip(_ALPHANUMERIC + alphabet + "\r\n")
     wrong = len(unpadded) - len(rest.lstrip("=\r\n"))  # the characters after the padding are wrong, not the padding
     if wrong == len(unpadded):  # no single character is wrong, but their number
         wrong = len(text) // 4 * 4
-    raise ValueError(f"illegal base64 data at input byte {wrong}")
+    return wrong
 
 
 def decode_url(text: str, *, is_strict: bool = False) -> bytes:

@@ -1,6 +1,7 @@
 """Patterns with `*` as the only wildcard. Pure.
 
-A match is one pass over the string, and nothing is compiled: clients write both the patterns and the strings.
+Clients write both the patterns and the strings, so no input may make a match slow. So a pattern is not compiled to a regular
+expression, which could backtrack, and a match is one pass over the string.
 """
 
 import re
@@ -11,6 +12,7 @@ _PIECE: Final = re.compile(r"[^*]+")
 
 def matches_glob(pattern: str, text: str) -> bool:
     """Whether a string matches a pattern."""
+    # For "a*b*c*d", the text must start with "a" and end with "d". Between those, "b" and then "c" must occur.
     first, star, rest = pattern.partition("*")
     if not star:
         return pattern == text

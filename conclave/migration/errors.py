@@ -1,4 +1,4 @@
-"""The one error of the snapshot's reader."""
+"""The only error that reading a snapshot of Vault or OpenBao raises (`snapshot.py`)."""
 
 from typing import Final
 
@@ -11,7 +11,8 @@ class Unreadable(Exception):
     """The snapshot cannot be read with these keys. The message is one line without a full stop, and has no secret."""
 
     def __init__(self, message: str) -> None:
-        super().__init__(shortened(printable(message), MESSAGE_CHARACTERS_MAX))  # it may quote the file
+        # The message may quote the file, and so have any length and any characters.
+        super().__init__(shortened(printable(message), MESSAGE_CHARACTERS_MAX))
 
 
 def damaged(cause: str) -> Unreadable:

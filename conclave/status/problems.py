@@ -1,4 +1,7 @@
-"""A fault or a notice, with its next command and its pages."""
+"""A problem that the status of a cluster shows, with the command to run next and the pages of the manual that help.
+
+A problem is either a *fault*, which needs a repair, or a *notice*, which does not.
+"""
 
 import re
 import shlex
@@ -16,11 +19,14 @@ class Problem:
     """One occurrence of a `Check`, which is a row of the table in `cluster/checks.py`.
 
     Attributes:
-        cause: text in `backticks` is code.
+        name: the `label` of its check.
+        cause: the explanation for the operator; text in `backticks` is code.
         nodes: the members that it is about.
-        address, namespace, subject: for the command.
-        can_wait: it is only a notice, for instance because a restart may explain it.
-        step: replaces the command of its row. One without `{at}` must run on the node's own machine.
+        address, namespace, subject: fill the placeholders `{at}`, `{within}` and `{subject}` in the command's template. The
+            subject is the affected object, such as the name of an archive.
+        can_wait: makes it a notice even if its check is a fault, for instance because a restart may explain it.
+        step: a template that replaces the command of its check; "" for no command. A command without `{at}` must run on the
+            node's own machine.
     """
 
     name: str
@@ -35,7 +41,7 @@ class Problem:
 
     @property
     def check(self) -> Check:
-        """Its row. A newer member may send an unknown name."""
+        """The check with its name; `OTHER` for an unknown name, which a member with a newer release may send."""
         return _CHECKS.get(self.name, Check.OTHER)
 
     @property
@@ -44,7 +50,7 @@ class Problem:
 
     @property
     def kind(self) -> str:
-        """With `node_id`, it identifies an element of the Cluster page."""
+        """Its name, namespace and subject as one word. With `node_id`, it forms an HTML id on the Cluster page."""
         return "-".join(filter(None, (self.name.replace("_", "-"), self.namespace, self.subject)))
 
     @property
@@ -68,7 +74,7 @@ class Problem:
 
     @property
     def alternatives(self) -> list[dict[str, str]]:
-        """The pages for what only the operator can know."""
+        """Further pages, each for a situation that only the operator can recognise, such as the loss of all nodes."""
         found = ALTERNATIVES.get(self.check, ()) if self.is_fault else ()
         return [{"if": case, "page": page_named(page)} for case, page in found]
 

@@ -1,4 +1,8 @@
-"""`Server`: one unsealed node in memory, with an author's plugins and a clock that the test advances."""
+"""`Server`, for the tests of a plugin: one unsealed node in memory, with the plugin and a clock that the test advances.
+
+The node is a `FakeVault` (`vault.py`). A test is ordinary synchronous code, so the node's event loop runs only during a call
+of the `Server`; a `Driver` (`driver.py`) runs it.
+"""
 
 import asyncio
 import time
@@ -46,10 +50,10 @@ class Server(Client):
         now_ns: int | None = None,
     ) -> None:
         _reject_running_loop()
-        self._failures: list[RequestError] = []
+        self._failures: list[RequestError] = []  # the unexpected exceptions of the node that no call has raised yet
         self._recorder: Recorder | None = None
         with ExitStack() as stack:
-            stack.enter_context(added(engines, methods, databases or {}, plugins))
+            stack.enter_context(added(engines, methods, databases or {}, plugins))  # registers them until `close`
             runner = stack.enter_context(asyncio.Runner(loop_factory=self._new_loop))
             fake = runner.run(self._new_node(time.time_ns() if now_ns is None else now_ns))
             driver = Driver(fake, runner.get_loop())
@@ -80,7 +84,8 @@ class Server(Client):
         """Move the clock in one jump, and wait for the work that is then due: expired leases, tasks, retries and sweeps."""
         if seconds < 0:
             raise ValueError("the time of a server never goes back")
-        self._running.fake.clock.now_ns = self.now_ns  # Events may have moved the time.
+        # Recorded events move the server's time ahead of the fake clock (`record_events`), so the clock catches up first.
+        self._running.fake.clock.now_ns = self.now_ns
         self._running.fake.clock.advance(seconds)
         self._running.catch_up()
         self._raise_failure()
@@ -95,7 +100,8 @@ class Server(Client):
         """Return the events of all namespaces since the last call, in the order of their commits."""
         if self._recorder is None:
             raise RuntimeError("call record_events() before the requests")
-        self._running.turn(2)  # A response does not wait for the event of its failure.
+        # A failed request gets its response before its event is recorded. So let the event loop run two more iterations.
+        self._running.turn(2)
         return self._recorder.take()
 
     def fail_over(self) -> None:
@@ -120,15 +126,17 @@ class Server(Client):
         return self._driver
 
     def _new_loop(self) -> asyncio.AbstractEventLoop:
-        return asyncio.new_event_loop()
+        return asyncio.new_event_loop()  # The subclasses in `contract/` use other loops.
 
     async def _new_node(self, now_ns: int) -> FakeVault:
         failures = self._failures
 
+        # The core calls `failure` for each unexpected exception, to log it and get the client's error.
         class Watched(Vault):
             @override
             def failure(self, error: BaseException, request_id: str = "") -> RequestError:
-                failures.append(shown := super().failure(error, request_id))
+                shown = super().failure(error, request_id)
+                failures.append(shown)
                 shown.__cause__ = error
                 return shown
 

@@ -27,16 +27,17 @@ class Credential:
     Args:
         is_removed: delete the file after reading it.
         follows_links: delete the target of a link, not the link.
-        opened: converts new content; called once for each.
+        unwrap: turns the file's content into the value. It is not called again for the same content, because a wrapping
+            token works only once.
     """
 
     def __init__(
-        self, path: str, *, is_removed: bool = False, follows_links: bool = False, opened: Callable[[str], str] = str
+        self, path: str, *, is_removed: bool = False, follows_links: bool = False, unwrap: Callable[[str], str] = str
     ) -> None:
         self._path = path
         self._is_removed = is_removed
         self._follows_links = follows_links
-        self._opened = opened
+        self._unwrap = unwrap
         self._content = ""
         self._value = ""
 
@@ -44,7 +45,7 @@ class Credential:
         """Return the newest value.
 
         Raises:
-            CommandError: none was delivered yet, or the new one cannot be opened.
+            CommandError: none was delivered yet, or the new one cannot be unwrapped.
         """
         try:
             content = files.read_value(self._path)
@@ -53,7 +54,7 @@ class Credential:
                 raise
             return self._value
         if content != self._content:
-            self._value = self._opened(content)
+            self._value = self._unwrap(content)
             self._content = content
         if self._is_removed:
             self._remove()
@@ -81,12 +82,12 @@ class Login:
         polls_cloud: whether to look for new credentials of a cloud between logins.
 
     Attributes:
-        credential: the secret part, unless it comes from a cloud.
-        period_seconds: how often to look for a new credential.
+        credential: the file with the secret id, JWT, password, token or certificate. A cloud's login lacks this attribute.
+        period_seconds: how often the caller should call `has_new_credential`; `NEVER` if it should not.
     """
 
     def __init__(self, method: config.Method, upstream: Upstream, *, polls_cloud: bool = False) -> None:
-        self._credential_id = ""
+        self._credential_id = ""  # identifies a cloud's credentials as of the last `has_new_credential`
         self._method = method
         self._upstream = upstream
         self.period_seconds = NEVER
@@ -96,7 +97,7 @@ class Login:
                 self.credential = Credential(
                     given.secret_id_file_path,
                     is_removed=given.remove_secret_id_file_after_reading,
-                    opened=lambda content: self._secret_id(content, given.secret_id_response_wrapping_path),
+                    unwrap=lambda content: self._secret_id(content, given.secret_id_response_wrapping_path),
                 )
             case (
                 config.Jwt(path=path, remove_jwt_after_reading=removes, remove_jwt_follows_symlinks=follows)
@@ -107,7 +108,10 @@ class Login:
                 )
             ):
                 self.credential = Credential(path, is_removed=removes, follows_links=follows)
-                self.period_seconds = given.period_seconds or (0.5 if removes else 60.0)
+                default_seconds = (
+                    0.5 if removes else 60.0
+                )  # A file that must be removed stays on the disk only briefly.
+                self.period_seconds = given.period_seconds or default_seconds
             case config.Kubernetes(token_path=path) | config.TokenFile(token_file_path=path):
                 self.credential = Credential(path)
             case config.Cert():
@@ -143,7 +147,7 @@ class Login:
             case config.Password():
                 path += "/" + quote(given.username, safe="@")
                 body = {"password": self.credential.read()}
-            case config.Cert():
+            case config.Cert():  # The credential is sent in the TLS handshake, so the connections need the newest files.
                 self._upstream.trust.reload()
                 body = {"name": given.name} if given.name else {}
             case CloudLogin():
@@ -151,17 +155,20 @@ class Login:
                     body = login_body(given, os.environ)
                 except CommandError as error:
                     raise AgentError(str(error)) from error
-            case _:
+            case _:  # `config.TokenFile`: the file already has a token, so there is no login.
                 return look_up(self._upstream, self.credential.read())
         return self._upstream.call("PUT", path, body=body, wrap_seconds=method.wrap_seconds)
 
     def _secret_id(self, content: str, wrapping_path: str) -> str:
+        # With a `wrapping_path`, the file has a wrapping token instead of the secret id. The token must have been created
+        # by a request to that path.
         if not wrapping_path:
             return content
-        found = self._upstream.call("PUT", "sys/wrapping/lookup", content, {"token": content}).get("data") or {}
+        lookup = self._upstream.call("PUT", "sys/wrapping/lookup", token=content, body={"token": content})
+        found = lookup.get("data") or {}
         if found.get("creation_path") != wrapping_path:
             raise AgentError(f"the secret id was wrapped at {found.get('creation_path')}, not at {wrapping_path}")
-        data = self._upstream.call("PUT", "sys/wrapping/unwrap", content, {}).get("data") or {}
+        data = self._upstream.call("PUT", "sys/wrapping/unwrap", token=content, body={}).get("data") or {}
         if not data.get("secret_id"):
             raise AgentError("the wrapped response has no secret_id")
         return str(data["secret_id"])

@@ -1,8 +1,9 @@
 """Caches responses with a new renewable token or lease, and renews these for as long as possible.
 
-Only an identical request with the same token gets a cached response. A lease or child token is cached only if the agent
-manages the token that obtained it, because it is revoked with that token. Revocations that pass through the agent evict their
-entries, and so do the events of leases.
+Only an identical request with the same token gets a cached response. A lease or child token is revoked with the token that
+obtained it, its *parent*. So it is cached only if the agent *manages* the parent: that is the agent's own token, or one that
+this cache renews. Revocations that pass through the agent evict their entries, and so do the server's events about revoked
+and expired leases.
 
 An entry has two purposes: it serves a repeated request, and it keeps its lease renewed. To end only the first, the entry
 moves to a key with a prefix ("ending ", "orphan "), which no request has.
@@ -97,7 +98,7 @@ class Cache(Worker):
         self._auth = auth
         self._metrics = metrics
         self._entries: dict[bytes, Entry] = {}
-        self._in_flight: dict[bytes, threading.Event] = {}
+        self._in_flight: dict[bytes, threading.Event] = {}  # by a request's key; set when that request has ended
         self._lock = threading.RLock()
         self._has_warned = False
         self._events = events
@@ -112,7 +113,7 @@ class Cache(Worker):
         """
         key = key_of(request)
         done = threading.Event()
-        first_done = self._in_flight.setdefault(key, done)
+        first_done = self._in_flight.setdefault(key, done)  # atomic, so exactly one thread is the first
         is_first = first_done is done
         try:
             if not is_first:
@@ -124,7 +125,7 @@ class Cache(Worker):
                 done.set()
 
     def clear(self, kind: str, value: str, namespace: str = "") -> None:
-        """Evict entries for the endpoint cache-clear.
+        """Evict entries for the endpoint cache-clear. `kind` is its field `type`, and says what `value` names.
 
         Raises:
             AgentError: the type is unknown, or its value is missing.
@@ -165,19 +166,23 @@ class Cache(Worker):
             if time.time() >= entry.lease.due_at and entry.key in self._entries:
                 self._renew(entry)
         if self._events:
+            # Subscribe to the events of the cached leases. A lease's id is the path of its request and a random part.
             paths = {entry.lease.lease_id.rpartition("/")[0] for entry in self.entries()}
             self._events.watch(Subject((path,), is_nested=True) for path in paths if path)
         return min((entry.lease.due_at for entry in self.entries()), default=NEVER)
 
     def _renew(self, entry: Entry) -> None:
         old = entry.lease
-        lease = renewed(entry.lease, self._upstream)
+        lease = renewed(
+            entry.lease, self._upstream
+        )  # None if the renewal has failed for good, or is no longer possible
         with self._lock:
-            if self._entries.get(entry.key) is not entry:
+            if self._entries.get(entry.key) is not entry:  # It was evicted or replaced during the call.
                 return
+            is_ending_token = entry.is_token and not old.is_renewable and old.ends_at > time.time()
             if lease:
                 self._entries[entry.key] = structs.replace(entry, lease=lease)
-            elif not entry.is_token or old.is_renewable or old.ends_at <= time.time():
+            elif not is_ending_token:  # It is a secret, or its renewal has failed, or it has expired.
                 self._evict(lambda each: each is entry)
             else:
                 # The token is near its maximum TTL, so a repeated login must get a new one. But some clients use the old
@@ -212,12 +217,21 @@ class Cache(Worker):
         auth = response.get("auth") or {}
         parent = "" if auth.get("orphan") else token
         with self._lock:
-            if lease.token and self._manages(parent) and self._fits(body):
-                self._entries[key] = Entry(key, path, parent, token, auth.get("accessor", ""), lease, body, now)
+            if lease.token and self._manages(parent) and self._check_room(body):
+                self._entries[key] = Entry(
+                    key=key,
+                    path=path,
+                    parent=parent,
+                    requester=token,
+                    accessor=auth.get("accessor", ""),
+                    lease=lease,
+                    body=body,
+                    stored_at=now,
+                )
                 self.wake()
 
-    def _fits(self, body: bytes) -> bool:
-        """Tell whether a response fits. The warning is repeated only after the cache was half empty."""
+    def _check_room(self, body: bytes) -> bool:
+        """Tell whether a response fits, and warn if not. The warning is repeated only after the cache was half empty."""
         size = len(body) + sum(len(entry.body) for entry in self._entries.values())
         if len(self._entries) < ENTRIES_MAX and size <= BYTES_MAX:
             is_half_empty = 2 * len(self._entries) < ENTRIES_MAX and 2 * size < BYTES_MAX
@@ -261,7 +275,7 @@ class Cache(Worker):
         else:
             kind = "token"
             value = request.headers.get("x-vault-token") if variant == "-self" else fields.get("token")
-        if variant == "-orphan":
+        if variant == "-orphan":  # The token's children survive, so they must be detached before it is evicted.
             self._orphan_children(str(value))
         if value:
             self.clear(kind, str(value))

@@ -1,8 +1,15 @@
-"""Sorts the lines of one file into segments of consecutive authentic records, and faults.
+"""Sorts the lines of one audit file into segments of consecutive authentic records, and faults. `verdict.py` judges them.
 
-A record's `Link` is its parsed field `chain`. Only the server has the keys, so the scan sends it *claims* in batches: the
-digest and the MAC of each record. A record is *authentic* if the server confirms its claim. Memory grows with the number of
-runs and interruptions, not with that of records.
+Each record ends with the field `chain`, whose MAC also covers the previous record's MAC. `core/audit/chain/links.py` parses
+the field into a `Link`, and defines these terms:
+
+* A *run* is an uninterrupted series of one node's records under one key. Its records are numbered from 1.
+* A *checkpoint* is the number and the MAC of a run's last confirmed record, which the cluster has stored.
+* An *epoch* names a key. The key of an earlier epoch is *replaced*, and may have leaked (`replaced_keys.py`).
+
+Only the server has the keys, so the scan sends it *claims* in batches: the digest and the MAC of each record. A record is
+*authentic* if the server confirms its claim. An *interruption* is a fault, a record that contradicts its checkpoint, or a
+break in a node's chain. Memory grows with the number of runs and interruptions, not with that of records.
 
 A node that is killed during a write leaves a *torn* line, which is no fault. A torn line must start like a record, and
 contain no complete one. It is accepted at the end of the file, and before the first record of a run. So a line that is not
@@ -21,7 +28,7 @@ from conclave.audit_logs.files import LogFile
 from conclave.core.audit.chain.links import CLAIMS_MAX, Checkpoint, Link, link_of
 
 type Check = Callable[[bytes], Mapping[int, str]]
-"""Returns the epoch of each valid one among some claims, by its position."""
+"""Sends concatenated claims to the server. Returns the epoch of each valid claim, by the claim's position among them."""
 
 BATCH_BYTES_MAX: Final = 8 << 20
 """Limit of the lines that wait for the server's response."""
@@ -69,6 +76,7 @@ class Scan(Struct, eq=False):
     """The content of one file.
 
     Attributes:
+        conversions: changes of the file's encoding or line endings, as in `LogFile.conversions`.
         torn: the numbers of torn lines.
         unchained: the number of records at the start of the file that lack the field `chain`.
         contradicted: authentic records that differ from their checkpoint.
@@ -95,7 +103,7 @@ class _Line(NamedTuple):
     number: int
     text: bytes
     link: Link | None
-    is_ended: bool
+    is_ended: bool  # whether it has a line break
 
     def place(self) -> Place:
         time = _TIME.search(self.text)
@@ -142,7 +150,7 @@ def _batches(lines: Iterable[bytes]) -> Iterator[list[_Line]]:
     size = 0
     for number, read in enumerate(lines, 1):
         text = read.removesuffix(b"\n")
-        batch.append(_Line(number, text, link_of(text), read.endswith((b"\n", b"\r"))))
+        batch.append(_Line(number, text, link_of(text), is_ended=read.endswith((b"\n", b"\r"))))
         size += len(text)
         if len(batch) == CLAIMS_MAX or size >= BATCH_BYTES_MAX:
             yield batch
@@ -159,12 +167,13 @@ class _Scanner:
         self._replaced = replaced
         self._open: dict[tuple[str, str], _OpenSegment] = {}  # by log and node
         self._doubtful: _Line | None = None  # torn or a fault, depending on the next line
-        self._last: _Line | None = None  # the last authentic one
+        self._last_authentic: _Line | None = None
 
     def take(self, line: _Line, epoch: str | None) -> None:
         """Add the next line; `epoch` is None unless it is authentic."""
         link = line.link
-        self.result.has_links |= link is not None
+        if link is not None:
+            self.result.has_links = True
         doubtful, self._doubtful = self._doubtful, None
         if doubtful is not None:
             starts_run = epoch is not None and link is not None and link.number == 1
@@ -173,7 +182,8 @@ class _Scanner:
             self._doubtful = line
             return
         if link.start and not link.has_header:
-            # In a shared file, the record of another node continues a torn line.
+            # There is text before the record, and it is no syslog header. That is harmless in one case: several nodes
+            # share the file, one has left a torn line, and another has appended this record to it.
             lead = line.text[: link.start]
             if not lead.startswith(_opening(line)) or _has_record(lead):
                 self._add_fault(line, "text was put before the record")
@@ -185,17 +195,19 @@ class _Scanner:
         """Return the result after the last line."""
         line = self._doubtful
         if line is not None:
-            self._settle(line, is_torn=not line.is_ended and self._is_torn(line, self._last))
+            self._settle(line, is_torn=not line.is_ended and self._is_torn(line, self._last_authentic))
         for each in self._open.values():
             each.close()
         return self.result
 
     def _is_torn(self, line: _Line, model: _Line | None) -> bool:
-        """Tell whether a line looks like a record that was cut short. `model` is an authentic line, which shows the start.
+        """Tell whether a line looks like a record that was cut short.
 
-        Without a model, or if syslog adds headers, the start is unknown. Then only a missing line break shows a torn line.
+        `model` is an authentic line, which shows how the records of this file start. Without a model, or if syslog adds
+        headers, that is unknown. Then only a missing line break shows a torn line.
         """
-        if not line.text:  # Each node that shares a file ends a torn line itself.
+        if not line.text:
+            # Each node that shares a file adds its own line break after a torn line, so empty lines can follow one.
             return bool(self.result.torn)
         if line.link is not None or _has_record(line.text):
             return False
@@ -223,11 +235,13 @@ class _Scanner:
             self.interruptions += 1
 
     def _add_record(self, line: _Line, link: Link, epoch: str) -> None:
-        self._last = line
+        self._last_authentic = line
         checkpoint = self._checkpoints.get(link.run)
         if checkpoint is not None and checkpoint.records == link.number and checkpoint.mac != link.mac:
             self.result.contradicted.append(line.place())
             self.interruptions += 1
+        # Under a replaced key, the checkpoint's MAC proves only the records up to it. The later ones are judged by their
+        # times, so they get a segment of their own.
         is_replaced = epoch in self._replaced
         is_after_checkpoint = checkpoint is not None and link.number == checkpoint.records + 1
         segment = self._put_in_segment(line, link, epoch, needs_new=is_replaced and is_after_checkpoint)
@@ -250,7 +264,7 @@ class _Scanner:
             if not (is_next or starts_later_run):
                 self.interruptions += 1
         place = line.place()
-        segment = Segment(link, place, link, place, epoch)
+        segment = Segment(first=link, start=place, last=link, end=place, epoch=epoch)
         self.result.segments.append(segment)
         return segment
 
@@ -260,7 +274,11 @@ def _follows(link: Link, last: Link) -> bool:
 
 
 def _time_of(text: bytes) -> str:
-    """Return a record's time in UTC, unless a reader of JSON would find another one."""
+    """Return a record's time; `_ILLEGIBLE` if it is missing, ambiguous or not in UTC.
+
+    A forged record could have the key "time" twice: an early time at its start, and a later one that JSON parsers use. So
+    the time at the start must equal the parsed one.
+    """
     first = _TIME.search(text)
     if first is None:
         return _ILLEGIBLE
@@ -272,7 +290,7 @@ def _time_of(text: bytes) -> str:
 
 
 def _opening(line: _Line) -> bytes:
-    """Return the first bytes of each record of an authentic line's device."""
+    """Return the bytes with which a device starts each record, its prefix and `_RECORD_START`, from an authentic line."""
     start = line.link.start if line.link is not None else 0
     return line.text[start : line.text.find(_RECORD_START, start) + len(_RECORD_START)]
 

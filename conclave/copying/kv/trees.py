@@ -1,4 +1,8 @@
-"""Finds, deletes and undeletes secrets of a tree. Commands and pages share this, `copying.py` and `differences.py`."""
+"""Finds, deletes and undeletes the secrets of a *tree*: a path in a kv mount (a `Folder`), and everything below it.
+
+The command line and the web interface both use this module, as they do `copying.py` and `differences.py`. All calls go
+through the API (`Remote`). A secret's `path` is relative to the folder, and "" is the secret at the folder's own path.
+"""
 
 import time
 from collections.abc import Iterable, Iterator
@@ -39,8 +43,9 @@ def walk(
 
 def exists(remote: Remote, folder: Folder, path: str = "") -> bool | None:
     """Tell whether there is a secret at a path; None if the token cannot find out."""
-    if not (folder.key or path):
+    if not (folder.key or path):  # The mount's own path cannot hold a secret.
         return False
+    # A token may have only one of three rights: to read the metadata, to list, or to read the data. So try each.
     with suppress(Refused):
         return remote.read(folder.api_path("metadata", path), Raw) is not None
     with suppress(Refused):
@@ -92,12 +97,17 @@ def find_deleted(
 def _deleted_version(remote: Remote, folder: Folder, path: str) -> Version | None:
     """Return the newest version if it is deleted or destroyed."""
     state = read_state(remote, folder, path)
-    if state is None or (about := (state.versions or {}).get(state.current_version)) is None:
+    if state is None:
+        return None
+    about = (state.versions or {}).get(state.current_version)
+    if about is None:
         return None
     newest = Version(state.current_version, about.created_time, about.deletion_time, about.destroyed)
-    left_seconds = newest.deletion_seconds - time.time()
+    left_seconds = newest.deletion_seconds - time.time()  # infinite without a deletion time
     if newest.destroyed or left_seconds <= 0:
         return newest
+    # By this machine's clock, the deletion is only scheduled. But the server's clock may be ahead. So if the time is near,
+    # ask the server: it returns no data for a deleted version.
     is_live = left_seconds > CLOCK_SKEW_SECONDS_MAX or read_version(remote, folder, path, newest.version)
     return None if is_live else newest
 

@@ -1,8 +1,11 @@
 """The digest of a range of records, and the verdict on the members' digests. Pure.
 
-A digest is the XOR of the records' hashes, so a write changes it without another pass. The XOR of two members' digests at one
-index is their *difference*: 0 if they agree. Writes to other records leave it unchanged, so two members with the same
-difference to a third one agree with each other, even if they were compared at different indexes.
+At the same index of the log, all members must have the same records. `comparison.py` checks that by comparing digests.
+
+A digest is the XOR of the records' hashes, so it can follow a write without reading the range again. The XOR of two members'
+digests at one index is their *difference*: 0 if they agree. Equal records cancel out, so a difference depends only on the
+records that differ, and writes to other records leave it unchanged. So two members with the same difference to a third one
+agree with each other, even if they were compared at different indexes.
 
 This finds accidents. It is no defence against a member that lies.
 """
@@ -27,23 +30,29 @@ class RangeDigest:
 
     def __init__(self, keys: KeyRange, index: int, records: Iterable[tuple[bytes, bytes]]) -> None:
         self.keys = keys
-        self._hashes = _hashes_of(records)
+        self._hashes = _hashes_of(records)  # by key; a deleted record has 0, which does not change an XOR
+        # Pairs of an index and the digest from that index on, in ascending order.
         self._history = [(index, reduce(xor, self._hashes.values(), 0))]
 
     def follow(self, index: int, write_set: WriteSet) -> None:
         """Take the changes of the next entry."""
         after, last = self.keys
-        changed = _hashes_of(pair for pair in write_set.puts if after < pair[0] <= last)
+        changed = _hashes_of(pair for pair in write_set.puts if after < pair[0] <= last)  # pairs of key and value
         changed.update((key, 0) for key in write_set.deletes if key in self._hashes)
         if changed:
-            steps = (self._hashes.get(key, 0) ^ new for key, new in changed.items())
-            self._history.append((index, reduce(xor, steps, self._history[-1][1])))
+            _, digest = self._history[-1]
+            for key, new_hash in changed.items():
+                digest ^= self._hashes.get(key, 0) ^ new_hash  # This takes the old hash out, and puts the new one in.
+            self._history.append((index, digest))
             self._hashes.update(changed)
 
     def at(self, index: int) -> int:
         """Return the digest after the entry with this index."""
-        assert index >= self._history[0][0], "earlier states are unknown"
-        return self._history[bisect_right(self._history, index, key=itemgetter(0)) - 1][1]
+        first_index, _ = self._history[0]
+        assert index >= first_index, "earlier states are unknown"
+        last_change = bisect_right(self._history, index, key=itemgetter(0)) - 1
+        _, digest = self._history[last_change]
+        return digest
 
 
 def _hashes_of(records: Iterable[tuple[bytes, bytes]]) -> dict[bytes, int]:
@@ -56,7 +65,7 @@ class Verdict(Enum):
     UNKNOWN = auto()  # no member has responded
     AGREES = auto()
     OUTVOTED = auto()
-    TIED = auto()
+    TIED = auto()  # neither its own group nor another one has the required majority
 
 
 def verdict_on(differences: Collection[int], silent_count: int) -> Verdict:

@@ -9,11 +9,13 @@ expired leases; `core/leases/secret_leases.py` creates and revokes the leases of
 Each namespace has its own records, but all share the table. Below the root namespace, a row has the lease's role after its
 id, so that it can be counted and removed while the namespace is sealed.
 
-Area `leases`: `<lease id>`. Source: Vault's page "Lease, renew, and revoke".
-
-The *clock's steps* are jumps forward of the wall clock, which end a lease before its stored expiry
-(`cluster/clock_steps.py`). A *bucketed* token is one whose records lie beside those of the same second
+The *clock's steps* are jumps forward of the wall clock that the cluster's time has not followed, as after a pause of all
+machines. A lease that began before a step ends that much before its stored expiry (`cluster/clock_steps.py`).
+A *bucketed* token is one whose records are stored beside those of the other tokens created in the same second
 (`core/state/token_buckets.py`).
+
+The records are in the area `leases`, one of the core's directories, at the path `<lease id>`.
+Source: Vault's page "Lease, renew, and revoke".
 """
 
 from collections import Counter
@@ -32,7 +34,7 @@ from conclave.sdk.records import Records
 from conclave.storage.barrier.tables import OrderedTable
 
 type Walk = list[tuple[str, bytes]]
-"""The directories of leases that still have to be visited, and the position in each."""
+"""The directories of leases that still have to be visited, each with the cursor of its listing; b"" is the start."""
 
 ID_CHARACTERS: Final = 24
 """Random characters at the end of a secret's lease id: 142 bits. That of a token ends with the 65 characters of its hash."""
@@ -58,7 +60,7 @@ class LeaseRecord(Struct, array_like=True, frozen=True):
     kind: LeaseKind
     issued_ns: int
     expires_ns: int
-    token: str = ""  # name of its token, or of the token that it is revoked with
+    token: str = ""  # the name of a token's record: the leased token, or the token that a secret is revoked with
     is_renewable: bool = False
     renewed_ns: int = 0
     ttl_seconds: int = 0
@@ -69,17 +71,17 @@ class LeaseRecord(Struct, array_like=True, frozen=True):
     is_revoking: bool = False  # a job (`core/leases/jobs.py`) is revoking it
     settles_ns: int = 0  # before this time, the secret may still be in creation in the external system
     role: str = ""  # of the login that created its token, for quotas
-    imported_ns: int = 0  # its times already include the clock's steps before this
-    granted_seconds: int = 0  # its maximum age, if a grant with a lifetime has permitted it
+    imported_ns: int = 0  # when it was imported; its times already include the clock's steps before that
+    granted_seconds: int = 0  # its maximum age, if a grant (`core/grants/`) with a lifetime has permitted it
 
     @property
     def arrived_ns(self) -> int:
-        """From when the clock's steps add to its age."""
+        """When this cluster issued or imported it. Only the clock's steps since then add to its age."""
         return self.imported_ns or self.issued_ns
 
     @property
     def granted_ns(self) -> int:
-        """From when the clock's steps shorten its lifetime."""
+        """When `expires_ns` was last set. Only the clock's steps since then shorten its lifetime."""
         return max(self.renewed_ns, self.arrived_ns)
 
     @property
@@ -88,7 +90,7 @@ class LeaseRecord(Struct, array_like=True, frozen=True):
         return self.id.rpartition("/")[0]
 
     def end_ns(self, view: StateView) -> int:
-        """Return when it ends, which steps of the clock make earlier than its revocation; 0: never."""
+        """Return when it stops being valid: `expires_ns`, when it is revoked, minus the clock's steps. 0 means never."""
         return after_steps(view, self.expires_ns, self.granted_ns)
 
     def is_secret(self, until_ns: int) -> bool:
@@ -103,7 +105,8 @@ class Leases:
         storage: the directory of their records.
         expiry: the table of leases ordered by expiry.
         quotas: the limits on their number.
-        view: of that namespace, to find the others; None if there are no others.
+        view: of this namespace. It finds the leases of other namespaces, whose rows are in the same table. None if there
+            are no other namespaces.
     """
 
     __slots__ = ("_expiry", "_storage", "_view", "quotas")
@@ -117,7 +120,7 @@ class Leases:
         self.quotas = quotas
 
     def keep(self, lease: LeaseRecord) -> None:
-        """Store the record of a lease whose expiry no longer matters."""
+        """Store only the record of a lease, without a row. That suffices if it never expires, or is being revoked."""
         is_bucketed = BUCKETED_LEASE.match(lease.id, lease.id.rfind("/") + 1)
         self._storage.put(lease.id, msgspec.structs.replace(lease, id="") if is_bucketed else lease)
 
@@ -128,23 +131,23 @@ class Leases:
             TooManyRequests: its quota is full.
         """
         if self.quotas.is_empty:
-            self._store(lease)
+            self._store_with_row(lease)
         else:
             self.quotas.check_capacity(lease.path, lease.role)
-            self._schedule(lease)
+            self._store_and_count(lease)
 
     def add_imported(self, lease: LeaseRecord) -> None:
         """Store a lease from an import; it already exists, so no quota rejects it."""
         if lease.expires_ns:
-            self._schedule(lease)
+            self._store_and_count(lease)
         else:
             self.keep(lease)
 
-    def _schedule(self, lease: LeaseRecord) -> None:
-        self._store(lease)
+    def _store_and_count(self, lease: LeaseRecord) -> None:
+        self._store_with_row(lease)
         self._count(self._counted_by(lease), 1)
 
-    def _store(self, lease: LeaseRecord) -> None:
+    def _store_with_row(self, lease: LeaseRecord) -> None:
         self.keep(lease)
         row = f"{lease.id}\0{lease.role}" if namespace_id_in(lease.id) else lease.id
         self._expiry.put(lease.expires_ns, lease.id.encode(), row.encode())
@@ -155,10 +158,13 @@ class Leases:
             self._count(self._counted_by(lease), -1)
 
     def _delete_row(self, lease: LeaseRecord) -> bool:
-        if not lease.expires_ns or lease.is_revoking:
+        # The result says whether the caller must lower the count of the lease's quota.
+        if not lease.expires_ns or lease.is_revoking:  # Such a lease has no row.
             return False
+        # The row is already gone if the revocation was postponed (`postpone`), and the count must not be lowered twice.
+        # Without quotas, there is no count, so the row is not looked up.
         if not (self.quotas.is_empty or self._expiry.has(lease.expires_ns, lease.id.encode())):
-            return False  # Its revocation was postponed, and no quota counts it any more.
+            return False
         self._expiry.delete(lease.expires_ns, lease.id.encode())
         return True
 
@@ -178,7 +184,7 @@ class Leases:
             self.quotas.add(quota, change)
 
     def count_step(self, limit: int = COUNTED_MAX) -> int:
-        """Count some leases for changed quotas; return the amount of work done, 0 if all were counted before."""
+        """Count up to `limit` rows for changed quotas. Return `limit` as the work done; 0 if no count is in progress."""
         cursor = self.quotas.cursor
         if cursor is None:
             return 0
@@ -202,7 +208,8 @@ class Leases:
                 return None
             leases = leases_of(owner)
             if owner.is_sealed:
-                return LeaseRecord(lease_id, LeaseKind.SECRET, 0, time_ns, role=role), leases.quotas
+                from_row = LeaseRecord(lease_id, LeaseKind.SECRET, issued_ns=0, expires_ns=time_ns, role=role)
+                return from_row, leases.quotas
         lease = leases.lookup(lease_id)
         return None if lease is None or lease.expires_ns != time_ns else (lease, leases.quotas)
 
@@ -211,14 +218,16 @@ class Leases:
         if not lease_id or lease_id.endswith("/"):
             return None
         lease = self._storage.get(lease_id, LeaseRecord)
-        return lease if lease is None or lease.id else msgspec.structs.replace(lease, id=lease_id)
+        if lease is None or lease.id:
+            return lease
+        return msgspec.structs.replace(lease, id=lease_id)  # `keep` has left out the id of a bucketed token's lease.
 
     def renew(self, lease: LeaseRecord, expires_ns: int, now_ns: int) -> LeaseRecord:
         """Change the expiry of a lease, and return its new record."""
         renewed = msgspec.structs.replace(lease, expires_ns=expires_ns, renewed_ns=now_ns)
         before = self._counted_by(lease) if self._delete_row(lease) else None
         after = self._counted_by(renewed)
-        self._store(renewed)
+        self._store_with_row(renewed)
         if before != after:  # Usually the count stays, so prepared renewals do not conflict.
             self._count(before, -1)
             self._count(after, 1)
@@ -258,6 +267,8 @@ class Leases:
     def due(self, now_ns: int, limit: int, skip: int = 0, cursor: bytes = b"") -> tuple[list[LeaseRecord], int]:
         """Return expired leases of all namespaces, oldest first, and the number of examined rows of the table.
 
+        An examined row whose lease no longer exists is deleted.
+
         Args:
             limit: of the examined rows.
             skip: number of the oldest rows to skip.
@@ -270,7 +281,8 @@ class Leases:
             if found is None:
                 self._expiry.delete_key(key)  # otherwise, a row without a lease would be found again and again
             else:
-                expired.append(found[0])
+                lease, _ = found
+                expired.append(lease)
         return expired, len(rows)
 
     def next_expiry_ns(self) -> int | None:
@@ -280,6 +292,7 @@ class Leases:
 
 def leases_of(view: StateView) -> Leases:
     """Return the leases of a namespace, within this transaction."""
+    # A prepared write, which has a read set, only notes its changes of the quotas' counts. The leader applies them.
     noted = view.transaction.count_changes if view.transaction.has_read_set else None
     quotas = LeaseQuotas(view.root.area(AREA_LEASE_QUOTAS), view.namespace.path, noted)
     return Leases(view.area(AREA_LEASES), view.expiry, quotas, view)

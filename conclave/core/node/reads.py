@@ -3,6 +3,9 @@
 A response may leave once it is certain that no newer write was acknowledged. The leader knows that from its read lease. Any
 other node, and a leader without it, waits for a read barrier: one round of Raft's ReadIndex for all waiting reads, also
 those of the workers. The next round begins before the reads of the last one are served, so its messages travel meanwhile.
+
+`Reader`, the base class, runs the batches of reads, and documents the methods that are overridden here. A read is *confirmed*
+once it has passed a barrier.
 """
 
 import asyncio
@@ -39,8 +42,8 @@ class Reads(Reader):
         self._node = node
         self._runner = runner
         self._writes = writes
-        self._unconfirmed: list[Read] = []
-        self._workers: list[Passed] = []
+        self._unconfirmed: list[Read] = []  # this process's reads that wait for the next barrier
+        self._workers: list[Passed] = []  # the callbacks of the workers that wait for it
         self._barrier_task: asyncio.Task[None] | None = None
 
     @override
@@ -48,13 +51,16 @@ class Reads(Reader):
         node = self._node
         store = self._node.store
         broker = self._runner.broker
+        # The gates stop requests while the node's clock or its state is in doubt (`core/state/gate.py`). Without a batch,
+        # each read goes to `dispatch`, which holds, forwards or rejects it.
         if node.is_stopping or store.clock_gate.holds() or not store.gate.is_serving:
             return None
         try:
             view = node.pipeline.committed(store.overlay, node.serving_keys().barrier, store.now_ns())
-        except Exception:  # noqa: BLE001  # `dispatch` meets it again, and rejects each read.
+        except Exception:  # noqa: BLE001  # `dispatch` gets the same error, and rejects each read.
             return None
-        return Batch(view, node.replica.has_read_lease(), broker.styles if broker.has_devices else None)
+        is_current = node.replica.has_read_lease()
+        return Batch(view, is_current, broker.styles if broker.has_devices else None)
 
     @override
     def _own_audit(self) -> RequestAudit:
@@ -69,20 +75,24 @@ class Reads(Reader):
 
     @override
     def _finish_alone(self, read: Read, result: Outcome | Later) -> None:
+        # `done` is built from the last step to the first: the outcome is audited, then perhaps checked, and then sent.
         runner = self._runner
         subject = read.subject
         done = read.done
         if not (read.is_confirmed or isinstance(result, (Response, RequestError))):
+            # The result is a coroutine, and has passed no barrier. It relies on the read lease, which may end meanwhile.
             done = partial(self._release, self._node.replica.term, read)
         audit = read.own_audit or self._own_audit()
         done = partial(runner.record, audit, done)
         try:
+            # Within the batch, the read has only noted whether its token was authorized or denied (`DeferredAudit`).
+            # That decision is now written as the audit record of the request.
             if read.describe is not None:
                 audit.authorized(read.describe, None if subject is None else subject.token)
             elif read.denial is not None and subject is not None:
                 audit.denied(lambda: subject, read.denial)
         except (Exception, SystemExit) as error:  # noqa: BLE001  # the edge of a request
-            done = partial(_replace, runner.error_of(error, read.request.id), read.done)
+            done = partial(_send_error_instead, runner.error_of(error, read.request.id), read.done)
         runner.respond(read.request, result, done)
 
     def _release(self, term: int, read: Read, outcome: Outcome) -> None:
@@ -96,9 +106,12 @@ class Reads(Reader):
     def _fail(self, read: Read, error: BaseException) -> None:
         if not isinstance(error, NeedsLeader):
             outcome = self._runner.error_of(error, read.request.id)
-            if self._node.leads or read.plan is None or not is_corruption(error):  # Otherwise the leader has the data.
+            # If a standby's copy of a record is corrupt, the leader can still serve the read from its own copy.
+            can_leader_serve = not self._node.leads and read.plan is not None and is_corruption(error)
+            if not can_leader_serve:
                 self._finish_alone(read, outcome)
                 return
+        # The read takes the way of a write, which leads to the leader.
         assert read.plan is not None, "planning does not need the leader"
         self._runner.run(partial(self._writes.start, read.plan), read.request, read.done)
 
@@ -111,7 +124,9 @@ class Reads(Reader):
 
     @override
     def _confirm(self, reads: list[Read]) -> None:
-        if self._node.is_stopping:  # A stop cancels a new task unstarted.
+        if (
+            self._node.is_stopping
+        ):  # A new task would be cancelled before it starts, and the reads would get no response.
             asyncio.get_running_loop().call_soon(_reject, reads, [], partial(Unavailable, STOPPING))
         else:
             self._unconfirmed += reads
@@ -135,7 +150,9 @@ class Reads(Reader):
                 try:
                     await self._node.replica.read_barrier()
                 except NoQuorum, NotLeader:
-                    if self._node.membership.store_fault:  # Another round would only double their wait.
+                    # If the external store is failing, the reads that have arrived meanwhile end now, too. Their own
+                    # round would only double their wait.
+                    if self._node.membership.store_fault:
                         self._without_leader(*self._take_waiting())
                     self._without_leader(reads, workers)
                     continue
@@ -151,6 +168,8 @@ class Reads(Reader):
             self._barrier_task = None
 
     def _without_leader(self, reads: list[Read], workers: list[Passed]) -> None:
+        # On an external store, a leader can be alive although this node has no connection to it. Then this process's reads
+        # are redirected there. The workers always get the error.
         if self._node.peers.redirect_address:
             for read in reads:
                 read.done(self._writes.redirect(read.request))
@@ -165,8 +184,7 @@ def _reject(reads: list[Read], workers: list[Passed], error: Callable[[], Reques
         passed(error())
 
 
-def _replace(error: RequestError, done: Done, outcome: Outcome) -> None:
-    """Pass on an error instead of an outcome."""
+def _send_error_instead(error: RequestError, done: Done, outcome: Outcome) -> None:
     if isinstance(outcome, Response) and outcome.download is not None:
         outcome.download.close()
     forget_frames(error)

@@ -23,6 +23,7 @@ _KINDS: Final[dict[str, type[errors.RequestError]]] = {
 }
 
 LOST_IN_THE_MIDST: Final = "leadership was lost during this request; check its effects before you repeat it"
+"""The error for a request of several steps that has lost its leader, and may have committed some of them."""
 VERSION: Final = 1
 
 
@@ -30,21 +31,21 @@ class _Wire(Struct, array_like=True, omit_defaults=True):
     """One outcome; new fields go last, with defaults."""
 
     version: int
-    error: str = ""
+    error: str = ""  # the name of the error's class, a key of `_KINDS`; empty for a `Response`
     messages: list[str] = []
     data: bytes = b""
     auth: Auth | None = None
     lease: Lease | None = None
     warnings: list[str] = []
-    flags: list[
-        bool
-    ] = []  # is_bare, is_doubled, and two for the status 404 or 202, which release 0.6.0 sends and reads
+    # A response has four flags: `is_bare`, `is_doubled`, "the status is 404" and "the status is 202". `encode` uses `status`
+    # instead of the last two, but release 0.6.0 still sends and reads them.
+    flags: list[bool] = []
     condition: str = ""  # unused
     status: int = 0
     wrap_info: WrapInfo | None = None
     raw: bytes | None = None
     content_type: str = ""
-    location: str = ""
+    location: str = ""  # set only for `Redirected`
     headers: dict[str, str] = {}
     retry_after_seconds: int = 1
     mount_type: str = ""
@@ -104,19 +105,19 @@ def decode(encoded: bytes) -> Outcome:
         if isinstance(error, errors.Unavailable):
             error.retry_after_seconds = wire.retry_after_seconds
         return error
-    bare, doubled, absent, accepted = wire.flags
+    is_bare, is_doubled, is_404, is_202 = wire.flags
     status = wire.status
-    if not status and absent:
+    if not status and is_404:
         status = 404
-    elif not status and accepted:
+    elif not status and is_202:
         status = 202
     return Response(
         data=msgspec.Raw(wire.data) if wire.data else None,
         auth=wire.auth,
         lease=wire.lease,
         warnings=wire.warnings,
-        is_bare=bare,
-        is_doubled=doubled,
+        is_bare=is_bare,
+        is_doubled=is_doubled,
         status=status,
         wrap_info=wire.wrap_info,
         raw=wire.raw,
@@ -133,7 +134,7 @@ def json_text(data: Any) -> bytes:
 
 
 def with_headers(done: Done, headers: Mapping[str, str]) -> Done:
-    """Add headers to a response, if there are any."""
+    """Return a `Done` that adds these headers to the outcome, and then passes it to `done`."""
     if not headers:
         return done
 

@@ -4,7 +4,7 @@ Tokens, accessors and the ids of leases and identities end with a dot and the id
 their records. Those of the root namespace have no suffix, and the root namespace has no record.
 
 A listener must know which request headers to keep, and whether client certificates are needed, without reading the mounts of
-all namespaces. So the area `namespaces` also has a summary of those mounts:
+all namespaces. So the area `namespaces`, the core's directory for these records, also has a summary of those mounts:
 
     id/<id>                                  the record of a namespace
     child/<parent's id>/<name>               the id of a child
@@ -36,8 +36,11 @@ DEPTH_MAX: Final = 16
 """Levels below the root namespace; each request checks all levels above its own."""
 NAME_CHARACTERS_MAX: Final = 128
 HEADERS_MAX: Final = 1024
-"""Limit of the request headers that a mount in a namespace passes on, and of the names in the record that all share. While
-a mount's names do not fit into it, listeners keep all headers; so no namespace can use up the space of others."""
+"""Limit of the request headers that one mount in a namespace passes on, and also of the names in the shared record.
+
+A mount whose names no longer fit into the shared record is not rejected, because one namespace could then use up the space
+of all others. It gets a mark in `all-headers/` instead. While any such mark exists, listeners keep all headers.
+"""
 HEADER_CHARACTERS_MAX: Final = 128
 PIECE_NAMES: Final = 64
 """Children read at once."""
@@ -49,7 +52,7 @@ _HEADERS: Final = "headers"
 _MOUNT_HEADERS: Final = "mount-headers/"
 _ALL_HEADERS: Final = "all-headers/"
 _CERTIFICATES: Final = "certificates/"
-_DOT: Final = slice(-ID_CHARACTERS - 1, -ID_CHARACTERS)
+_DOT: Final = slice(-ID_CHARACTERS - 1, -ID_CHARACTERS)  # the place of the dot in a text that ends with ".<id>"
 
 
 class NamespaceSeal(Struct, array_like=True, frozen=True):
@@ -60,7 +63,7 @@ class NamespaceSeal(Struct, array_like=True, frozen=True):
     wrapped_key: bytes  # opened by the combined shares
     public_key: bytes = b""  # of the unseal key, wrapped; after an upgrade or an import, the next unsealing adds it
     term: int = 0  # the barrier's key term when the newest key was generated
-    # The rest is set with the second key.
+    # The other fields are set from the first rotation of the namespace's key on.
     fingerprint: bytes = b""
     predecessors: tuple[bytes, ...] = ()  # hashes of the earlier seals
     rotated_ns: int = 0
@@ -74,7 +77,8 @@ class Namespace(Struct, array_like=True, frozen=True):
     uuid: str
     path: str  # from the root namespace: "team/app/"
     ancestors: tuple[str, ...] = ()  # their ids, from the root namespace to the parent
-    seal_ids: tuple[str, ...] = ()  # of the sealable ones among these and itself; the last one's key encrypts its data
+    # The ids of the namespaces with a `seal` among its ancestors and itself. The key of the last one encrypts its data.
+    seal_ids: tuple[str, ...] = ()
     metadata: dict[str, str] = {}
     seal: NamespaceSeal | None = None
     lock: str = ""  # hash of the unlock key, while it is locked
@@ -108,7 +112,7 @@ class Namespace(Struct, array_like=True, frozen=True):
         }
 
 
-ROOT_NAMESPACE: Final = Namespace("", "", "")
+ROOT_NAMESPACE: Final = Namespace(id="", uuid="", path="")
 
 
 class _Headers(Struct, array_like=True, frozen=True):
@@ -145,15 +149,22 @@ class NamespaceTable:
                 return
 
     async def sorted_children(self, parent: Namespace, after: str = "") -> AsyncIterator[Namespace]:
-        """Iterate in steps over the children in the order of their paths, after a name with its slash."""
+        """Iterate in steps over the children in the order of their paths, starting after a path such as "team/"."""
         async for path in self._sorted_paths(parent, after):
             if child := self.child(parent, path.removesuffix("/")):
                 yield child
 
     async def _sorted_paths(self, parent: Namespace, after: str) -> AsyncIterator[str]:
-        """Storage has "a" before "a-b", but "a/" sorts after "a-b/". So a path waits until no name can precede it."""
+        # Storage lists names, and a path is a name with a slash. Their orders differ, because "-" sorts before "/":
+        #
+        #     names   a, a-b, b
+        #     paths   a-b/, a/, b/
+        #
+        # So each path waits in a heap until the listing reaches a greater name: "a/" is yielded when "b" arrives.
+        #
+        # With `after` = "a-b/", the listing skips the name "a", although its path is still to come. That can only happen to
+        # a prefix of `after`. So the heap starts with those prefixes, and the caller drops the ones that do not exist.
         after_name = after.partition("/")[0][:NAME_CHARACTERS_MAX]
-        # The listing skips the names that `after` starts with, although their paths may follow it: "a/" follows "a-b/".
         prefix_paths = [after_name[:length] + "/" for length in range(1, len(after_name) + 1)]
         waiting = sorted(path for path in prefix_paths if path > after)
         async for name in names_in(self._storage, _children_of(parent.id), after=after):
@@ -234,13 +245,14 @@ class NamespaceTable:
         if wanted == previous:
             return
         before = self._storage.get(_HEADERS, _Headers) or _Headers()
-        # Count the other mounts that pass each header. A stored name without a count stands for one mount.
-        others = Counter(dict.fromkeys(before.names, 1) | before.mounts) - Counter(previous)
-        if len(others.keys() | wanted) > HEADERS_MAX:
+        # A name in the shared record that lacks a count stands for one mount.
+        counts_before = Counter(dict.fromkeys(before.names, 1) | before.mounts)
+        others = counts_before - Counter(previous)  # for each header, the number of other mounts that pass it on
+        if len(others.keys() | wanted) > HEADERS_MAX:  # The shared record is full; see `HEADERS_MAX`.
             self._storage.put(_ALL_HEADERS + mount_uuid, b"")
             wanted = frozenset()
         mounts = others + Counter(wanted)
-        self._storage.put(_HEADERS, _Headers(frozenset(mounts), dict(mounts)))
+        self._storage.put(_HEADERS, _Headers(names=frozenset(mounts), mounts=dict(mounts)))
         if wanted:
             self._storage.put(path, _Headers(wanted))
         else:

@@ -1,6 +1,8 @@
-"""The role assignments and group memberships of a service principal.
+"""The *grants* of a service principal in Azure: its role assignments and its group memberships.
 
-The id of an assignment is chosen here and stored before the call, so both kinds can be undone without a response.
+A call that creates a grant may succeed although its response is lost, and the grant must still be removed later. So the
+caller (`applications.py`) stores each grant before the call. A membership is identified by its group. The id of an
+assignment is chosen here, so it is known without a response, too.
 
 Source: Azure RBAC, "Assign Azure roles using the REST API"; Microsoft Graph v1.0, "Add members" and "Remove member".
 """
@@ -18,10 +20,10 @@ from conclave.sdk.crypto import new_uuid
 class Grant(Struct, frozen=True, array_like=True):
     """An assignment or a membership that may exist in Azure. New fields come last, with defaults."""
 
-    id: str  # of the assignment, or of the group
-    role_id: str = ""
-    is_wanted: bool = True
-    is_confirmed: bool = False
+    id: str  # a group's GUID, or an assignment's path: "<scope>/providers/Microsoft.Authorization/roleAssignments/<GUID>"
+    role_id: str = ""  # the Azure role of an assignment
+    is_wanted: bool = True  # False: it is to be removed
+    is_confirmed: bool = False  # whether Azure has reported that it exists
 
     @property
     def is_assignment(self) -> bool:
@@ -30,8 +32,9 @@ class Grant(Struct, frozen=True, array_like=True):
 
     @property
     def meaning(self) -> tuple[str, str]:
-        """What it grants, whatever the id of an assignment is."""
-        return (self.id.rpartition("/")[0] or self.id).lower(), self.role_id.lower()
+        """A key that is equal for two grants of the same access: the same group, or the same scope and Azure role."""
+        path_without_guid = self.id.rpartition("/")[0]  # empty for a group
+        return (path_without_guid or self.id).lower(), self.role_id.lower()
 
 
 def planned(before: Sequence[Grant], role: Role, random: Callable[[int], bytes]) -> list[Grant]:
@@ -47,13 +50,17 @@ def planned(before: Sequence[Grant], role: Role, random: Callable[[int], bytes])
         is_wanted = grant.meaning in wanted_meanings
         if grant.is_wanted and is_wanted:
             kept.append(grant)
-        else:  # It is to be removed, or may have been removed already.
+        else:  # It is to be removed now. Or it is wanted again, and must be given anew, because it may already be gone.
             kept.append(Grant(grant.id, grant.role_id, is_wanted=is_wanted, is_confirmed=False))
     return kept + [grant for grant in wanted if grant.meaning not in earlier_meanings]
 
 
 async def give(azure: Session, principal_id: str, grant: Grant, *, is_new: bool) -> Grant:
-    """Create a grant unless it exists, and return it as confirmed. A principal that `is_new` may also cause a denial.
+    """Create a grant unless it exists, and return it as confirmed.
+
+    Args:
+        is_new: whether the principal has just been created. Graph may then deny a membership only because the principal
+            has not reached all its replicas, so a denial also raises `NotReplicated`.
 
     Raises:
         NotReplicated: Azure does not know the principal yet.
@@ -84,6 +91,7 @@ async def _join(azure: Session, principal_id: str, grant: Grant, *, is_new: bool
     reply = await azure.graph.call(
         "POST", f"/groups/{grant.id}/members/$ref", member, is_idempotent=True, retry_on=(NOT_FOUND, DENIED)
     )
+    # "Not found" can mean the group or the principal. If the group exists, the principal is the missing one.
     if is_missing(reply) and await azure.graph.read(f"/groups/{grant.id}", dict) is not None:
         raise NotReplicated("Microsoft Graph does not know the service principal yet")
     if is_new and fault_of(reply).code == DENIED:
@@ -101,6 +109,7 @@ async def take(azure: Session, principal_id: str, grant: Grant) -> bool:
     """
     if grant.is_assignment:
         reply = await azure.resources.call("DELETE", grant.id, query=AUTHORIZATION_VERSION)
+        # Resource Manager responds with 204 if there was no such assignment.
         return not is_missing(reply) and azure.resources.checked(reply, "removing a role assignment").status != 204
     # Without `$ref`, Graph would delete the member itself.
     reply = await azure.graph.call("DELETE", f"/groups/{grant.id}/members/{principal_id}/$ref")

@@ -1,5 +1,8 @@
 """Roles of the azure engine, and the lookup of the Azure roles, groups and application that they name.
 
+A `Role` is the engine's own record. An *Azure role* is a set of permissions in Azure, which a `Role` can assign. A write has
+two parts: `changed` applies and checks the sent fields, and `resolved` then asks Azure for the ids and names.
+
 Source: Resource Manager's REST API, "Role Definitions"; Microsoft Graph v1.0, "List groups".
 """
 
@@ -141,7 +144,11 @@ def described(role: Role) -> dict[str, Any]:
 
 
 def as_written(_ctx: Context, _name: str, shown: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields that recover a role, unless it has an application of its own."""
+    """Turn the response of a role's read into the fields of a write that recovers the role (`Recoverable.fields`).
+
+    Raises:
+        InvalidRequest: the role has an application of its own.
+    """
     if shown["persist_app"]:
         raise InvalidRequest(f"a role with persist_app cannot be recovered, because {OWNS_ACCOUNT}")
     return shown
@@ -161,8 +168,10 @@ def changed(before: Role, sent: WriteRole) -> Role:
     )
     role = overwritten(before, sent)
     named = check_guid(role.application_object_id, "application_object_id")
+    # With `persist_app`, the engine stores the id of the application that it has created in `application_object_id`, and
+    # reads show it. If a write keeps that value or sends it back, it does not name an existing application.
     if before.application and is_same(named, before.application_object_id):
-        named = ""  # Reads show the role's own application there.
+        named = ""
     if role.persist_app and named:
         raise InvalidRequest("persist_app creates an application, so application_object_id must be empty")
     if role.permanently_delete and named:
@@ -174,6 +183,7 @@ def changed(before: Role, sent: WriteRole) -> Role:
     if role.sign_in_audience not in ("", *AUDIENCES):
         raise InvalidRequest(f"Invalid value for sign_in_audience field. Valid values are: {', '.join(AUDIENCES)}")
     _check_lifetimes(role)
+    # The cleared fields are set again by `resolved`, or with `persist_app` by `applications.py`.
     return structs.replace(role, application_object_id=named, application_id="", application="")
 
 
@@ -195,6 +205,7 @@ def _parsed[T](value: Any, kind: str, as_type: type[list[T]]) -> list[T] | None:
 
 
 def _as_go_reads(fields: dict[str, Any]) -> dict[str, Any]:
+    # Vault parses this JSON with Go, which ignores the case of field names, and skips a null.
     return {name.lower(): value for name, value in fields.items() if value is not None}
 
 
@@ -259,7 +270,8 @@ async def _azure_role(azure: Session, subscription: str, named: AzureRole) -> Az
     definitions = f"/subscriptions/{subscription}{AUTHORIZATION}/roleDefinitions"
     if named.role_id:
         path = f"{definitions}/{named.role_id}" if is_guid(named.role_id) else check_id(named.role_id, "role_id")
-        if not path.lower().rpartition("/")[0].endswith(f"{AUTHORIZATION}/roleDefinitions".lower()):
+        parent_path = path.lower().rpartition("/")[0]
+        if not parent_path.endswith(f"{AUTHORIZATION}/roleDefinitions".lower()):
             raise InvalidRequest("role_id must be the id of a role definition")
         found = await azure.resources.read(path, _Definition, AUTHORIZATION_VERSION)
         if found is None:
@@ -267,7 +279,7 @@ async def _azure_role(azure: Session, subscription: str, named: AzureRole) -> Az
     else:
         query = AUTHORIZATION_VERSION | {"$filter": f"roleName eq {literal(named.role_name)}"}
         matches = await azure.resources.items(definitions, _Definition, query)
-        found = _only(matches, "role", named.role_name, "ID")
+        found = _only(matches, kind="role", name=named.role_name, other_key="ID")
     return AzureRole(found.properties.role_name, found.id, clean_value(named.scope))
 
 
@@ -278,7 +290,7 @@ async def _azure_group(azure: Session, named: AzureGroup) -> AzureGroup:
             raise InvalidRequest(f"no group found for object_id: '{object_id}'")
     else:
         matches = await azure.graph.items("/groups", _Group, {"$filter": f"displayName eq {literal(named.group_name)}"})
-        found = _only(matches, "group", named.group_name, "ObjectID")
+        found = _only(matches, kind="group", name=named.group_name, other_key="ObjectID")
     return AzureGroup(found.display_name, found.id)
 
 

@@ -1,4 +1,8 @@
-"""The fields that clients send to the database engine: what they mean, and how stored records are shown."""
+"""The fields that clients send to the database engine: what they mean, and how stored records are shown.
+
+There are three kinds of records (`records.py`): connections, roles and static roles. Each has a `Write…` struct with the
+fields of a request, a `changed_…` function that applies them to the stored record, and a `described_…` function for reads.
+"""
 
 from typing import Annotated, Any, Final
 
@@ -27,6 +31,7 @@ from conclave.sdk.fields.root_rotation import ScheduleFields, described_rotation
 from conclave.sdk.formats import Seconds, matches_glob, rfc3339
 
 CREDENTIAL_TYPES: Final = frozenset({"password", "rsa_private_key", "client_certificate"})
+"""Vault's types. A role with any of them can be stored, and is checked as in Vault, but only `password` is supported."""
 _KEY_BITS: Final = {"": 2048, "0": 2048, "2048": 2048, "3072": 3072, "4096": 4096}
 _PLACEHOLDERS: Final = ("{{username}}", "{{password}}")
 ADDRESS_CHARACTERS_MAX: Final = 8_192
@@ -43,9 +48,10 @@ OWN_FIELDS: Final = frozenset(
         *ScheduleFields.__struct_fields__,
     }
 )
+"""The fields of `WriteConnection` that the engine handles itself. All others go into `Connection.details`, for the plugin."""
 _CONNECTION: Final = refers_to("config", admitted_by="allowed_roles")
 _STATEMENTS: Final = sent_as("array", of="string")
-_KEYS: Final = frozenset({"tls_certificate_key", "private_key"})
+_PRIVATE_KEY_FIELDS: Final = frozenset({"tls_certificate_key", "private_key"})
 TLS_FIELDS: Final = (
     "tls",
     "ca_cert",
@@ -285,14 +291,14 @@ def changed_connection(before: Connection | None, sent: WriteConnection) -> Conn
     given = {
         name: value for name, value in structs.asdict(sent).items() if name not in OWN_FIELDS and value is not None
     }
-    old = before or Connection(plugin, {})
+    old = before or Connection(plugin, details={})
     details = old.details | given
     return structs.replace(
         old,
         plugin=plugin,
         details=details,
         username=str(details.get("username") or ""),
-        opened=old.opened + 1,
+        opened=old.opened + 1,  # A new number makes the engine open its connections again, with these settings.
         **_own_changes(sent),
     )
 
@@ -308,7 +314,7 @@ def _own_changes(sent: WriteConnection) -> dict[str, Any]:
         "is_rotation_disabled": sent.disable_automated_rotation,
     }
     if sent.password is not None:
-        changes["next_password"] = ""
+        changes["next_password"] = ""  # The sent password also replaces that of an unfinished rotation.
     if sent.root_rotation_statements is not None:
         changes["root_rotation_statements"] = statement_list(sent.root_rotation_statements, "root_rotation_statements")
     return {name: value for name, value in changes.items() if value is not None}
@@ -347,7 +353,7 @@ def has_password_in_address(connection: Connection) -> bool:
 
 def described_connection(connection: Connection) -> dict[str, Any]:
     """Return a connection as clients see it."""
-    details = {name: value for name, value in connection.details.items() if name not in _KEYS}
+    details = {name: value for name, value in connection.details.items() if name not in _PRIVATE_KEY_FIELDS}
     if "connection_url" in details:
         details["connection_url"] = shown_address(str(details["connection_url"]))
     return {
@@ -380,7 +386,10 @@ def changed_role(before: Role | None, sent: WriteRole) -> Role:
     Raises:
         InvalidRequest: one of them is missing or cannot be used.
     """
-    role = before or Role("", needs_statements=True)
+    # For a role without creation statements, Vault has defaults, and some give too many rights (`Plugin.unsafe_creation`).
+    # Only a stored or imported role that already relies on them keeps them. `needs_statements` denies them to a new role,
+    # and to one that has had statements of its own.
+    role = before or Role(db_name="", needs_statements=True)
     if has_statements(role.creation_statements):
         role = structs.replace(role, needs_statements=True)
     fields = {name: value for name, value in structs.asdict(sent).items() if value is not None}
@@ -436,14 +445,17 @@ def changed_static_role(before: StaticRole | None, sent: WriteStaticRole) -> Sta
     Raises:
         InvalidRequest: one of them is missing or cannot be used.
     """
-    role = before or StaticRole("", "")
-    is_complete = bool(role.rotated_ns)
+    role = before or StaticRole(db_name="", username="")
+    is_complete = bool(role.rotated_ns)  # Until its creation has finished, no client sees the role.
     changes_username = sent.username is not None and sent.username != role.username
     if is_complete and changes_username:
         raise InvalidRequest("cannot update static account username")
     if sent.self_managed_password:
         raise InvalidRequest("self_managed_password is not supported: the connection's account changes the passwords")
-    timing = role.timing.changed(sent.rotation_period or None, sent.rotation_schedule or None, sent.rotation_window)
+    # A static role needs a period or a schedule. So 0 and "" keep the stored value, as None does, instead of clearing it.
+    timing = role.timing.changed(
+        period=sent.rotation_period or None, schedule=sent.rotation_schedule or None, window=sent.rotation_window
+    )
     role = structs.replace(role, **structs.asdict(timing))
     fields: dict[str, Any] = {}
     for name in ("db_name", "username", "credential_type", "credential_config"):

@@ -1,12 +1,14 @@
-"""sign: the signature of one token. It writes nothing, so every node and worker serves it.
+"""The route `sign`: checks the claims of one Kubernetes service account token (a JWT), and returns their signature.
 
-The audit record of the response describes the token in clear, also if it is denied. The claims' text and the signature are
-hashed as usual, so the log never contains a token.
+It writes nothing, so every node and worker serves it.
+
+The audit log must show which token was requested. So the response, and also a denial, has fields that describe the token, and
+these are audited in clear. The claims' text and the signature are hashed as usual, so the log never contains a token.
 """
 
 from typing import Annotated, Any, Final
 
-import jwt  # noqa: F401  (workers need it at their first request)
+import jwt  # noqa: F401  (the SDK imports it lazily, but workers need it at their first request)
 from msgspec import Meta, Struct
 
 from conclave.engines.kubernetes_signer.claims import CLAIMS_CHARACTERS_MAX, Claims, check_claims, read_claims
@@ -17,6 +19,7 @@ from conclave.sdk import Context, Engine, InvalidRequest, Response, operation
 from conclave.sdk.formats import NANOSECONDS, rfc3339
 
 _OF_WEBHOOKS: Final = ("validating_webhook", "mutating_webhook", "api_groups")
+"""The fields that describe a token for an admission webhook. Few tokens have them, so a response omits the empty ones."""
 _AUDITED: Final = ("subject", "audiences", "pod", "node", "secret", "token_id", "key_id", "reason", *_OF_WEBHOOKS)
 
 
@@ -57,7 +60,7 @@ def _check(ctx: Context, claims: Claims) -> None:
 
 def _described(claims: Claims) -> dict[str, Any]:
     bound = claims.kubernetes
-    rare = (
+    webhook_values = (  # in the order of `_OF_WEBHOOKS`
         bound.validatingwebhookconfiguration.name,
         bound.mutatingwebhookconfiguration.name,
         bound.attestations.api_groups,
@@ -71,5 +74,5 @@ def _described(claims: Claims) -> dict[str, Any]:
         "node": claims.kubernetes.node.name,
         "secret": claims.kubernetes.secret.name,
         "token_id": claims.jti,
-        **{name: value for name, value in zip(_OF_WEBHOOKS, rare, strict=True) if value},
+        **{name: value for name, value in zip(_OF_WEBHOOKS, webhook_values, strict=True) if value},
     }

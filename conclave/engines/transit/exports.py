@@ -1,6 +1,9 @@
 """transit/export and byok-export: key material in clear, or wrapped for the import by an external system.
 
 Secret material leaves only if its key is exportable. Public keys and certificates can always be exported.
+
+In this file, `kind` is the part of a key that the client asks for, such as "hmac-key". `key.kind` is the key's type, such as
+RSA. For the type `EXTERNAL`, another system holds the private key, so only a public key can be exported.
 """
 
 from collections.abc import Callable
@@ -118,6 +121,8 @@ def _check_format(key: Key, kind: str, form: str) -> None:
 
 
 def _respond(ctx: Context, key: Key, wanted: str, show: Callable[[int], str], microseconds: int) -> Response | Later:
+    # `wanted` is the version in the path, such as "2", "v2" or "latest"; empty for all usable versions. `show` exports one
+    # version by its number, and takes about `microseconds`. If the total is long, `run_one` does the work in a thread.
     numbers = [_wanted_version(key, wanted.removeprefix("v"))] if wanted else key.usable_versions()
 
     def exported() -> dict[str, Any]:
@@ -177,6 +182,7 @@ def _private_text(version: KeyVersion, form: str) -> str:
     private = version.private
     if form == "pem":
         return private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
+    # What remains is the key type's default: raw for Ed25519 and ML-DSA, PKCS #1 for RSA, and SEC 1 for ECDSA.
     if isinstance(private, ed25519.Ed25519PrivateKey):
         return encode_base64(seed_and_public(private))
     if isinstance(private, MlDsaPrivateKey):

@@ -1,4 +1,11 @@
-"""The agent's two containers. They meet the Pod Security standard "restricted"."""
+"""Builds the two containers that run Conclave's agent in a pod. They meet the Pod Security standard "restricted".
+
+The *init container* writes the secrets to files before the application starts, and exits. The *sidecar* runs beside the
+application, and keeps the files up to date. A *native* sidecar is Kubernetes' own form of it: an init container with
+`restartPolicy: Always`. Each container logs in itself, and so has its own token.
+
+`notes` are always the pod's annotations, and `filled` drops the empty values of a mapping.
+"""
 
 import base64
 import shlex
@@ -24,9 +31,10 @@ INIT: Final = "vault-agent-init"
 SIDECAR: Final = "vault-agent"
 CONFIG_DIRECTORY: Final = "/vault/configs"
 INIT_HOME: Final = "/vault/init-home"
-"""Where the sidecar finds the init container's token, to revoke it. Doing so earlier would revoke the first leases."""
+"""Where the sidecar finds the init container's token, to revoke it when the pod stops. If the init container revoked its own
+token, that would also revoke the leases of the secrets that it has just written."""
 CONFIG_BYTES_MAX: Final = 90 * 1024
-"""Linux limits a variable to 128 KiB, and base64 adds a third."""
+"""The configuration is passed in an environment variable. Linux limits that to 128 KiB, and base64 adds a third."""
 PATCH_OPERATIONS_MAX: Final = 64
 CONTAINER_BYTES_MAX: Final = 256 * 1024
 """Each `copy` in a user's patch can double the container."""
@@ -48,8 +56,8 @@ class Agent(Struct, frozen=True):
 
     Attributes:
         notes: the pod's annotations.
-        spec: the pod's, without agents.
-        mounts: all of the agent's but its home.
+        spec: the pod's `spec`, without the agent's containers.
+        mounts: the `volumeMounts` that both containers get; each adds its own home directory.
         token_file: the path of the service account token; empty if there is none.
         authority_pem: the server's CA certificate; may be empty.
     """
@@ -81,7 +89,10 @@ def sidecar(agent: Agent) -> Json:
 
 
 def _revokes_after_agent(notes: Annotations) -> bool:
-    """A native sidecar outlives its preStop hook, and would log in again. It gets SIGTERM after the application exits."""
+    """Tell whether the tokens are revoked after the agent has exited, instead of in a preStop hook.
+
+    A native sidecar gets SIGTERM only after the application has exited. So it outlives its hook, and would log in again.
+    """
     return notes.flag("agent-revoke-on-shutdown") and notes.flag("agent-native-sidecar")
 
 
@@ -127,13 +138,13 @@ def _agent_script(notes: Annotations, file: str, *, is_init: bool) -> str:
 
 def _container(agent: Agent, *, is_init: bool) -> Json:
     notes = agent.notes
-    if notes.text("agent-configmap"):
+    if notes.text("agent-configmap"):  # The user supplies the files, so the server's settings go into variables.
         file_name = "config-init.hcl" if is_init else "config.hcl"
         script = _agent_script(notes, f"{CONFIG_DIRECTORY}/{file_name}", is_init=is_init)
         settings = {"address": server_addresses(notes)[0]} | tls_settings(notes)
         variables = {_SERVER_VARIABLES[key]: str(value) for key, value in settings.items()}
         variables["VAULT_NAMESPACE"] = notes.text("namespace")
-    else:
+    else:  # The configuration is generated. It arrives in a variable, and the script writes it to a file.
         file = f"{HOME}/config.json"
         script = f'echo "$VAULT_CONFIG" | base64 -d >{file}; {_agent_script(notes, file, is_init=is_init)}'
         variables = {"VAULT_CONFIG": _encoded(agent_config(notes, agent.token_file, is_init=is_init))}
@@ -165,11 +176,12 @@ def _encoded(config: Json) -> str:
 
 def _environment(agent: Agent, variables: dict[str, str]) -> list[Json]:
     notes = agent.notes
+    has_own_ca = notes.text("ca-cert") or notes.text("ca-key")  # Despite its name, `ca-key` is a directory of CAs.
     literals = {
         "HOME": HOME,
         "VAULT_LOG_LEVEL": notes.choice("log-level", ("trace", "debug", "info", "warn", "warning", "err", "error")),
         "VAULT_LOG_FORMAT": notes.choice("log-format", ("standard", "json")),
-        "VAULT_CACERT_BYTES": "" if notes.text("ca-cert") or notes.text("ca-key") else agent.authority_pem,
+        "VAULT_CACERT_BYTES": "" if has_own_ca else agent.authority_pem,
         "VAULT_CLIENT_TIMEOUT": notes.duration("client-timeout"),
         "VAULT_MAX_RETRIES": notes.matching("client-max-retries", r"\d{1,9}", "a number"),
         "HTTPS_PROXY": notes.text("proxy-address"),
@@ -181,6 +193,8 @@ def _environment(agent: Agent, variables: dict[str, str]) -> list[Json]:
     ]
     found += [{"name": name, "value": value} for name, value in filled(literals).items()]
     if identity := WORKLOAD_IDENTITIES.get(notes.text("auth-type")):
+        # A cloud's own webhook has put variables such as AWS_ROLE_ARN into the application's containers only. The agent
+        # needs them to log in. `identity.variables` is the start of their names.
         of_application: dict[str, Json] = {}
         for container in agent.spec["containers"]:
             for variable in container.get("env", ()):
@@ -194,7 +208,8 @@ def _security(agent: Agent) -> Json:
     of_pod = agent.spec.get("securityContext", {})
     group = notes.number("agent-run-as-group")
     if notes.flag("agent-run-as-same-user"):
-        user = (of_pod | agent.spec["containers"][0].get("securityContext", {})).get("runAsUser")
+        of_first_container = agent.spec["containers"][0].get("securityContext", {})
+        user = (of_pod | of_first_container).get("runAsUser")
         if not user:
             raise InvalidPod(f"{PREFIX}agent-run-as-same-user needs a runAsUser other than 0 for the first container")
     else:
@@ -211,7 +226,7 @@ def _security(agent: Agent) -> Json:
 
 
 def _patched(container: Json, notes: Annotations, name: str) -> Json:
-    """Apply the user's patch (RFC 6902)."""
+    """Apply the user's patch (RFC 6902) in the annotation with this name, if there is one."""
     if not notes.text(name):
         return container
     if is_too_deep(notes.text(name).encode()):

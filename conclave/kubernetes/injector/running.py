@@ -24,11 +24,13 @@ from conclave.telemetry import logs
 log = logging.getLogger(__name__)
 
 REFRESH_SECONDS: Final = 5.0
-"""How soon changed files are loaded, and an erased caBundle is restored."""
+"""How soon changed certificate files are loaded, and an erased `caBundle` is restored. With `-tls-auto`, the injector makes
+its own certificate, and keeps it in that field of the webhook, so that the API server trusts it (`certificates.py`)."""
 RETRY_SECONDS: Final = 1.0
 DRAIN_SECONDS_MAX: Final = 10
 IDLE_SECONDS_MAX: Final = 120
-"""Longer than the API server's 90 seconds, so that no review meets a connection that is being closed."""
+"""The API server closes an idle connection after 90 seconds. This is longer, so that it never sends a request on a connection
+that the injector is just closing."""
 CONNECTIONS_MAX: Final = 1024
 
 
@@ -41,7 +43,8 @@ def serve(settings: Settings) -> None:
     if settings.tls_auto and not pod_address():
         raise CannotStart("-tls-auto works only in a pod")
     logs.configure(settings.log_level, settings.log_format)
-    # uvicorn handles the signals while it serves, and raises them again after its last response.
+    # uvicorn handles the signals while it serves, and raises them again after its last response. Then, and before it
+    # serves, these handlers turn both signals into a `KeyboardInterrupt`, which ends the process cleanly.
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     signal.signal(signal.SIGINT, signal.default_int_handler)
     with contextlib.suppress(KeyboardInterrupt):
@@ -62,7 +65,7 @@ async def _run(settings: Settings) -> None:
             timeout_keep_alive=IDLE_SECONDS_MAX,
             timeout_graceful_shutdown=DRAIN_SECONDS_MAX,
         )
-        config.load()
+        config.load()  # This sets `config.ssl`, so it must come first.
         config.ssl = await tls.first_context()
         with _listening(settings.listen) as listener:
             log.info("listening", extra={"address": settings.listen})
@@ -80,7 +83,8 @@ async def _serve_and_follow(server: uvicorn.Server, listener: socket.socket, tls
             await server.serve([listener])
             following.cancel()
     except ExceptionGroup as failures:
-        raise failures.exceptions[0] from None  # The command line reports only an error's type and place.
+        # The command line reports only an error's type and place, and those of the group would tell nothing.
+        raise failures.exceptions[0] from None
 
 
 def _listening(address: str) -> socket.socket:
@@ -97,10 +101,12 @@ class Tls:
     """Gives each new connection the newest usable certificate."""
 
     def __init__(self, settings: Settings, cluster: OwnCluster) -> None:
-        self._files = TlsSettings(settings.tls_cert_file, settings.tls_key_file, min_version=settings.tls_min_version)
+        self._tls_settings = TlsSettings(
+            settings.tls_cert_file, settings.tls_key_file, min_version=settings.tls_min_version
+        )
         self._automatic = AutomaticCertificate(settings, cluster) if settings.tls_auto else None
         self._context: ssl.SSLContext | None = None
-        self._failure = ""
+        self._failure = ""  # why the last `refresh` has failed; the same reason is logged only once
 
     async def first_context(self) -> ssl.SSLContext:
         """Return the listener's context; this waits for the API server if necessary.
@@ -129,10 +135,10 @@ class Tls:
         """Load the current certificate. After a failure the last one stays in use."""
         try:
             if self._automatic is None:
-                files = await asyncio.to_thread(read_files, self._files)
+                files = await asyncio.to_thread(read_files, self._tls_settings)
             else:
                 files = await self._automatic.current(dt.datetime.now(dt.UTC))
-            self._context = await asyncio.to_thread(new_context, self._files, files)
+            self._context = await asyncio.to_thread(new_context, self._tls_settings, files)
             self._failure = ""
         except (OSError, RequestError, ValueError) as error:
             if str(error) != self._failure:

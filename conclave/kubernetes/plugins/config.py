@@ -1,4 +1,7 @@
-"""The configuration of the plugins: the agent's, and a block for each plugin."""
+"""The configuration of kube-apiserver's two plugins: `signer` signs service account tokens, and `kms` wraps keys of Secrets.
+
+A plugin logs in like the agent, so the file has the agent's format (`agent/config.py`), with a further block for each plugin.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -13,6 +16,7 @@ from conclave.agent.options import Options
 _AGENT_ONLY: Final = ("template", "env_template", "template_config", "exec", "cache", "api_proxy", "exit_after_auth")
 
 
+# In both blocks, `socket` is the Unix socket on which the plugin serves kube-apiserver, and `mount` is its engine's path.
 class Signer(Struct, frozen=True):
     """`signer`."""
 
@@ -45,7 +49,7 @@ def load(options: Options) -> tuple[Config, list[str]]:
     values, warnings = read(Config, options.config_paths, options.overrides)
     warnings += [f"{key} is ignored: it needs `conclave agent`" for key in _AGENT_ONLY if values.pop(key, None)]
     config = Config(**values)
-    for conflict in _conflicts(config, options.name):
+    if conflict := next(_conflicts(config, options.name), None):
         raise AgentError("; ".join([conflict, *warnings[:3]]))
     if config.auto_auth and config.auto_auth.sink:
         warnings.append("sink is ignored: a plugin keeps its token to itself")
@@ -55,7 +59,7 @@ def load(options: Options) -> tuple[Config, list[str]]:
 
 
 def _conflicts(config: Config, name: str) -> Iterator[str]:
-    if getattr(config, name) is None:
+    if getattr(config, name) is None:  # `name` is "signer" or "kms".
         yield f"there is no {name} block"
     if config.auto_auth is None:
         yield "there is no auto_auth block"

@@ -70,13 +70,15 @@ class GitHubApi:
     def __init__(self, client: HttpClient, token: str) -> None:
         self._client = client
         self._token = token
-        self._withheld: set[str] = set()  # the ids of organizations that GitHub has left out of a list
+        # The ids of organizations that GitHub has left out of a list, because the token is not authorized for their SAML
+        # single sign-on. `_page` collects them, so that `_why_unlisted` can explain a rejected login.
+        self._withheld: set[str] = set()
         self._headers = {"Accept": "application/vnd.github+json", "User-Agent": "conclave"}
         if token:
             self._headers["Authorization"] = f"Bearer {token}"
 
     async def member(self, organization_id: int, organization_name: str) -> Member:
-        """Return the token's owner. The organization's name counts only if its id is 0.
+        """Return the token's owner as a member of an organization. That is found by its id, or by its name if the id is 0.
 
         Raises:
             InvalidCredentials: the token is invalid, or its owner is no member.
@@ -112,6 +114,7 @@ class GitHubApi:
         return reply.read(_Identified).id
 
     def _why_unlisted(self, organization_id: int) -> str:
+        # Without the organization's id, any withheld one may be the required one.
         if str(organization_id) in self._withheld or (self._withheld and not organization_id):
             return ": the token is not authorized for the organization's SAML single sign-on; authorize it at GitHub"
         if self._token.startswith("github_pat_"):
@@ -137,6 +140,7 @@ class GitHubApi:
         shown = path.partition("?")[0]
         if reply.status == 401:
             raise InvalidCredentials(self._failure(reply, "GitHub rejects the token"))
+        # A 404 for the lists of organizations and teams counts as a missing scope. For /user, it is an invalid response.
         if reply.status == 403 or (reply.status == 404 and shown != "/user"):
             hint = "; it needs the scope read:org" if reply.status == 404 else ""  # A 403 names its cause.
             raise InvalidCredentials(self._failure(reply, f"GitHub denies {shown} to the token") + hint)
@@ -149,7 +153,7 @@ class GitHubApi:
             lambda: self._client.call("GET", path, headers=self._headers),
             when=lambda each: is_transient(each) or _is_rate_limit(each),
             pause=_pause,
-            seconds_max=UNNAMED_PAUSE_SECONDS,  # Clients give up after a minute, and would not see the cause.
+            seconds_max=UNNAMED_PAUSE_SECONDS,  # Our clients give up after a minute, and would not see a later error.
             is_idempotent=True,
         )
         if _is_rate_limit(reply):
@@ -171,6 +175,7 @@ def _is_exhausted(reply: Reply) -> bool:
 
 
 def _pause(reply: Reply) -> float:
+    """Return the seconds that GitHub asks for before the next attempt; 0 if it asks for none."""
     if "retry-after" in reply.headers or not _is_rate_limit(reply):
         return retry_after(reply)
     return reset_after(reply, "x-ratelimit-reset") if _is_exhausted(reply) else UNNAMED_PAUSE_SECONDS

@@ -1,5 +1,6 @@
 """Checks of claims against a role, and the values that a role takes from them.
 
+A role *binds* a claim by listing its accepted values in `bound_claims`; a login needs one of them for each bound claim.
 A name with a leading slash is a JSON pointer (RFC 6901), such as `/org/unit/0`. A null claim counts as missing.
 
 Source: Vault's API page "JWT/OIDC auth method"; RFC 7519, section 4.1; messages measured on a real server.
@@ -13,7 +14,7 @@ from conclave.sdk.auth.patterns import any_cooperatively, glob_steps
 from conclave.sdk.jwt import Claims
 
 HELD_VALUES_MAX: Final = 32 * 1024
-"""Limit of the values of a claim that a role reads. No signed token can hold more, but a provider's response has."""
+"""Limit of the values in one claim that a role reads. No signed token can hold more, but a provider's response can."""
 _INDEX_DIGITS_MAX: Final = 9
 
 
@@ -45,8 +46,9 @@ def with_claim(claims: Claims, name: str, value: Any) -> Claims:
     """Return a copy of the claims in which a name or JSON pointer has this value."""
     keys = [_key(part) for part in name[1:].split("/")] if name.startswith("/") else [name]
     *parent_keys, leaf_key = keys
-    inner = copy = dict(claims)
-    for key in parent_keys:
+    copy = dict(claims)
+    inner = copy
+    for key in parent_keys:  # Each object on the way is copied, too, so that `claims` stays unchanged.
         inner[key] = dict(inner[key]) if isinstance(inner.get(key), Mapping) else {}
         inner = inner[key]
     inner[leaf_key] = value
@@ -54,7 +56,7 @@ def with_claim(claims: Claims, name: str, value: Any) -> Claims:
 
 
 def _key(part: str) -> str:
-    return part.replace("~1", "/").replace("~0", "~")
+    return part.replace("~1", "/").replace("~0", "~")  # the escapes of a JSON pointer
 
 
 # -- what a role binds --
@@ -107,7 +109,7 @@ def _steps(name: str, allowed: Any, claims: Claims, *, are_globs: bool, ignores_
 
 
 def _comparable(values: Sequence[Any]) -> set[tuple[bool, object]]:
-    """Return the plain values, in a form in which `true` is not 1."""
+    """Return the values that are no object or list. Each is paired with whether it is a boolean, because `True == 1`."""
     return {(isinstance(each, bool), each) for each in values if not isinstance(each, (dict, list))}
 
 
@@ -143,7 +145,9 @@ def check_bindable(bound: Mapping[str, Any], *, are_globs: bool) -> None:
 
 def is_bindable(value: Any) -> bool:
     """Whether a claim can match a value, and a role can store it."""
-    return abs(value) < 1 << 63 if isinstance(value, int) else isinstance(value, (str, float))
+    if isinstance(value, int):  # This includes booleans. A stored integer has 64 bits.
+        return abs(value) < 1 << 63
+    return isinstance(value, (str, float))
 
 
 def as_list(value: Any) -> Sequence[Any]:

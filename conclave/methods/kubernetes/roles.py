@@ -20,7 +20,8 @@ BY_NAME: Final = "serviceaccount_name"
 class Role(Struct, frozen=True, array_like=True):
     """A role as it is stored. New fields come last, with defaults.
 
-    `selector` is the parsed `namespace_selector`. Older versions store only the text.
+    `names` and `namespaces` are the patterns of accepted service accounts and of their Kubernetes namespaces.
+    `selector` is the parsed `namespace_selector`. It is None in a role from an older release, which stored only the text.
     """
 
     names: list[str] = []
@@ -89,12 +90,13 @@ def changed(role: Role | None, sent: WriteRole, selector: Selector | None) -> Ro
 
     Args:
         role: None for a new one.
-        selector: the parsed selector among them, if there is one.
+        selector: the result of `parsed_selector` for the sent namespace selector; None if that is empty or was not sent.
 
     Raises:
         InvalidRequest: a field is invalid.
     """
     before = role or Role()
+    # `num_uses` is the older name of `token_num_uses`. Reads show it until a write uses only the newer name.
     shows_num_uses = sent.num_uses is not None or (before.shows_num_uses and sent.token_num_uses is None)
     if sent.token_num_uses is None:
         sent = msgspec.structs.replace(sent, token_num_uses=sent.num_uses)

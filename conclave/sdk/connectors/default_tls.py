@@ -1,7 +1,10 @@
 """The rule for connections with a credential: verified TLS, unless the server is local or the operator says otherwise.
 
 A connection is *exposed* if its credential can leave the machine without TLS, or reach a server whose certificate and name
-were not checked. A stored one stays exposed until the operator changes that, and the report lists it. Pure.
+were not checked. A connection that is already stored keeps its settings until the operator changes them. Until then,
+`conclave report` lists it as a `Risk`, with a command that mends it.
+
+Each engine applies the rule itself; this module has the shared checks and texts. Pure.
 """
 
 from collections.abc import Mapping
@@ -25,7 +28,7 @@ def is_exposed_http(url: str) -> bool:
 
 
 def https_address(url: str) -> str:
-    """Return the address that the report proposes for `http://`. Only the operator knows the port."""
+    """Return the address that the report proposes for an `http://` URL. It has the word PORT, for the operator to fill in."""
     host = host_in(url)
     if not host:
         return "https://HOST:PORT"
@@ -35,7 +38,12 @@ def https_address(url: str) -> str:
 
 
 def tls_advice(ca_field: str, opt_out: str) -> str:
-    """Return the end of the message about a failed connection that uses TLS only by default."""
+    """Return the end of a message about a connection that uses TLS although the operator has not asked for it.
+
+    Args:
+        ca_field: the name of the field for a CA certificate, such as "ca_cert".
+        opt_out: the setting that turns TLS off, such as "scheme=http".
+    """
     return f"; verified TLS is the default for another host: give a private CA in {ca_field}, or turn TLS off with {opt_out}"
 
 

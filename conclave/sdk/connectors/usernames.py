@@ -41,7 +41,8 @@ def account_text(
         fields: names as in Vault: `DisplayName`, `RoleName` and others of the engine.
         now_ns: nanoseconds since 1970.
         random: returns the given number of random bytes.
-        functions: more functions. One that returns bytes which are not UTF-8 decodes them with `surrogateescape`.
+        functions: the engine's own functions for the template. Their results are strings. So a function with a binary result
+            must decode it with `surrogateescape`; `base64`, `hex` and `sha256` then get the original bytes.
 
     Raises:
         InvalidRequest: the template is invalid; the message has the position.
@@ -49,7 +50,7 @@ def account_text(
     if len(template) > TEMPLATE_CHARACTERS_MAX:
         raise InvalidRequest(f"the template has more than {TEMPLATE_CHARACTERS_MAX} characters")
     try:
-        parsed = Template.parse(template, {**_FUNCTIONS, **_moment(now_ns, random), **(functions or {})})
+        parsed = Template.parse(template, {**_FUNCTIONS, **_time_and_randomness(now_ns, random), **(functions or {})})
     except TemplateError as error:
         raise InvalidRequest(f"unable to parse template: {error}") from None
     try:
@@ -59,15 +60,22 @@ def account_text(
 
 
 def check_template(template: str, functions: Mapping[str, Callable[..., Any]] | None = None) -> None:
-    """Raise `InvalidRequest` if a stored template exceeds a limit with sample values. The message quotes nothing."""
+    """Raise `InvalidRequest` if a stored template exceeds a limit when it runs with sample values; other errors are ignored.
+
+    The message names only the limit, and quotes no part of the template.
+    """
+    field_names = re.findall(r"\.(\w+)", template)  # "RoleName" for `{{.RoleName}}`
+    sample_fields = dict.fromkeys(field_names, "sample")
     try:
-        account_text(template, dict.fromkeys(re.findall(r"\.(\w+)", template), "sample"), 0, bytes, functions)
+        # `bytes(n)` returns n zeros, which stand in for random bytes.
+        account_text(template, sample_fields, now_ns=0, random=bytes, functions=functions)
     except InvalidRequest as error:
+        # All errors of a template have one type, so only the message shows that a limit was the cause.
         if limit := re.search(r"more than \d+ (steps|words|characters)", str(error)):
             raise InvalidRequest(f"a template needs {limit[0]}") from None
 
 
-def _moment(now_ns: int, random: Callable[[int], bytes]) -> dict[str, Callable[..., Any]]:
+def _time_and_randomness(now_ns: int, random: Callable[[int], bytes]) -> dict[str, Callable[..., Any]]:
     """Return the functions that depend on time and randomness."""
 
     def random_letters(length: int) -> str:
@@ -90,7 +98,7 @@ def _moment(now_ns: int, random: Callable[[int], bytes]) -> dict[str, Callable[.
 def _truncate(length: int, text: str) -> str:
     if length <= 0:
         raise ValueError(f"max length must be > 0 but was {length}")
-    return text.encode()[:length].decode(errors="ignore")
+    return text.encode()[:length].decode(errors="ignore")  # The length is in bytes; a split character is dropped.
 
 
 def _truncate_sha256(length: int, text: str) -> str:

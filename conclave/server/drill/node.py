@@ -1,9 +1,11 @@
-"""A node in the process of a command, which restores a backup as a new cluster would.
+"""A *drill* proves that a backup can be restored. It runs a temporary node inside the command's own process.
+
+The node restores the backup as a new cluster would:
 
     restore ▸ unseal ▸ authenticate the file ▸ decrypt each record ▸ count
 
-The state has production's leases, audit devices and archives. So the node has no socket, and starts no work that could
-use them. Its only call is that to the key service of an automatic seal, for one decryption.
+The restored state has production's leases, audit devices and archives. So the node has no socket, and starts no work that
+could use them. Its only call is that to the key service of an automatic seal, for one decryption.
 """
 
 import asyncio
@@ -51,7 +53,9 @@ def drill(file: Path, directory: Path, seals: Sequence[Seal], shares: Callable[[
     """Restore a file into a new directory, which the caller deletes; raises `DrillFailed`.
 
     Args:
-        shares: gets the threshold, if the backup needs key shares. It is called outside the event loop, so it may prompt.
+        seals: the configured `seal` blocks, for a backup with an automatic seal.
+        shares: called if the backup needs key shares; it gets the threshold, and returns the shares. It is called outside
+            the event loop, so it may prompt.
     """
     config = ServerConfig(storage=FileStorage(path=str(directory)), listener=())
     try:
@@ -76,7 +80,7 @@ def drill(file: Path, directory: Path, seals: Sequence[Seal], shares: Callable[[
 
 
 class _IdleNode(VaultNode):
-    """A node that does nothing by itself, whatever the table of work gains."""
+    """A node whose only work is to hold its keys. Work that is later added to `VaultNode.work` does not start here."""
 
     @override
     def work(self) -> list[Work]:
@@ -102,25 +106,31 @@ async def _restore(node: VaultNode, source: IO[bytes]) -> SealConfig:
 
 
 async def _stored_key(seal: SealConfig, blocks: Sequence[Seal]) -> bytes:
-    """Ask the key service. A backup from before a seal migration needs the disabled block."""
+    """Return the unseal key from the key service of an automatic seal.
+
+    Disabled blocks count, too, because a backup from before a seal migration needs the old seal.
+    """
     stored = seal.stored_key
     services = [load_service(block) for block in blocks if block.type == seal.type]
     if stored is None or not services:
         raise DrillFailed(NO_SEAL.format(type=seal.type))
-    return await max(services, key=lambda each: each.fingerprint == stored.fingerprint).fetch(stored)
+    matching = (each for each in services if each.fingerprint == stored.fingerprint)
+    service = next(matching, services[0])
+    return await service.fetch(stored)
 
 
 async def _examine(node: VaultNode, source: IO[bytes], unseal_key: bytes) -> Contents:
     vault = node.vault
     try:
-        await Opening(vault, lambda: None, compares=False).open(unseal_key)
+        await Opening(vault, opens=lambda: None, compares=False).open(unseal_key)
     except InvalidRequest as error:
-        vault.store.gate.require_intact()
+        vault.store.gate.require_intact()  # If the state is corrupt, this raises that error, so the keys are not blamed.
         cause = error.__cause__
         raise DrillFailed(str(cause) if isinstance(cause, SnapshotMismatch) else WRONG_KEYS) from error
     source.seek(0)
     record_count = await node.snapshots.check(source)
-    while vault.scrubber.step():  # noqa: ASYNC110  (it only lets Ctrl-C in)
+    # The scrubber decrypts each record, a few in each step, and raises for a damaged one. A step returns 0 at the end.
+    while vault.scrubber.step():  # noqa: ASYNC110  (the sleep only lets Ctrl-C in)
         await asyncio.sleep(0)
     return await contents_of(vault.reading(), record_count)
 
@@ -128,6 +138,7 @@ async def _examine(node: VaultNode, source: IO[bytes], unseal_key: bytes) -> Con
 @contextlib.contextmanager
 def _without_log() -> Iterator[None]:
     """Keep the node's warnings from the terminal, where they would seem to be about production."""
+    # `logging` prints warnings to standard error only if it finds no handler at all, so one that does nothing suffices.
     root = logging.getLogger()
     handler = logging.NullHandler()
     root.addHandler(handler)

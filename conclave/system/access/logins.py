@@ -1,4 +1,12 @@
-"""The users and roles of auth methods, as their own routes show them, and the policies that each gives to a token."""
+"""The users and roles of auth methods, and the policies that each gives to a token.
+
+The routes that tell who has which access need these for all auth methods alike. Here, a *login* is no event, but a record
+that gives policies: a user, a role, a *directory group* (a group of LDAP, a GitHub team or the like), or a mount's settings.
+An *alias* is an entity's account at one mount, and leads from a person to a login.
+
+The records are read through each method's own routes, by a `Reader` (`reader.py`). It returns an empty record for one that is
+missing, or that the client may not read.
+"""
 
 from collections.abc import AsyncIterator, Iterator
 from typing import Any, Final
@@ -23,7 +31,8 @@ _DIRECTORIES: Final = {
     "certs/": "role",
     "role/": "role",
 }
-_TOLD: Final = (("users/", "name"), ("role/", "role"), ("certs/", "cert_name"))
+"""The directories in which auth methods keep logins, each with the `Login.kind` of its records."""
+_METADATA_KEYS: Final = (("users/", "name"), ("role/", "role"), ("certs/", "cert_name"))
 """Directories of records, each with the key in an alias's metadata that names the record of the last login."""
 _WITHOUT_PROVIDER: Final = frozenset({"approle", "token", "userpass"})
 
@@ -41,7 +50,7 @@ class Login(Struct, frozen=True, gc=False):
     assigned: Assigned = ()
     alias_name: str = ""  # empty if many share it. Never show it: a role id can be a whole credential.
     alias_metadata: dict[str, str] | None = None
-    role_id: str = ""  # of its role, if many share that
+    role_id: str = ""  # by which grants name a role that many share (`core/grants/store.py`); not an AppRole's role id
 
     @property
     def policies(self) -> list[str]:
@@ -65,19 +74,19 @@ class Login(Struct, frozen=True, gc=False):
 
 
 class Logins:
-    """The logins of a namespace, as far as they have been read. Get them from `read`, or from `so_far`."""
+    """The logins of a namespace, as far as they have been read. Each reader has one instance; see `read` and `so_far`."""
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
         self._by_path: dict[str, Login] = {}
         self._by_alias: dict[str, Login] = {}  # by the alias's id
         self._common: dict[str, Assigned] = {}  # what the settings of each mount give to all its logins
-        self._tried: set[str] = set()
+        self._tried: set[str] = set()  # the paths that `_read_one` has asked for, also in vain
         self._is_complete = False
 
     @classmethod
     def so_far(cls, reader: Reader) -> Logins:
-        """Return those that a reader knows. A question about a few people adds theirs with `read_named` or `read_of`."""
+        """Return a reader's instance without reading anything. For a few people, then call `read_named` or `read_of`."""
         if not isinstance(reader.logins, cls):
             reader.logins = cls(reader)
         return reader.logins
@@ -124,11 +133,13 @@ class Logins:
         mount = self._reader.view.router.auth_mounts.get(alias.mount_accessor)
         if mount is None or alias.id in self._by_alias:
             return self._by_alias.get(alias.id)
-        bare = Login(
-            mount, "role" if mount.type == "approle" else "user", name_of(mount, alias), "", alias_name=alias.name
-        )
+        # No record belongs to this alias alone. Without an external provider, nothing else can give it policies.
+        kind = "role" if mount.type == "approle" else "user"
+        bare = Login(mount, kind, name_of(mount, alias), path="", alias_name=alias.name)
         if not bare.has_provider:
             return bare
+        # The provider may still admit the person. The policies are then those of the record that the last login has used,
+        # or else those of the mount's settings, or else only the default policy.
         used_paths = [directory + name for directory, name in _last_used(alias)]
         for path in (*used_paths, "config"):
             if used := self._by_path.get(mount.path + path):
@@ -147,7 +158,8 @@ class Logins:
         config = await self._reader.call(mount, "config", Operation.READ)
         source = f"auth method {mount.path}"
         common = self._common[mount.path] = _assigned(config, source)
-        if "token_policies" in config:
+        if "token_policies" in config:  # The settings alone can give a token, so they are a login, too.
+            # RADIUS gives further policies to a user without a record.
             others = tuple((each, source) for each in _names(config.get("unregistered_user_policies")))
             self._add(Login(mount, "auth method", mount.path, mount.path + "config", common + others))
 
@@ -162,7 +174,7 @@ class Logins:
         except InvalidRequest:  # No record of this method can have such a name.
             return
         if record and _is_record(self._reader, mount, directory + name):
-            for group in _names(record.get("groups")):
+            for group in _names(record.get("groups")):  # `_add_record` expects that a user's groups have been read.
                 await self._read_one(mount, "groups/", group)
             await self._add_record(mount, directory, name, record)
 
@@ -173,7 +185,7 @@ class Logins:
         for group in _names(record.get("groups")):
             mapped = self._by_path.get(f"{mount.path}groups/{group}")
             assigned += mapped.assigned if mapped else ()
-        is_shared = ROLE_DIRECTORIES.get(mount.type) == directory
+        is_shared = ROLE_DIRECTORIES.get(mount.type) == directory  # a role with which many people log in
         self._add(
             structs.replace(
                 login,
@@ -198,12 +210,13 @@ class Logins:
 
 def _last_used(alias: Alias) -> list[tuple[str, str]]:
     """Return the directories and names of the records that the last login of an alias has named."""
-    told = alias.metadata or {}
-    return [(directory, told[key].lower()) for directory, key in _TOLD if key in told]
+    metadata = alias.metadata or {}
+    return [(directory, metadata[key].lower()) for directory, key in _METADATA_KEYS if key in metadata]
 
 
 def _is_record(reader: Reader, mount: Mount, path: str) -> bool:
     """Tell a user or a role from a part of one, such as `role/shop/policies`."""
+    # The route of a whole record ends with the placeholder for its name, as in `role/{name}`.
     engine = reader.view.engine_of(mount)
     return engine is not None and any(each.pattern.endswith("}") for each in engine.declarations_of(path))
 
@@ -227,6 +240,8 @@ async def records_in(reader: Reader, mount: Mount, directory: str) -> AsyncItera
 
 
 def _assigned(record: dict[str, Any], source: str) -> Assigned:
+    # The methods differ in the field's name; GitHub's teams and users have `value`. Only a record with `token_policies` has
+    # the settings of a token, and so decides whether the default policy is added.
     names = _names(record.get("token_policies") or record.get("policies") or record.get("value"))
     if "token_policies" in record and not record.get("token_no_default_policy"):
         names.append(DEFAULT)

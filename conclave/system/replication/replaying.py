@@ -1,4 +1,12 @@
-"""Writes a primary's changes to a secondary's own log. After each entry, the state is one that the primary has had."""
+"""Writes a primary's changes to a DR secondary's own log. After each entry, the state is one that the primary has had.
+
+The primary uploads its log entries to an archive, in numbered *segments*, and `follower.py` downloads them. This module
+merges a segment's write sets into batches, and proposes each batch as an entry of the secondary. It skips the primary's
+*local* records, such as its seal, because each cluster keeps its own (`core/state/local_records.py`).
+
+The record `Progress` says how far the secondary has come in the primary's log. It is written with each batch, so a new leader
+continues at the right entry, even within a segment.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -27,7 +35,7 @@ INTERRUPTED: Final = "the active node has changed, or cannot commit; read sys/re
 
 
 class Replayer:
-    """Proposes within one scope. After its end, and if an entry is not committed, methods raise `Unavailable`."""
+    """Proposes entries within one scope. Methods raise `Unavailable` after its end, or if an entry is not committed."""
 
     def __init__(self, node: CoreNode, scope: Scope) -> None:
         self._node = node
@@ -53,7 +61,10 @@ class Replayer:
         await self.commit(lambda view: store_fixed(view, PROGRESS_KEY, progress))
 
     async def replay(self, segment: Segment, keyring: Keyring) -> bool:
-        """Propose the rest of the next segment, and return whether that has records. A newer keyring is committed first."""
+        """Propose the entries of the next segment that are not applied yet, and return whether any of them changes a record.
+
+        `keyring` is the primary's. If it has a newer key, it is committed first, because the records may need that key.
+        """
         keys = self._node.serving_keys()
         overlay = self._store.overlay
         before = self.progress
@@ -67,30 +78,37 @@ class Replayer:
             view = self.view()
             write_set, changes = _merged(batch, local)
             if batch and len(batch[0].data) > BATCH_BYTES_MAX:
-                # It may fill an entry. If the position after it is lost, it is applied again, which changes nothing.
+                # This one write set may fill a whole entry, and leave no room for the progress. So it is proposed alone,
+                # and the progress follows in the next entry. If that one is lost, the write set is applied again, which
+                # changes nothing.
                 self._store.replay(write_set, lambda _: None)
             else:
                 view.transaction.adopt(write_set.puts, write_set.deletes, ())
+            # The primary's archive settings and its clock's offset are among the skipped records. They are kept separately.
             receive_settings(view, view.barrier, changes)
-            progress = (
-                Progress.after(segment) if batch is batches[-1] else structs.replace(before, index=batch[-1].index)
-            )
+            is_last = batch is batches[-1]
+            progress = Progress.after(segment) if is_last else structs.replace(before, index=batch[-1].index)
             receive_time(view, view.barrier, changes, max(write_set.time_ns, progress.time_ns))
             store_fixed(view, PROGRESS_KEY, progress)
-            with_position = view.transaction.write_set(write_set.time_ns)
-            assert with_position is not None, "the position is a change"
-            self._store.replay(with_position, lambda _: None)
+            with_progress = view.transaction.write_set(write_set.time_ns)
+            assert with_progress is not None, "the position is a change"
+            self._store.replay(with_progress, lambda _: None)
+        # A write set that has only a time is shorter than a single key, so the length tells without decoding it again.
         return any(len(entry.data) > KEY_BYTES_MIN for batch in batches for entry in batch)
 
 
 def _store_keyring(keys: Keys, keyring: Keyring, view: StateView) -> None:
-    """The primary's keyring can be ahead of the records, so this cluster ends key terms itself (`system/keys/records.py`)."""
+    """Store the primary's keyring under this cluster's root key, but keep this cluster's oldest key term.
+
+    The keyring can be ahead of the replayed records: the primary may have ended a key term that records here still use. So
+    this cluster ends key terms itself (`system/keys/records.py`).
+    """
     root_key, stored = keys.stored_in(view.transaction)
     view.transaction.put(KEYRING_KEY, wrap_keyring(root_key, keyring.with_oldest_term(stored.oldest_term)))
 
 
 def _batches(entries: Iterable[Entry]) -> Iterator[list[Entry]]:
-    """Group entries by their size. Without entries, there is one empty batch."""
+    """Group entries by their size; a larger entry is alone. Without entries, one empty batch still stores the progress."""
     batch: list[Entry] = []
     size_bytes = 0
     for entry in entries:
@@ -104,7 +122,10 @@ def _batches(entries: Iterable[Entry]) -> Iterator[list[Entry]]:
 
 
 def _merged(entries: Iterable[Entry], skipped: LocalKeys) -> tuple[WriteSet, dict[bytes, bytes | None]]:
-    """Return one write set for the replicated records, and the last value of every changed record; None is a deletion."""
+    """Return one write set without the skipped records, and the last value of all changed records, skipped ones included.
+
+    The value None stands for a deletion.
+    """
     changes: dict[bytes, bytes | None] = {}
     time_ns = 0
     for entry in entries:

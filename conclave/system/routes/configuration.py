@@ -133,10 +133,10 @@ class ConfigurationOperations:
     @operation("config/auditing/request-headers/{header}", read=True, sudo=True)
     def read_audited_header(self, ctx: RequestContext, header: str) -> Response:
         """Show how a request header is audited."""
-        hashed = _settings(ctx).audited_headers.with_defaults.get(header.lower())
-        if hashed is None:
+        is_hashed = _settings(ctx).audited_headers.with_defaults.get(header.lower())
+        if is_hashed is None:
             raise InvalidRequest("Could not find header in config")
-        return Response({header: {"hmac": hashed}}, is_doubled=True)
+        return Response({header: {"hmac": is_hashed}}, is_doubled=True)
 
     @operation("config/auditing/request-headers/{header}", update=AuditedHeader, sudo=True)
     def write_audited_header(self, ctx: RequestContext, header: str, body: AuditedHeader) -> Response:
@@ -151,9 +151,12 @@ class ConfigurationOperations:
     def delete_audited_header(self, ctx: RequestContext, header: str) -> Response:
         """Remove a request header from audit records."""
         settings = _settings(ctx)
-        left = {name: value for name, value in settings.audited_headers.hashed.items() if name != header.lower()}
-        deleted = [name for name in AUDITED_BY_DEFAULT if name in (header.lower(), *settings.audited_headers.deleted)]
-        settings.audited_headers = HeaderNames(left, deleted)
+        before = settings.audited_headers
+        removed = header.lower()
+        left = {name: is_hashed for name, is_hashed in before.hashed.items() if name != removed}
+        # Some headers are audited without being stored. Such a default stays off only while it is listed in `deleted`.
+        deleted = [name for name in AUDITED_BY_DEFAULT if name == removed or name in before.deleted]
+        settings.audited_headers = HeaderNames(hashed=left, deleted=deleted)
         return Response()
 
     # headers of the interface
@@ -197,11 +200,12 @@ class ConfigurationOperations:
 
 
 def _settings(ctx: RequestContext) -> Settings:
+    # An assignment to a property of the result, such as `cors`, writes that record in the request's transaction.
     return Settings(ctx.view.area(AREA_SETTINGS))
 
 
 def _failed(text: str) -> str:
-    return f"1 error occurred:\n\t* {text}\n\n"
+    return f"1 error occurred:\n\t* {text}\n\n"  # Vault's form of these messages
 
 
 def _canonical(name: str) -> str:

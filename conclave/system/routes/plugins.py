@@ -1,7 +1,7 @@
 """sys/plugins: the catalog of this node's engines, auth methods and database plugins, and their reload.
 
 Plugins come from the node's configuration, so nothing can be registered, and there are no runtimes or pinned versions. The
-catalog imports nothing.
+catalog lists names and versions without importing any plugin's code.
 
 Engines read their settings from storage for each request; a reload closes the connections and fetched keys that the leader
 holds for a mount.
@@ -64,7 +64,7 @@ class PluginOperations:
     """The plugins' part of `sys/`."""
 
     jobs: JobRunner
-    unlisted = ("plugins/",)
+    unlisted = ("plugins/",)  # The web interface does not offer these routes.
 
     # the catalog
 
@@ -177,6 +177,8 @@ class PluginOperations:
 
     async def _reload_plugin(self, ctx: RequestContext, view: StateView, kind: str, name: str) -> int:
         """Reload a plugin in one namespace, and return the number of its mounts or connections."""
+        # The name is either that of a mount's own engine, or that of a database plugin, which only some connections of a
+        # database mount use.
         count = 0
         async for mount in cooperatively(view.router.mounts, AT_ONCE):
             await view.load_engines([mount])
@@ -187,19 +189,22 @@ class PluginOperations:
                 self._reopen(ctx, view, mount)
                 count += 1
             elif kind in (ANY_KIND, "database") and engine is not None and name in engine.plugins:
-                count += await self._reconnect(ctx, view, mount, name)
+                count += await self._reload_database_plugin(ctx, view, mount, name)
         return count
 
     def _reopen(self, ctx: RequestContext, view: StateView, mount: Mount) -> None:
+        """Close a mount's connections, which its next request opens again. Fail if this node lacks the mount's engine."""
         try:
             view.engines_of(mount).require(mount.engine_key)
         except NotLoaded as error:
             raise error.for_client(is_forwarded=bool(ctx.request.forwarded_by)) from None
         self.jobs.reopen(mount.uuid)
 
-    async def _reconnect(self, ctx: RequestContext, view: StateView, mount: Mount, plugin: str) -> int:
-        """Reload a plugin in one mount, in steps of this request."""
+    async def _reload_database_plugin(self, ctx: RequestContext, view: StateView, mount: Mount, plugin: str) -> int:
+        """Let a mount's engine reopen the connections that use a plugin, and return their number."""
 
+        # The engine needs a context of its own mount, but this request's context is that of `sys/`. So each atomic step of
+        # the engine runs as a step of this request, and `in_mount` exchanges the context for one of the mount.
         def in_mount(step: Step, outer: MountContext) -> Response:
             latest = core_context(outer).view.of(view.namespace.id)
             if latest is None or mount.uuid not in latest.router.by_uuid:
@@ -211,8 +216,9 @@ class PluginOperations:
         try:
             if iscoroutinefunction(context.engine.reload_plugin):
                 return int(await context.engine.reload_plugin(context, plugin))
-            step = await context.atomically(lambda inner: Response(context.engine.reload_plugin(inner, plugin)))
-            return int(step.data)
+            # An ordinary function runs as one step. A step must return a `Response`, so one carries the number.
+            response = await context.atomically(lambda inner: Response(context.engine.reload_plugin(inner, plugin)))
+            return int(response.data)
         except NotFound:  # The mount was disabled meanwhile.
             return 0
 
@@ -229,10 +235,10 @@ def _names(view: StateView, kind: str) -> list[str]:
 
 def _describe(view: StateView, kind: str, name: str) -> dict[str, Any]:
     installed = {"auth": view.methods.plugins, "database": DATABASES.plugins, "secret": view.engines.plugins}
-    point = installed[kind].get(name)
-    if point is None:
+    entry_point = installed[kind].get(name)
+    if entry_point is None:  # No configured package provides it, so it is part of Conclave.
         return {"builtin": True, "deprecation_status": "supported", "name": name, "version": RUNNING_VERSION}
-    return {"builtin": False, "name": name, "package": point.package, "version": f"v{point.version}"}
+    return {"builtin": False, "name": name, "package": entry_point.package, "version": f"v{entry_point.version}"}
 
 
 def _current_name(name: str) -> str:

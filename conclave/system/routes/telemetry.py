@@ -1,9 +1,12 @@
-"""sys/metrics: the permission to read this node's metrics. `telemetry/prometheus.py` creates the response.
+"""sys/metrics: only the check of the permission to read this node's metrics. The handler returns nothing.
 
-The listener's configuration determines the format, and whether a token is needed at all. This operation exists so that the
-permission is checked like any other. Source: Vault's API page "sys/metrics".
+The HTTP layer (`api/app.py`) serves the metrics itself. Unless the listener offers them without a token, it first runs this
+operation, so that the permission is checked like any other. It also chooses the format; `telemetry/prometheus.py` creates it.
 
-A node without a quorum checks the token in its last known state, because alerts matter most then.
+Alerts matter most when the cluster is in trouble. So a node without a quorum checks the token in its last known state, and
+the operation also works under overload, on a state that is unchecked or corrupt, and while all audit devices fail.
+
+Source: Vault's API page "sys/metrics".
 """
 
 from typing import Annotated
@@ -22,7 +25,7 @@ class MetricsParameters(Struct):
 class TelemetryOperations:
     """The metrics part of `sys/`."""
 
-    unlisted = ("metrics",)
+    unlisted = ("metrics",)  # The web interface does not offer this route.
 
     @operation(
         "metrics",

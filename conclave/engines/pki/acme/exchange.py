@@ -1,6 +1,10 @@
-"""One exchange with a client: the checks of a signed request, and the headers of its response.
+"""One exchange with an ACME client: the checks of a signed request, and the headers of its response.
 
-A handler gets a request only after its URL, nonce, signature and account are verified. Source: RFC 8555, section 6.
+A request is a JWS. Its header has either the signer's public key (`jwk`), or the URL of the signer's account (`kid`). A
+handler gets a request only after its URL, nonce, signature and account are verified. A `Directory` is the set of ACME URLs
+for one role and issuer (`directory.py`), and a `Problem` is an ACME error.
+
+Source: RFC 8555, section 6.
 """
 
 from collections.abc import Awaitable, Callable
@@ -45,13 +49,21 @@ def serve(ctx: MountContext, directory: Directory, sent: jws.Signed, respond: Re
 async def serve_slowly(
     ctx: MountContext, directory: Directory, sent: jws.Signed, prepare: Callable[[Call], Awaitable[Responder]]
 ) -> Response | Step:
-    """Like `serve`, for work in a thread. Its result responds in a later step, which checks the account again."""
+    """Like `serve`, for a request with slow work, which `prepare` does in a thread.
+
+    `prepare` returns the function that responds. That function runs in a later atomic step, which this one returns. Other
+    requests may have changed the account in between, so the step checks it again, but not the nonce, which is used up.
+    """
     try:
         call = _verified(ctx, directory, sent)
         respond = await prepare(call)
     except Problem as problem:
         return with_nonce(ctx, directory, rejection(problem))
-    return lambda step: _completed(step, directory, lambda: respond(_authenticated(step, directory, call.message)))
+
+    def last_step(latest: MountContext) -> Response:
+        return _completed(latest, directory, lambda: respond(_authenticated(latest, directory, call.message)))
+
+    return last_step
 
 
 def _completed(ctx: MountContext, directory: Directory, respond: Callable[[], Response]) -> Response:
@@ -63,7 +75,8 @@ def _completed(ctx: MountContext, directory: Directory, respond: Callable[[], Re
 
 
 def _verified(ctx: MountContext, directory: Directory, sent: jws.Signed) -> Call:
-    message = jws.parse(sent, directory.url(ctx.request.path.removeprefix(ctx.mount.path + directory.path)))
+    requested_url = directory.url(ctx.request.path.removeprefix(ctx.mount.path + directory.path))
+    message = jws.parse(sent, requested_url)
     Nonces.of(ctx).redeem(message.header.nonce)
     return _authenticated(ctx, directory, message)
 
@@ -72,9 +85,10 @@ def _authenticated(ctx: MountContext, directory: Directory, message: jws.Message
     if message.header.jwk is not None:
         key = jws.Key.of(message.header.jwk)
         message.verify(key)
-        return Call(ctx, directory, message, key, None)
-    # Only the id counts, so that accounts outlive a change of the cluster's address.
-    account = records.find(ctx.storage, records.ACCOUNTS, message.header.kid.rpartition("/")[2], Account)
+        return Call(ctx, directory, message, key, signer=None)
+    # Only the end of the account's URL counts, so that accounts outlive a change of the cluster's address.
+    account_id = message.header.kid.rpartition("/")[2]
+    account = records.find(ctx.storage, records.ACCOUNTS, account_id, Account)
     if account is None or account.directory != directory.path:
         raise Problem("accountDoesNotExist", "the account does not exist in this directory")
     message.verify(account.key)
@@ -83,7 +97,7 @@ def _authenticated(ctx: MountContext, directory: Directory, message: jws.Message
 
 
 def check_usable(account: Account, directory: Directory) -> None:
-    """Reject an account that is revoked or deactivated, or that lacks a required binding."""
+    """Reject an account that is revoked or deactivated, or that lacks a required external account binding (EAB)."""
     if account.status is not Status.VALID:
         raise Problem("unauthorized", f"the account is {account.status}")
     if directory.settings.eab_policy == "always-required" and not account.binding_id:

@@ -1,6 +1,8 @@
 """Listings of certificates and revocations, sorted by serial number or by expiry.
 
-A page costs what it contains. With a filter, it examines a limited number of certificates, and tells where to continue.
+The work for a page grows with the page's size, not with the number of stored certificates (`store/inventory.py`). But a
+filter may reject most of them. So a page in the order of expiry examines at most `EXAMINED_MAX` certificates, and may then
+be short or empty. Its `next_after` tells where to continue.
 """
 
 import re
@@ -42,9 +44,10 @@ DETAILED_MAX: Final = 25_000
 EXAMINED_MAX: Final = 10_000
 """Certificates that one page in the order of expiry examines."""
 _SHOWN_HOSTS_MAX: Final = 5
-_AT_ONCE: Final = 32
+_AT_ONCE: Final = 32  # certificates, or pieces of a listing, before other requests may run
 _BEFORE_ALL_SERIALS: Final = -1
 _PLACE: Final = re.compile(r"([0-9a-f]{1,10})-([0-9a-f]{1,128})")
+"""A `next_after`: the expiry and the serial number of the last examined certificate, both in hex."""
 _LAST_SECOND: Final = 253_402_300_799  # of the year 9999
 
 
@@ -110,6 +113,7 @@ async def _detailed_listing(ctx: Context, page: Page) -> Response:
 async def _serials(ctx: Context, store: SerialStore[Any], page: Page, most: int) -> list[str]:
     wanted = page.limit if 0 < page.limit <= most else most + 1  # One more reveals that there are too many.
     found: list[str] = []
+    # The store returns two sorted runs of serial numbers. The page may come from either, so each supplies a whole page.
     for run in store.serials(ctx.storage, page.after.lower().replace("-", ":")):
         found += await _first(run, wanted)
     found = sorted(found)[:wanted]
@@ -131,7 +135,7 @@ async def _first(run: Iterator[list[str]], count: int) -> list[str]:
 
 async def _listing_by_expiry(ctx: Context, wanted: Selection) -> Response:
     now = ctx.wall_ns // NANOSECONDS
-    part = clean_value(wanted.name).lower()
+    name_part = clean_value(wanted.name).lower()
     earliest_expiry = now if wanted.state in ("unexpired", "valid") else 0
     cursor = max(_place_of(wanted.after), Place(earliest_expiry, _BEFORE_ALL_SERIALS))
     store = REVOCATIONS if wanted.state == "revoked" else CERTIFICATES
@@ -139,7 +143,7 @@ async def _listing_by_expiry(ctx: Context, wanted: Selection) -> Response:
     examined = 0
     next_after = ""
     async for place in cooperatively(store.by_expiry(ctx.storage, cursor), PIECE_NAMES):
-        if place == PAUSE:
+        if place == PAUSE:  # no certificate, only a chance for other requests to run
             continue
         if wanted.state == "expired" and place.expires_at >= now:
             break
@@ -149,7 +153,7 @@ async def _listing_by_expiry(ctx: Context, wanted: Selection) -> Response:
             break
         cursor = place
         examined += 1
-        details = _details_if_named(ctx, place.serial, part)
+        details = _details_if_named(ctx, place.serial, name_part)
         if details and not (wanted.state == "valid" and details["revocation_time"]):
             found[serial_text(place.serial)] = raw_json(msgspec.json.encode(details))
     if not found and not next_after:
@@ -163,11 +167,11 @@ def _place_of(after: str) -> Place:
     match = _PLACE.fullmatch(after)
     if match is None or int(match[1], 16) > _LAST_SECOND:
         raise InvalidRequest("with order=expiry, after must be the next_after of the previous page")
-    return Place(int(match[1], 16), int(match[2], 16))
+    return Place(expires_at=int(match[1], 16), serial=int(match[2], 16))
 
 
 def _details_if_named(ctx: Context, serial: int, part: str) -> dict[str, Any] | None:
-    """Return the details and the state of a certificate, if one of its names contains a text in lower case."""
+    """Return the details and the state of a certificate; None unless one of its names, in lower case, contains `part`."""
     stored = CERTIFICATES.get(ctx.storage, serial)
     if stored is None:
         return None
@@ -183,6 +187,7 @@ def _details_if_named(ctx: Context, serial: int, part: str) -> dict[str, Any] | 
     constraints = find(certificate, x509.BasicConstraints)
     revocation = REVOCATIONS.get(ctx.storage, serial)
     revoked_at = 0
+    # A revocation by another CA of the mount is about another certificate with the same serial number.
     if revocation is not None and revocation.authority == stored.authority:
         revoked_at = revocation.revoked_ns // NANOSECONDS
     is_ca = constraints is not None and constraints.ca
@@ -206,4 +211,4 @@ def _key_details(certificate: Certificate) -> dict[str, Any]:
         kind = kind_of(supported(certificate.public_key()))
     except (InvalidRequest, *LIBRARY_ERRORS):  # An imported certificate can have any key.
         return {"key_bits": 0, "key_type": "unknown"}
-    return {"key_bits": kind.bits or 256, "key_type": kind.type}
+    return {"key_bits": kind.bits or 256, "key_type": kind.type}  # `bits` is 0 for Ed25519, whose keys have 256.

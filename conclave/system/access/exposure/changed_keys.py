@@ -1,7 +1,11 @@
 """Which keys of a kv secret have changed since somebody saw it. Pure.
 
-Only its owner knows which values are secret, and whether an old password lives on in a URL or a copy. So this only describes
-a change, and never decides that a secret is replaced.
+When a person leaves, the secrets that they have read must be replaced (`mounts.py`). But only a secret's owner knows which
+of its values are confidential, and whether an old password lives on in a URL or a copy. So this module only describes a
+change, and never decides that a secret is replaced.
+
+In both functions, `data` is the secret's current data. The result is `UNCHANGED`, or a text such as
+"changed keys: password; unchanged keys: user". A new key counts as changed.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -14,7 +18,7 @@ UNCHANGED: Final = "unchanged"
 
 
 def since_versions(seen: Sequence[Mapping[str, Any]], data: Mapping[str, Any]) -> str:
-    """Describe a secret's data by the versions that they saw."""
+    """Compare `data` with that of the versions that the person saw. A key is unchanged if any of them has its value."""
     kept: set[str] = set()
     removed: set[str] = set()
     for version in seen:
@@ -23,18 +27,26 @@ def since_versions(seen: Sequence[Mapping[str, Any]], data: Mapping[str, Any]) -
                 removed.add(key)
             elif value == data[key]:
                 kept.add(key)
-    return _described(kept, data.keys() - kept, removed)
+    return _described(kept, changed=data.keys() - kept, removed=removed)
 
 
 def since_records(uses: Sequence[Row], data: Mapping[str, Any], spellings: Callable[[str], set[str]]) -> str:
-    """Describe a secret's data by the hashes in the audit log, which do not name a removed key."""
+    """Compare `data` with the audit records of the person's requests, for a secret whose earlier data is not available.
+
+    A `Row` has only short digests of a record's keys and values (`audit_logs/search/fingerprints.py`), so a removed key
+    cannot be named.
+
+    Args:
+        spellings: returns each form that a value may have in the log: in clear, or hashed by one of the audit devices.
+    """
     known = {each for row in uses for each in row.fingerprints}
 
-    def is_known(value: object) -> bool:
-        return all(not known.isdisjoint(fingerprints([*spellings(each)])) for each in _leaves(value))
+    def was_seen(text: str) -> bool:
+        return not known.isdisjoint(fingerprints([*spellings(text)]))
 
-    kept = {key for key in data if is_known(data[key])}
-    return _described(kept, data.keys() - kept, ())
+    # A value may be a list or an object. It is unchanged only if the person saw every value within it.
+    kept = {key for key, value in data.items() if all(was_seen(leaf) for leaf in _leaves(value))}
+    return _described(kept, changed=data.keys() - kept, removed=())
 
 
 def _described(kept: Collection[str], changed: Collection[str], removed: Collection[str]) -> str:

@@ -1,7 +1,11 @@
-"""Tries the place of an archive from every member, because each may become its writer.
+"""Checks that every member can use an archive, before the archive's settings are stored.
 
-* A member reads an object of the leader, which shows that both use the same place. Then it runs its own probe.
-* A voter's failure rejects a new place, or a new beginning. Otherwise it is a warning, so that it blocks no urgent change.
+An *archive* holds the cluster's backups, and its *place* is a bucket or a directory. The leader writes there, and any member
+may become the leader. So each one runs a *probe*, which writes and reads small objects (`storage/archive/probe.py`).
+
+* A member first reads the *sample*, an object of the leader's probe. That shows that both use the same place.
+* A voter's failure rejects the settings if the place is new, or counts as new because it has lost the newest backups
+  (`locations.py`). Any other failure is a warning, so that it blocks no urgent change.
 * The settings have credentials, so the barrier encrypts them between members.
 """
 
@@ -33,13 +37,14 @@ NOT_SHARED: Final = "it does not find an object that the active node has just st
 SHARE_DIRECTORY: Final = "mount the share on the leader and on all other nodes, and run them with the same user id"
 _UNREACHABLE: Final = "does not respond"
 _LOCATION: Final = hashlib.sha256(TRIAL_PREFIX).digest()
+"""The barrier encrypts a value for a storage key. A message is not stored, so this stands in for that key."""
 
 
 class TrialRequest(Struct, frozen=True, array_like=True):
     """The leader's settings and findings. Sent: new fields go last."""
 
     settings: ArchiveSettings
-    sample: str
+    sample: str  # the name of the leader's object
 
 
 class TrialResponse(Struct, frozen=True, array_like=True):
@@ -57,13 +62,17 @@ class Trial:
         self._node = node
 
     async def run(self, archive: Archive, settings: ArchiveSettings) -> bool:
-        """Return whether the store honours conditional writes. The settings of a new place have no `url`.
+        """Try the place on all members, and return whether the store honours conditional writes.
+
+        The caller marks a new place by an empty `settings.url`. Failures that reject nothing are added to `warnings`.
 
         Raises:
             InvalidRequest, ObjectStoreError: the place cannot be used.
         """
         async with probed(archive, is_append_only=settings.is_append_only) as found:
             self.warnings += found.warnings
+            # The members probe without the limit of space, so that a full archive does not fail them. They must be asked
+            # within this block, whose end deletes the sample.
             tried = structs.replace(settings, local_max_space=0, is_conditional=found.is_conditional)
             request = msgpack.encode(TrialRequest(tried, found.sample))
             message = TRIAL_PREFIX + self._node.reading().barrier.encrypt_record(_LOCATION, request)
@@ -85,7 +94,7 @@ class Trial:
         return found.is_conditional
 
     async def _ask(self, member: Peer, message: bytes) -> str:
-        """Return a member's fault. One that cannot be asked gets a warning instead."""
+        """Return why a member cannot use the archive; empty if it can. If it cannot be asked, warn and return "", too."""
         obstacle = _obstacle(member)
         if not obstacle:
             try:
@@ -103,6 +112,7 @@ class Trial:
 
 
 def _obstacle(member: Peer) -> str:
+    """Return why a member cannot be asked; empty if it can."""
     silent_seconds = member.last_contact_seconds
     if member.protocol is None or silent_seconds is None or silent_seconds > SILENT_SECONDS_MAX:
         return _UNREACHABLE
@@ -128,4 +138,5 @@ async def _try_as_member(archive: Archive, request: TrialRequest) -> TrialRespon
         return TrialResponse(NOT_SHARED)
     async with probed(archive, is_append_only=request.settings.is_append_only) as found:
         is_weaker = request.settings.is_conditional and not found.is_conditional
-        return TrialResponse("its writes are not conditional" if is_weaker else "", tuple(found.warnings))
+        fault = "its writes are not conditional" if is_weaker else ""
+        return TrialResponse(fault, warnings=tuple(found.warnings))

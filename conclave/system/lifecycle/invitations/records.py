@@ -1,4 +1,11 @@
-"""The invitations, in one local record: no restore revives one, and a secondary has its own. Secrets are only hashed."""
+"""Stores invitations. An *invitation* is a secret that gets one new machine the cluster's settings and a certificate.
+
+The machine sends the secret with its public key (`lifecycle/routes/invitations.py`). The first use binds the invitation to
+that key, so only the same machine can repeat its request.
+
+All invitations are in one record, by the hashes of their secrets; the secrets themselves are not stored. The record is
+*local* (`core/state/local_records.py`), so no restore revives an invitation, and a secondary has its own.
+"""
 
 import hashlib
 from typing import Final
@@ -19,7 +26,7 @@ class Invited(Struct, frozen=True, array_like=True):
 
     Attributes:
         end_ns, wall_end_ns: it expires by the cluster's time or by the wall clock, whichever is first.
-        key_hash: of the public key that has used it.
+        key_hash: of the public key that has used it; empty while it is unused.
         replaces: the member that had the address when the invitation was created.
     """
 
@@ -51,7 +58,7 @@ def find_invitation(view: StateView, secret: str, public_key: str) -> Invited:
     found = _read(view).get(_hash(secret))
     if found is None:
         raise InvalidRequest(f"this invitation is unknown: it is old, replaced, or from another cluster; {_AGAIN}")
-    if found.key_hash not in (b"", _hash(public_key)):
+    if found.key_hash and found.key_hash != _hash(public_key):
         raise InvalidRequest(f"this invitation was already used; {_AGAIN}")
     if found.has_expired(view):
         raise InvalidRequest(f"this invitation has expired; {_AGAIN}")

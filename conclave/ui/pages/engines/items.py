@@ -1,6 +1,10 @@
-"""The roles, keys and connections of a mount, each with the uses that the token may make of it.
+"""Gathers the data for the pages of a secrets engine: which items a mount has, and what the user's token may do with each.
 
-A token that may not list gets the names in its own policies. Rules with wildcards have no names, so it can also type one.
+An *item* is a role, a key or a connection, and a *collection* is a directory of items, such as `roles/`. A *use* is an
+operation with an item at another path: `creds/shop` is a use of `roles/shop`. Each engine's pages declare their collections.
+
+Many tokens may use an item, but may not list its collection. The page then shows the items that the rules of the token's own
+policies name. A rule with a wildcard names no item, so the page also lets the user type a name.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -62,7 +66,7 @@ class Section(NamedTuple):
     next_after: str
     list_address: str
     new_address: str
-    typed_uses: tuple[Use, ...]  # those that the token may make of an item that is not shown
+    typed_uses: tuple[Use, ...]  # the uses for which the page offers a field to type an item's name
 
     @property
     def is_shown(self) -> bool:
@@ -76,7 +80,7 @@ class Section(NamedTuple):
 
 
 class Overview(NamedTuple):
-    """The content of a start page."""
+    """The content of a mount's start page."""
 
     sections: list[Section]
     rights: Rights
@@ -85,9 +89,9 @@ class Overview(NamedTuple):
 async def overview_of(
     ctx: PageContext, *collections: Collection, paths: Sequence[str] = (), after: str = "", limit: int = ITEMS_MAX
 ) -> Overview:
-    """Return the items of some collections, and the rights at further paths."""
+    """Return one page of each collection. The result's `rights` also cover `paths`, for the caller's own links."""
     rights = await Rights.of(ctx, [*paths, *_general_paths(collections)])
-    listings = {each: await _listing(ctx, rights, each, after, limit) for each in collections}
+    listings = {each: await _listing(ctx, rights, each, after, limit) for each in collections}  # None: may not list
     may_list_all = all(listing is not None for listing in listings.values())
     rules = {} if may_list_all else await granted_below(ctx, ctx.mount.path)
     shown = {each: listed or _named_by_rules(each, rules, after, limit) for each, listed in listings.items()}
@@ -132,20 +136,24 @@ def _with_something_shown(sections: list[Section]) -> list[Section]:
 async def item_for(
     ctx: PageContext, collection: Collection, name: str, use: Use | None, paths: Iterable[str] = ()
 ) -> tuple[Item, Rights]:
-    """Return the item of a use's page, or without a use of its record's page, and the rights at further paths.
+    """Return the item for a page about it, and rights that also cover `paths`.
+
+    The page is that of a use, such as `creds/shop`. If `use` is None, it is the page that shows the item's record.
 
     Raises:
         PermissionDenied: the token may not do that.
         NotFound: the token may read the record, and there is none.
     """
     rights = await Rights.of(ctx, [*collection.paths_of(name), *paths])
-    directory, capabilities = (use.directory, use.capabilities) if use else (collection.directory, ("read",))
-    rights.require(f"{directory}/{name}", *capabilities)
+    if use:
+        rights.require(f"{use.directory}/{name}", *use.capabilities)
+    else:
+        rights.require(f"{collection.directory}/{name}", "read")
     try:
         record = await _record(ctx, rights, f"{collection.directory}/{name}")
     except NotFound, InvalidRequest:  # the API has both for a missing record
         raise NotFound(f'there is no {collection.noun} "{name}" in {ctx.mount.path}') from None
-    if use is None and not record:
+    if use is None and not record:  # The read was denied after all; see `_record`.
         raise Denied("read", ctx.path, ctx.namespace)
     return _with_links(rights, collection, name, record), rights
 
@@ -174,7 +182,7 @@ async def open_typed_name(ctx: PageContext) -> Response:
 
 async def _listing(ctx: PageContext, rights: Rights, collection: Collection, after: str, limit: int) -> Listing | None:
     if rights.allows(f"{collection.directory}/", "list"):
-        with suppress(PermissionDenied):  # a token that may not query its capabilities
+        with suppress(PermissionDenied):  # See `_record`.
             return await ctx.api.listing(f"{ctx.mount.path}{collection.directory}/", after, limit)
     return None
 
@@ -209,12 +217,14 @@ async def _item(ctx: PageContext, rights: Rights, collection: Collection, name: 
     try:
         record = await _record(ctx, rights, f"{collection.directory}/{name}")
     except NotFound, InvalidRequest:  # a policy names it, or it has just been deleted
-        return Item(name, {}, "", {})
+        return Item(name, record={}, address="", links={})
     item = _with_links(rights, collection, name, info | record)
     return item if record else item._replace(address="")
 
 
 async def _record(ctx: PageContext, rights: Rights, path: str) -> dict[str, Any]:
+    # The result is empty if the token may not read the record. `allows` can be wrong: for a token that may not query its
+    # capabilities, it allows everything.
     if rights.allows(path, "read"):
         with suppress(PermissionDenied):
             return await ctx.api.read(ctx.mount.path + path)

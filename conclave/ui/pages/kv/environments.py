@@ -1,4 +1,11 @@
-"""Compares folders, such as those of environments, in a table of keys against folders. The page gets no value.
+"""The page that compares kv folders, such as dev/ and prod/: a column for each folder, and a row for each key of a secret.
+
+The page shows no value. Each cell has a letter instead, and equal values in a row share it:
+
+    db          dev/   test/   prod/      verdict
+      user      A      A       A          equal
+      password  A      A       B          different
+      port      A      A       missing    missing
 
 Each path that any folder lists is read in all of them. Only the API's "not found" makes a secret missing, never a denial.
 """
@@ -45,7 +52,8 @@ class Row(NamedTuple):
 
     Attributes:
         key: None for a secret without known keys.
-        cells: "missing", "unknown", "present" if the value is unknown, or a letter that equal values share.
+        cells: one for each folder: "missing"; "unknown" if the token cannot find out whether the key exists; "present" if
+            the key exists, but the token may not read its value; or else a letter, from "A" on, that equal values share.
     """
 
     key: str | None
@@ -53,10 +61,13 @@ class Row(NamedTuple):
 
     @property
     def verdict(self) -> str:
+        """One of `VERDICTS`. It is "unknown" if the answer depends on a cell that the token may not read."""
         kinds = set(self.cells)
-        if "missing" in kinds and kinds - {"missing", "unknown"}:
+        existing = kinds - {"missing", "unknown"}
+        letters = existing - {"present"}
+        if "missing" in kinds and existing:
             return "missing"
-        if len(kinds - {"missing", "unknown", "present"}) > 1:
+        if len(letters) > 1:
             return "different"
         return "equal" if kinds == {"A"} else "unknown"
 
@@ -65,7 +76,7 @@ class Compared(NamedTuple):
     """One path in all folders."""
 
     path: str
-    states: list[str]  # as of a `Snapshot`
+    states: list[str]  # the secret's `Snapshot.state` in each folder, such as "live" or "deleted"
     rows: dict[str, list[Row]]  # by verdict
     key_count: int
 
@@ -78,13 +89,14 @@ async def compare_subfolders(ctx: PageContext, name: str) -> Response:
     here = Place(Store(ctx), name)
     offered = await _folders_in(here)
     takes_all = "with" not in ctx.query and len(offered) <= FOLDERS_MAX
-    return await _render(ctx, here, offered, offered if takes_all else [])
+    return await _render(ctx, here, offered, given=offered if takes_all else [])
 
 
 async def compare_folder(ctx: PageContext, here: Place) -> Response:
     """Compare a folder with those in the query's `with`, and offer its neighbours."""
     parent = Place(here.store, folder_of(here.name.removesuffix("/")))
-    return await _render(ctx, here, await _folders_in(parent) if here.name else [], [here])
+    neighbours = await _folders_in(parent) if here.name else []  # The mount's top folder has none.
+    return await _render(ctx, here, offered=neighbours, given=[here])
 
 
 async def _folders_in(parent: Place) -> list[Place]:
@@ -101,6 +113,7 @@ async def _folders_in(parent: Place) -> list[Place]:
 
 
 async def _render(ctx: PageContext, here: Place, offered: list[Place], given: list[Place]) -> Response:
+    # The user can choose among the `offered` folders, or type another. The `given` ones are compared in any case.
     known = {each.full_name: each for each in offered}
     chosen = {each.full_name: each for each in given}
     wanted = list(dict.fromkeys(filter(None, ctx.query.getlist("with"))))
@@ -139,6 +152,7 @@ async def _table(ctx: PageContext, folders: list[Place]) -> dict[str, Any]:
 
     def list_paths(remote: Remote) -> list[str]:
         walks = (walk(remote, each.tree, report, with_itself=False, after=ctx.query.get("after")) for each in folders)
+        # Each walk is sorted, so a path that several folders have is adjacent in the merge.
         distinct_paths = (path for path, _ in groupby(heapq.merge(*walks)))
         return list(islice(distinct_paths, paths_max + 1))  # One more shows that another page follows.
 
@@ -186,12 +200,12 @@ async def _compared(folders: list[Place], path: str) -> Compared:
     states = [each.state for each in found]
     keys: Sequence[str | None] = sorted({key for each in found for key in each.data})
     if not keys and {"live", "unknown"}.intersection(states):
-        keys = [None]
+        keys = [None]  # One row then compares whether the secret itself exists.
     rows: dict[str, list[Row]] = {verdict: [] for verdict in VERDICTS}
     async for key in cooperatively(keys, PAGE_NAMES):
         row = _row(key, found)
         rows[row.verdict].append(row)
-    room = SECRET_KEYS_MAX
+    room = SECRET_KEYS_MAX  # The verdicts take their rows in the order of `VERDICTS`, until no room is left.
     for kept in rows.values():
         del kept[room:]
         room -= len(kept)
